@@ -125,7 +125,7 @@ pub(super) fn patience(text: Option<&str>) -> Result<Duration, Problem> {
     };
     match some_duration(text) {
         Ok(wait) if wait <= PATIENCE_MAX => Ok(wait),
-        Ok(_) => Err(Problem::bad("timeout: 10m is the longest")),
+        Ok(_) => Err(Problem::bad("timeout: the maximum is 10m")),
         Err(detail) => Err(Problem::bad(format!("timeout: {detail}"))),
     }
 }

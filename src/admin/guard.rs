@@ -90,7 +90,7 @@ fn check_token(request: &Request, token: &Secret) -> Result<(), Problem> {
     }
     let peer = request.extensions().get::<Peer>();
     let peer = peer.map_or_else(String::new, |Peer(peer)| peer.to_string());
-    paced!(info, peer, path = ?request.uri().path(), "the admin address was asked without its token");
+    paced!(info, peer, path = ?request.uri().path(), "a request to the admin address did not have the right token");
     Err(Problem::new(
         StatusCode::UNAUTHORIZED,
         "unauthorized",

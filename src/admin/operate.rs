@@ -71,7 +71,7 @@ pub(super) async fn reset(
     let format = chosen(&admin, order.format.map(FormatName::into).or(known))?;
     let token = token(&admin, &resource, &order.token, format)?;
     let was = known.unwrap_or(format);
-    tracing::warn!(?resource, to = %format.show(token), ?reason, %peer, "an operator resets a fence");
+    tracing::warn!(?resource, to = %format.show(token), ?reason, %peer, "an operator is resetting a fence");
     let keeper = admin.keeper();
     let resetting = keeper.reset(Reset {
         resource: resource.clone(),
@@ -178,7 +178,7 @@ fn still_waits(admin: &Admin, resource: &str) -> Problem {
     let problem = if keeper.store_is_failing() {
         Problem::later(
             Reason::StoreUnavailable,
-            "the mark can't be stored now; fencegate tries it again by itself",
+            "the mark can't be stored now; fencegate keeps trying",
         )
     } else if left.is_zero() {
         Problem::later(

@@ -50,7 +50,13 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
         forget_old_names: order.forget_old_names,
         reply,
     };
-    let stopping = || Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the gate stops");
+    let stopping = || {
+        Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "stopping",
+            "the gate is stopping",
+        )
+    };
     admin.reloads.send(order).await.map_err(|_| stopping())?;
     match answer.await {
         Ok(Ok(reloaded)) => Ok(Json(reloaded)),

@@ -77,7 +77,7 @@ fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal {
         }
         NoConn::Unreachable(error) => {
             pool.note_unreachable(error);
-            let detail = format!("the backend can't be connected: {error}");
+            let detail = format!("the gate can't connect to the backend: {error}");
             Refusal::new(Reason::UpstreamUnreachable, detail)
         }
     }

@@ -47,9 +47,12 @@ impl Refusal {
             Refused::StepTooLarge { index, highest } => {
                 Refusal::compared(Reason::StepTooLarge, asks, index, highest)
             }
-            Refused::Overloaded => Refusal::new(Reason::Overloaded, "max_waiting others wait already"),
+            Refused::Overloaded => Refusal::new(
+                Reason::Overloaded,
+                "too many requests are already waiting (max_waiting)",
+            ),
             Refused::Unstored => {
-                let detail = "the store can't take the token now; it is tried again by itself";
+                let detail = "the store can't save the token now; fencegate keeps trying";
                 Refusal::new(Reason::StoreUnavailable, detail).about(asks, 0)
             }
             Refused::NotOwner => Refusal::not_owner(keeper),
@@ -62,7 +65,10 @@ impl Refusal {
         match cut {
             Cut::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
             Cut::Fenced { index } => Refusal::missing(asks, index),
-            Cut::Reset => Refusal::new(Reason::Draining, "an operator resets the mark of this resource"),
+            Cut::Reset => Refusal::new(
+                Reason::Draining,
+                "an operator is resetting the mark of this resource",
+            ),
             Cut::NotOwner => Refusal::not_owner(keeper),
         }
     }
@@ -71,10 +77,10 @@ impl Refusal {
     #[must_use]
     pub fn late(waits_for_the_store: bool, asks: &[Ask<'_>]) -> Refusal {
         let (reason, detail) = match waits_for_the_store {
-            true => (Reason::StoreUnavailable, "the store has not taken the token yet"),
+            true => (Reason::StoreUnavailable, "the store has not saved the token yet"),
             false => (
                 Reason::Draining,
-                "older writes have not settled yet; the raise goes on by itself",
+                "older writes have not settled yet; the raise continues in the background",
             ),
         };
         Refusal::new(reason, detail).about(asks, 0)
@@ -118,7 +124,11 @@ impl Refusal {
     }
 
     fn missing(asks: &[Ask<'_>], index: usize) -> Refusal {
-        Refusal::new(Reason::MissingToken, "the resource is fenced, and no token came").about(asks, index)
+        Refusal::new(
+            Reason::MissingToken,
+            "the resource is fenced, and the client sent no token",
+        )
+        .about(asks, index)
     }
 
     /// For a token that does not fit the highest one seen: a stale one, or one that is too far above it.

@@ -189,7 +189,7 @@ async fn take(
 /// Asks the service whether another process has the lock. If the service doesn't answer, that is the reason.
 async fn why_not_taken(lock: &mut dyn Lock, arguments: &Arguments) -> Stop {
     if arguments.barrier.is_some() {
-        return Stop::new(BUSY, "not all parties have come");
+        return Stop::new(BUSY, "not all parties have reached the barrier");
     }
     match briefly(lock.holder()).await {
         Ok(Some(number)) => {

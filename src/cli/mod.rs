@@ -147,7 +147,7 @@ fn load(path: &Path) -> Result<(Config, Vec<Problem>), Failed> {
 /// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.
 fn runtime() -> Result<Runtime, Failed> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failed::now(format!("the system gives no runtime: {error}")))
+    runtime.map_err(|error| Failed::now(format!("the async runtime can't be started: {error}")))
 }
 
 /// The verb failed while it ran.

@@ -30,7 +30,7 @@ fn check_pair(reader: &mut Reader, first: Origin<'_>, second: Origin<'_>) {
         return;
     }
     let both = format!(
-        "the resource {:?} of rule {:?} can be {:?} of rule {:?} ({first_at})",
+        "the resource {:?} of rule {:?} can have the same name as {:?} of rule {:?} ({first_at})",
         second.shape.as_str(),
         second.rule,
         first.shape.as_str(),

@@ -103,7 +103,7 @@ scalars! {
 fn version(text: &str) -> Result<(), String> {
     match text {
         "1" => Ok(()),
-        other => Err(format!("version {other:?} is not known; it is 1")),
+        other => Err(format!("version {other:?} is not known; it must be 1")),
     }
 }
 

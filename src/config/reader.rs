@@ -167,7 +167,10 @@ impl Reader {
         let found = words.iter().find(|(word, _)| *word == text);
         if found.is_none() {
             let (hint, all) = (hint::suggestion(text, all.iter().copied()), all.join(", "));
-            let message = format!("{}: {text:?} is not known; it is one of {all}{hint}", item.path);
+            let message = format!(
+                "{}: {text:?} is not known; it must be one of {all}{hint}",
+                item.path
+            );
             self.problem(item.node.at, message);
         }
         found.map(|(_, value)| *value)

@@ -123,7 +123,7 @@ impl FormatKeys {
     pub fn check_step(&self, reader: &mut Reader) {
         if self.max_step.is_some() && self.format != TokenFormat::Integer {
             let message = format!(
-                "{} is for format: integer; how far apart two tokens of format: {} are means nothing",
+                "{} is for format: integer; the distance between two tokens of format: {} has no meaning",
                 self.places.path("max_step"),
                 self.format.as_str()
             );
@@ -253,7 +253,10 @@ pub fn fences_of<R, T, F: Section>(
         }
         (_, _, Some(_)) => {
             let key = places.first_of(&["resource", "token"]).unwrap_or("resource");
-            let message = format!("{} stands beside fences; move it into the list", places.path(key));
+            let message = format!(
+                "{} can't be used together with fences; move it into the list",
+                places.path(key)
+            );
             reader.problem(places.key(key), message);
             None
         }
@@ -272,7 +275,7 @@ fn check_denial(reader: &mut Reader, places: &Places) {
         let path = places.path(key);
         reader.problem(
             places.key(key),
-            format!("{path} says nothing beside action: deny; leave it out"),
+            format!("{path} has no effect with action: deny; leave it out"),
         );
     }
 }

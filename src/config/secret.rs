@@ -16,7 +16,7 @@ scalars! {
 
 fn inline(text: &str) -> Result<Secret, String> {
     Secret::of_file(text.as_bytes())
-        .ok_or_else(|| "a secret is visible ASCII characters without spaces".into())
+        .ok_or_else(|| "a secret must have only visible ASCII characters, without spaces".into())
 }
 
 /// Reads the secret in the file that a key names. `None` means that a problem was reported.

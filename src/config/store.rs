@@ -301,7 +301,7 @@ fn prefix(text: &str) -> Result<String, String> {
         ));
     }
     sound.then(|| text.to_owned()).ok_or_else(|| {
-        format!("{text:?} is not a prefix; it starts and ends with a slash and has a name in between, as /fencegate/default/, and has at most {BYTES_MAX} bytes")
+        format!("{text:?} is not a prefix; it must start and end with a slash, have a name in between (such as /fencegate/default/), and have at most {BYTES_MAX} bytes")
     })
 }
 
@@ -314,7 +314,7 @@ fn lease(text: &str) -> Result<Duration, String> {
         return Ok(asked);
     }
     Err(format!(
-        "{text:?} is out of bounds; etcd counts leases in whole seconds, and the owner's may have {} to {}",
+        "{text:?} is out of bounds; etcd counts leases in whole seconds, and the owner's lease must be from {} to {}",
         LEASE_MIN.as_secs(),
         LEASE_MAX.as_secs()
     ))

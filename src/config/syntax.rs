@@ -88,7 +88,7 @@ fn misplaced(levels: &[Level], spaces: usize, is_list: bool) -> Option<String> {
         others => format!("{}, or {last}", others.join(", ")),
     };
     Some(format!(
-        "this line has {spaces} spaces before it, and no line above that it could belong to has as many; give it {fits}"
+        "this line has {spaces} spaces before it, which doesn't match the indentation of the lines above; give it {fits}"
     ))
 }
 

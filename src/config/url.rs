@@ -66,7 +66,7 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
     if let Some(path) = text.strip_prefix("unix:") {
         let path = socket_path(path).ok_or_else(|| {
             format!(
-                "{text:?} is not a Unix socket: its path is absolute and has at most {SOCKET_PATH_MAX} bytes; {right}"
+                "{text:?} is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
             )
         })?;
         let (scheme, target) = ("unix", Target::Unix { path });

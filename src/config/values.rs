@@ -87,7 +87,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     };
     match number.checked_mul(ms) {
         Some(ms) if ms <= DURATION_MS_MAX => Ok(Duration::from_millis(ms)),
-        _ => Err(format!("{text:?} is too long; 720h is the longest")),
+        _ => Err(format!("{text:?} is too long; the maximum is 720h")),
     }
 }
 
@@ -161,7 +161,7 @@ fn bind(text: &str) -> Result<SocketAddr, String> {
 fn name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > 64 || text.chars().any(char::is_control) {
         return Err(format!(
-            "{text:?} is not a name; it has 1 to 64 bytes and no control characters"
+            "{text:?} is not a name; it must have 1 to 64 bytes and no control characters"
         ));
     }
     Ok(text.to_owned())

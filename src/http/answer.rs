@@ -111,7 +111,10 @@ impl Answer {
     /// the body is let through.
     #[must_use]
     pub fn in_trailers() -> Answer {
-        Answer::bad_request(400, "a field that a rule reads stands in the trailers")
+        Answer::bad_request(
+            400,
+            "a field that a rule reads was sent as a trailer; send it as a header",
+        )
     }
 
     /// The status on the wire.
@@ -213,7 +216,7 @@ fn title(reason: Reason) -> &'static str {
         Reason::Draining => "Older writes have not settled yet",
         Reason::StoreUnavailable => "The token can't be made durable now",
         Reason::NotOwner => "This instance does not own the fences",
-        Reason::Overloaded => "Too many requests wait already",
+        Reason::Overloaded => "Too many requests are already waiting",
         Reason::UpstreamUnreachable => "The backend can't be reached",
         Reason::UpstreamFailed => "The backend's answer is lost",
         Reason::UpstreamTimeout => "The backend's answer did not come in time",

@@ -16,7 +16,8 @@ use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, wri
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
     let [method, url] = &asked.words[..] else {
         return Err(
-            "a request is a METHOD and a URL, as PUT http://127.0.0.1:8080/orders/1 or PUT /orders/1".into(),
+            "write the request as a METHOD and a URL, as PUT http://127.0.0.1:8080/orders/1 or PUT /orders/1"
+                .into(),
         );
     };
     if !is_field_name(method) {

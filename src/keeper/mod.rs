@@ -140,7 +140,7 @@ impl Keeper {
             ),
             false => (
                 Reason::StoreUnavailable,
-                "the store's disk is full or broken, so that a crash would go unnoticed: only reads go on",
+                "the store's disk is full or broken, so that a crash would go unnoticed: only reads are forwarded",
             ),
         }
     }
@@ -328,12 +328,12 @@ impl Keeper {
             (false, Err(error)) => {
                 // Only for the first of several raises that fail together.
                 if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 {
-                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store takes it");
+                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
                 }
             }
             (true, Ok(())) => {
                 if self.unstored.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    tracing::info!("the store takes marks again");
+                    tracing::info!("the store can save marks again");
                 }
             }
             (false, Ok(())) | (true, Err(_)) => {}

@@ -240,7 +240,7 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), Troub
     if is_marked {
         tracing::error!(%trouble, "the disk of the store is full: new holders get 503 until there is room");
     } else {
-        tracing::error!(%trouble, "the store can't be written at all: only reads go on until it can");
+        tracing::error!(%trouble, "the store can't be written at all: only reads are forwarded until it can");
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ struct Entry {
 impl ConsulLock {
     fn new(url: &Url<'_>, ttl: Duration) -> Result<ConsulLock, String> {
         let [host] = &url.hosts[..] else {
-            return Err("consul:// names one agent".into());
+            return Err("consul:// must name exactly one agent".into());
         };
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
             return Err(format!(

@@ -130,7 +130,7 @@ impl LockClient for Leadership {
     async fn keep(&mut self) -> Result<Moment, Trouble> {
         let asked_at = boot_now();
         match self.ask().await? {
-            None => Err(Trouble::Lost("this machine does not lead any more".into())),
+            None => Err(Trouble::Lost("this machine is no longer the leader".into())),
             now if now == self.number => Ok(asked_at),
             Some(now) => Err(Trouble::Lost(format!("another term has begun: {now}"))),
         }

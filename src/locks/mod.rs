@@ -248,7 +248,7 @@ pub fn open_barrier(
     let (service, url, warnings) = read(url)?;
     let open = service
         .open_barrier
-        .ok_or("there are barriers in etcd and ZooKeeper, as etcd://10.0.0.1:2379/nightly")?;
+        .ok_or("a barrier needs a URL of etcd or ZooKeeper, as etcd://10.0.0.1:2379/nightly")?;
     Ok((open(&url, parties, ttl)?, warnings))
 }
 

@@ -50,7 +50,7 @@ impl MysqlLock {
             }
             Some(other) => {
                 return Err(format!(
-                    "ssl-mode={other} is unknown; there are DISABLED and VERIFY_IDENTITY"
+                    "ssl-mode={other} is unknown; use DISABLED or VERIFY_IDENTITY"
                 ));
             }
         };
@@ -142,7 +142,9 @@ impl LockClient for MysqlLock {
         // The lock lives in this connection alone, so there is no other way to ask if the answer is late.
         match connection.exec_first(KEEP, (&self.name,)).await {
             Ok(Some(true)) => Ok(asked_at),
-            Ok(_) => Err(lost("another one answers; is there a proxy between?")),
+            Ok(_) => Err(lost(
+                "a different connection answered; is there a proxy in front of the server?",
+            )),
             Err(error) => Err(lost(&error.to_string())),
         }
     }

@@ -66,9 +66,7 @@ impl PostgresLock {
             // The client checks the certificate in all of these modes.
             Some("require" | "verify-ca" | "verify-full") => true,
             Some(other) => {
-                return Err(format!(
-                    "sslmode={other} is unknown; there are disable and verify-full"
-                ));
+                return Err(format!("sslmode={other} is unknown; use disable or verify-full"));
             }
         };
         let files = || ClientFiles {
@@ -157,7 +155,9 @@ impl LockClient for PostgresLock {
         let kept = kept.map_err(|error| lost(&text_of(&error)))?;
         match kept.get(0) {
             true => Ok(asked_at),
-            false => Err(lost("another session answers; is there a pooler between?")),
+            false => Err(lost(
+                "a different session answered; is there a pooler in front of the server?",
+            )),
         }
     }
 

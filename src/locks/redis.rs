@@ -72,7 +72,9 @@ struct Votes {
 impl RedisLock {
     fn new(url: &Url<'_>, ttl: Duration) -> Result<RedisLock, String> {
         if url.hosts.len() == 2 {
-            return Err("redis:// names one server, or three or more of which most must agree".into());
+            return Err(
+                "redis:// must name one server, or three or more; a majority of them must agree".into(),
+            );
         }
         if (1..url.hosts.len()).any(|at| url.hosts[..at].contains(&url.hosts[at])) {
             return Err("redis:// names a server twice: each has one vote".into());

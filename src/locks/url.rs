@@ -32,7 +32,7 @@ pub(super) enum Form {
 impl<'u> Url<'u> {
     /// Reads a URL whose hosts have this port unless they name one. No error shows a password.
     pub(super) fn read(text: &'u str, port: u16, form: Form) -> Result<Url<'u>, String> {
-        let wrong = "a lock is a URL, as etcd://10.0.0.1:2379/nightly";
+        let wrong = "a lock must be a URL, as etcd://10.0.0.1:2379/nightly";
         let (scheme, rest) = text.split_once("://").ok_or(wrong)?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -92,7 +92,7 @@ impl<'u> Url<'u> {
                 Some(at) => values[at] = Some(&**value),
                 None => {
                     return Err(format!(
-                        "the lock's URL has an unknown option {key:?}; there are lock, {}",
+                        "the lock's URL has an unknown option {key:?}; the options are lock, {}",
                         known.join(", ")
                     ));
                 }
@@ -128,7 +128,7 @@ fn options(query: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 fn decoded(text: &str) -> Result<String, String> {
-    let wrong = || "a % in a lock's URL is followed by two hex digits, as %2F".to_owned();
+    let wrong = || "a % in a lock's URL must be followed by two hex digits, as %2F".to_owned();
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -140,7 +140,7 @@ fn decoded(text: &str) -> Result<String, String> {
         let (high, low) = (digit().ok_or_else(wrong)?, digit().ok_or_else(wrong)?);
         bytes.push(u8::try_from(high * 16 + low).expect("two hex digits are a byte"));
     }
-    String::from_utf8(bytes).map_err(|_| "a lock's name is text".to_owned())
+    String::from_utf8(bytes).map_err(|_| "a lock's name must be UTF-8 text".to_owned())
 }
 
 #[cfg(test)]

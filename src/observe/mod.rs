@@ -193,7 +193,7 @@ impl Metrics {
             unfenced_writes: register(
                 &mut registry,
                 "unfenced_writes",
-                "Writes that went through without a token where their rule has a place for one, or that no rule takes",
+                "Writes that were forwarded without the token that their rule reads, or that match no rule",
             ),
             in_flight: register(
                 &mut registry,
@@ -209,7 +209,7 @@ impl Metrics {
             observed: register(
                 &mut registry,
                 "observed_fences",
-                "Resources that rules in observe mode have marks of",
+                "Resources that have a mark from a rule in observe mode",
             ),
             drain_seconds: register_seconds(
                 &mut registry,
@@ -230,7 +230,7 @@ impl Metrics {
             last_reload_successful: register(
                 &mut registry,
                 "config_last_reload_successful",
-                "1 where the configuration in use is what was read last, 0 where a newer one was refused",
+                "1 if the configuration that was read last is in use, 0 if it was refused",
             ),
             tls: TlsMetrics::register(&mut registry),
             owner: OwnerMetrics::register(&mut registry),

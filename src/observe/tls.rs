@@ -62,12 +62,12 @@ impl TlsMetrics {
             reload_failures: register(
                 registry,
                 "tls_reload_failures",
-                "Changes of certificates, keys or authorities that could not be taken: what was there before stays in use",
+                "Changes of certificates, keys or authorities that could not be loaded: the earlier ones stay in use",
             ),
             reload_successful: register(
                 registry,
                 "tls_last_reload_successful",
-                "1 where the files of TLS are in use as they are, 0 where an earlier state of them is",
+                "1 if the current TLS files are in use, 0 if an earlier version is still in use",
             ),
             expiry: register_seconds(
                 registry,

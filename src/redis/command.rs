@@ -97,27 +97,26 @@ impl<'w> ConnectionCommand<'w> {
     /// Says in words what the gate does with the command.
     fn explain(self) -> &'static str {
         match self {
-            Self::Fence(_) => "the gate's own: from here on the connection presents this token",
+            Self::Fence(_) => "handled by the gate: from now on the connection presents this token",
             Self::Multi => {
                 "passes: it begins a transaction, whose commands are compared as they come, and at EXEC"
             }
             Self::Exec => {
-                "all that the transaction's commands name is compared once more, and raised; one that is stale by then \
-                 discards it"
+                "the tokens for all resources of the transaction are compared again, and higher ones raise their marks; if a token is stale, the transaction is discarded"
             }
-            Self::Discard => "passes: it ends the transaction, and nothing of it happens",
+            Self::Discard => "passes: it ends the transaction, and none of its commands run",
             Self::Reset => "passes: the connection presents no token from here on",
             Self::SetName(_) | Self::Hello { .. } | Self::Auth(_) => {
-                "passes: a token in the name, or in the user's name where a rule has a pattern, is the connection's from here on"
+                "passes: if the client name has a token, the connection presents it from now on; if a rule has a pattern, the user name can have the token too"
             }
             Self::ClientReply(_) => {
-                "the gate's own: the server always replies, and the gate leaves the replies out"
+                "handled by the gate: the server always replies, and the gate leaves the replies out"
             }
             Self::Quit | Self::Monitor | Self::Harmless | Self::Subscription(..) => {
                 "passes: it is about the connection, and changes no data"
             }
             Self::Sync => {
-                "a read of everything, as unmatched.reads says; from then on the connection carries the server's writes alone"
+                "reads all keys, so unmatched.reads decides; after that, the connection carries only the server's writes"
             }
             Self::ReplicaAck => "passes from a replica, and is dropped from everybody else",
         }

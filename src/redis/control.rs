@@ -52,7 +52,7 @@ pub enum ControlError {
     #[error("asking the backend failed: {0}")]
     Broken(#[from] io::Error),
     /// A Redis server does not answer like this.
-    #[error("the backend's answer to {what} is not one of a Redis server")]
+    #[error("the backend's answer to {what} doesn't look like the answer of a Redis server")]
     NoServer {
         /// What was asked.
         what: &'static str,
@@ -75,10 +75,10 @@ impl ControlError {
         let advice = match self {
             ControlError::NoConn(NoConn::Unreachable(error)) => return Amiss::unreachable(error, secured),
             ControlError::Broken(_) | ControlError::NoServer { .. } => {
-                "; upstream.url has to lead to a Redis server, and one that wants TLS needs upstream.tls"
+                "; upstream.url has to lead to a Redis server; if the server uses TLS, set upstream.tls"
             }
             ControlError::Late(_) => {
-                "; does upstream.url lead to a Redis server? One that is busy is waited for"
+                "; does upstream.url lead to a Redis server? If the server is only busy, the gate waits for it"
             }
             ControlError::NoConn(NoConn::Full) | ControlError::Refused { .. } => "",
         };
@@ -283,7 +283,7 @@ fn refused(what: &'static str, answer: &Value) -> ControlError {
         what,
         text: String::from_utf8_lossy(text).chars().take(200).collect(),
         advice: match lacks_rights {
-            true => "; give upstream a username and a password_file of a user who may ask",
+            true => "; give upstream a username and a password_file of a user who may run this command",
             false => "",
         },
     }

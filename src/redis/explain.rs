@@ -18,14 +18,14 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         return Err("a command has no header fields; its token is given by --token".into());
     }
     if asked.words.is_empty() {
-        return Err("a command is its words, as SET orders:1 x".into());
+        return Err("write the command and its arguments, as SET orders:1 x".into());
     }
     let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect();
     let mut identity = Identity::default();
     if let Some(token) = &asked.token {
         let change = settings.rules.read_token(Carrier::Fence, token.as_bytes());
-        let change =
-            change.map_err(|NoToken| format!("{token:?} is no token that a rule of this listener reads"))?;
+        let change = change
+            .map_err(|NoToken| format!("{token:?} is not a token that a rule of this listener reads"))?;
         identity.apply(&change);
     }
     if let Some(decision) = super::command::explain(&words) {
@@ -42,11 +42,11 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let kind = match (write, command) {
         (true, Some(_)) => "a write",
         (false, _) => "no write",
-        (true, None) => "unknown to the server, and so a write",
+        (true, None) => "unknown to the server, so it counts as a write",
     };
     lines.add("command", &format!("{name}, {kind}"));
     match &keys {
-        Keys::Unknown => lines.add("keys", "can't be told"),
+        Keys::Unknown => lines.add("keys", "unknown"),
         keys if keys.is_empty() => lines.add("keys", "none"),
         keys => {
             for key in keys.of(&words, write) {
@@ -84,7 +84,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| format!("the system gives no runtime: {error}"))?;
+        .map_err(|error| format!("the async runtime can't be started: {error}"))?;
     let answered = runtime.block_on(async {
         let control = control_for_people(listener, settings);
         let table = control.table().await?;
@@ -97,7 +97,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
     });
     answered.map_err(|error: ControlError| {
         format!(
-            "which keys a command touches is for its server to say, and {} can't be asked: {error}",
+            "only the server knows which keys a command touches, and {} can't be asked: {error}",
             listener.upstream
         )
     })
@@ -138,7 +138,7 @@ fn decision(settings: &Settings, notes: &Notes, verdict: Verdict) -> String {
                     "compared with the highest token seen: a lower one is refused, a higher one raises it"
                         .into()
                 }
-                (false, true, false) => "passes without a token, as older than every token".into(),
+                (false, true, false) => "passes without a token, and counts as older than every token".into(),
                 (false, true, true) => "passes without a token until its resource has seen one".into(),
             }
         }

@@ -153,7 +153,7 @@ impl MatchKeys {
         if self.keys.is_some() && self.undeclared_keys {
             let path = places.path("undeclared_keys");
             let message = format!(
-                "{path} takes commands without keys, and stands beside keys; make it a rule of its own"
+                "{path} matches commands without keys, so it can't be used together with keys; make it a rule of its own"
             );
             reader.problem(places.key("undeclared_keys"), message);
             return None;
@@ -262,7 +262,7 @@ fn credentials(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<C
         })),
         (None, None) => Some(None),
         (Some(_), None) => {
-            let message = format!("{} needs a password_file beside it", keys.places.path("username"));
+            let message = format!("{} needs a password_file too", keys.places.path("username"));
             reader.problem(keys.places.key("username"), message);
             None
         }

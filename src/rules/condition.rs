@@ -106,14 +106,14 @@ fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, 
     }
     if !first.name.eq_ignore_ascii_case(name) {
         return Tried::Unclear(
-            "a header field has a name that some backends take for one that the rule asks for",
+            "a header field has a name that some backends confuse with a field that the rule asks for",
         );
     }
     let text = String::from_utf8_lossy(first.value);
     match value.compare(text.trim_matches([' ', '\t']), fold_case) {
         Likeness::Same => Tried::Matches,
         Likeness::Near => Tried::Unclear(
-            "a header field's value differs from the one that the rule asks for only in letter case, or in what stands beside it",
+            "a header field's value differs from the one that the rule asks for only in letter case, or in the text around it",
         ),
         Likeness::Other => Tried::OtherHeader(index),
     }

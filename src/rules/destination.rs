@@ -126,7 +126,7 @@ impl Rule {
                 .any(|claim| claim.resource == &scratch.names[end..]);
             scratch.names.truncate(end);
             if !is_claimed {
-                let detail = "the Destination is another resource than those that the tokens are for";
+                let detail = "the Destination names a resource that the request has no token for";
                 return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));
             }
         }
@@ -141,7 +141,7 @@ fn read<'a>(request: &Request<'a>, field: &str) -> Result<Option<&'a str>, &'sta
         return Ok(None);
     };
     if found.next().is_some() || !first.name.eq_ignore_ascii_case(field) {
-        return Err("the Destination was sent twice, or under a name that some backends take for it");
+        return Err("the Destination was sent twice, or under a name that some backends confuse with it");
     }
     let text = std::str::from_utf8(first.value).map_err(|_| "the Destination is not UTF-8")?;
     let text = text.trim_matches([' ', '\t']);

@@ -322,5 +322,6 @@ const PARAMETERS: &str = "a segment has a ; and the rule would match the path wi
 const OVERRIDE: &str = "a header field asks the backend for another method";
 const OTHER_PATH: &str = "a header field asks the backend for another path";
 const HOP_BY_HOP: &str = "Connection names a field that the rule reads";
-const SHIFTED: &str = "an empty segment or an encoded slash stands where it decides whether a rule matches";
+const SHIFTED: &str =
+    "whether a rule matches depends on how the backend reads an empty segment or an encoded slash";
 const DENIED: &str = "the rule denies this write";

@@ -53,7 +53,7 @@ impl Pattern {
             let capture = Segment::Capture(name.into());
             if segments.contains(&capture) {
                 return Err(format!(
-                    "the capture {{{name}}} stands twice in {text:?}: give each capture its own name"
+                    "the capture {{{name}}} appears twice in {text:?}: give each capture its own name"
                 ));
             }
             segments.push(capture);
@@ -180,7 +180,7 @@ fn check_capture_name(name: &str) -> Result<(), String> {
             .all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
     if !sound {
         return Err(format!(
-            "{{{name}}} is not a capture: its name is a letter, then letters, digits, _ or -, as in {{bucket}} or {{*key}}"
+            "{{{name}}} is not a capture: its name must be a letter, then letters, digits, _ or -, as in {{bucket}} or {{*key}}"
         ));
     }
     if name == "host" {

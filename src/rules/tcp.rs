@@ -176,7 +176,9 @@ impl TcpFence {
                 // The rule names the resource itself, so the client probably meant its only word as the
                 // token.
                 Some((_, None)) if self.resource != TcpResource::Preface => {
-                    return Err("the first line has one word: it is FENCE, the resource and the token");
+                    return Err(
+                        "the first line is incomplete: it must have FENCE, the resource and the token",
+                    );
                 }
                 Some((_, token)) => token.map(str::as_bytes),
                 None => None,
@@ -227,7 +229,7 @@ fn only<'a>(tlvs: &[(u8, &'a [u8])], kind: u8) -> Result<Option<&'a [u8]>, &'sta
     let first = found.next().map(|(_, value)| *value);
     match found.next() {
         None => Ok(first),
-        Some(_) => Err("the PROXY header has a TLV twice that the rule reads"),
+        Some(_) => Err("a TLV that the rule reads appears twice in the PROXY header"),
     }
 }
 

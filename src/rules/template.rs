@@ -141,7 +141,7 @@ pub(super) fn split(text: &str) -> Result<Vec<Piece<'_>>, String> {
             .ok_or_else(|| format!("{text:?} opens a brace and does not close it"))?;
         if matches!(pieces.last(), Some(Piece::Hole(_))) {
             return Err(format!(
-                "two parts of {text:?} stand side by side, so that different resources could get one name: put a slash between them"
+                "two parts of {text:?} have no separator, so different resources could get one name: put a slash between them"
             ));
         }
         pieces.push(Piece::Hole(name));
@@ -159,7 +159,7 @@ fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
             return Err(format!("{header:?} is not the name of a header field"));
         }
         if header.eq_ignore_ascii_case("host") {
-            return Err("the host is {host}, without header.".into());
+            return Err("for the host, write {host}, without header.".into());
         }
         return Ok(Part::Header(header.into()));
     }

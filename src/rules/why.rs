@@ -28,15 +28,13 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
             format!("does not match: the path is {path}, and {method} is not one of {methods}")
         }
         Tried::MethodCase => {
-            format!("can't be told: {method} differs from one of {methods} only in letter case")
+            format!("ambiguous: {method} differs from one of {methods} only in letter case")
         }
         Tried::Parameters => {
-            format!(
-                "can't be told: the path is {path} only for a backend that cuts off a ; and what follows it"
-            )
+            format!("ambiguous: the path is {path} only for a backend that cuts off a ; and what follows it")
         }
         Tried::Shifted => format!(
-            "can't be told: whether the path is {path} depends on how the backend reads an empty segment or a %2F"
+            "ambiguous: whether the path is {path} depends on how the backend reads an empty segment or a %2F"
         ),
         Tried::OtherHost => format!(
             "does not match: the path is {path}, and the host {} is not {}",
@@ -51,7 +49,7 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
             "does not match: the path is {path}, and there is no query field {}",
             field(&conditions.query[index])
         ),
-        Tried::Unclear(detail) => format!("can't be told: {detail}"),
+        Tried::Unclear(detail) => format!("ambiguous: {detail}"),
     }
 }
 

@@ -90,7 +90,7 @@ async fn free_place(
     }
     paced!(
         warn,
-        "new clients wait until another one leaves: the process may not open more files; raise `ulimit -n`, or systemd's LimitNOFILE"
+        "new clients wait until another client leaves: the process may not open more files; raise `ulimit -n`, or systemd's LimitNOFILE"
     );
     tokio::select! {
         place = Arc::clone(places).acquire_owned() => place.ok(),

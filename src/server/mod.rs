@@ -79,7 +79,7 @@ pub enum Failure {
     /// Writes were still in flight or in doubt. The next start treats this as a crash.
     #[error(
         "stopped with {in_flight} writes in flight, {in_doubt} in doubt and {hold_ms} ms of the wait after a crash left: \
-         the next start lets no raise through for settle_after"
+         after the next start, raises wait for settle_after"
     )]
     Unclean {
         /// Writes that were in flight.
@@ -146,7 +146,7 @@ async fn end_hold(keeper: Arc<Keeper>, settle_after: SettleAfter) {
     }
     let noted = tokio::task::spawn_blocking(move || keeper.note_settle_after(settle_after.get())).await;
     match noted {
-        Ok(Ok(())) => tracing::info!("the wait after the crash is over: raises go on"),
+        Ok(Ok(())) => tracing::info!("the wait after the crash is over: raises are possible again"),
         Ok(Err(error)) => {
             tracing::warn!(%error, "the end of the wait after the crash could not be stored: after another crash, the wait may be longer")
         }

@@ -17,7 +17,7 @@ async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {
     let found = gate.probe().await;
     let (listener, backend) = (&*listener.name, &listener.upstream);
     match found {
-        Ok(()) => tracing::debug!(listener, %backend, "the backend is there"),
+        Ok(()) => tracing::debug!(listener, %backend, "the backend is reachable"),
         Err(amiss) => {
             tracing::warn!(listener, %backend, problem = %amiss, "the backend can't be used as it is configured");
         }

@@ -10,7 +10,7 @@ use crate::rules::{Missing, Mode, Opening, Scratch, Sender, TcpResource, TcpRule
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
     if !asked.words.is_empty() || !asked.fields.is_empty() {
         return Err(format!(
-            "listener {:?} is one of raw TCP: a session has no method, URL or fields; say what it names by --resource and --token",
+            "listener {:?} uses raw TCP: a session has no method, URL or fields; describe the session with --resource and --token",
             &*listener.name
         ));
     }
@@ -71,7 +71,7 @@ fn opens_with(listener: &Listener, settings: &Settings) -> String {
         parts.push("the line FENCE RESOURCE TOKEN");
     }
     match parts.is_empty() {
-        true => "begins at once: nothing stands in front of it".into(),
+        true => "begins at once: the gate expects no PROXY header and no preface".into(),
         false => format!("opens with {}", parts.join(", then ")),
     }
 }
@@ -91,7 +91,7 @@ fn decide(rule: &TcpRule, judged: Result<(), Unfit>) -> String {
             );
             match rule.missing {
                 Missing::Deny => text,
-                Missing::Pass => text + "; without a token it passes as older than every token",
+                Missing::Pass => text + "; without a token it passes, and counts as older than every token",
                 Missing::PassUntilFenced => {
                     text + "; without a token it passes until the resource has seen one"
                 }

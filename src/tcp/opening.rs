@@ -42,7 +42,7 @@ pub enum Failed {
     Refused(Stream, Refusal),
 }
 
-const LATE: &str = "what stands in front of the session did not come within header_timeout";
+const LATE: &str = "the PROXY header or the preface did not arrive within header_timeout";
 
 impl Opening {
     /// Reads it from a new connection, and adds the client's address to `who` as soon as a PROXY header tells
@@ -72,7 +72,9 @@ impl Opening {
             Some(tls) => match timeout_at(deadline, tls.accept(socket)).await {
                 Ok(accepted) => accepted.map_err(|error| Failed::Handshake(error.to_string()))?,
                 Err(_elapsed) => {
-                    return Err(Failed::Handshake("it did not end within header_timeout".into()));
+                    return Err(Failed::Handshake(
+                        "the handshake did not finish within header_timeout".into(),
+                    ));
                 }
             },
         };

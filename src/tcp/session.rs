@@ -217,7 +217,7 @@ impl<'a, 'k> Session<'a, 'k> {
                 Sent::Cut(cut) => return Err(Stop::Cut(cut)),
                 Sent::Broken(error) => {
                     // It may have sent the reason before it closed.
-                    tracing::debug!(%error, "the backend takes no more of a session");
+                    tracing::debug!(%error, "the rest of a session's data can't be sent to the backend");
                     self.outbox.clear();
                     self.up = Up::Refused;
                     return Ok(true);
@@ -311,18 +311,18 @@ impl<'a, 'k> Session<'a, 'k> {
             return Err(Stop::Cut(cut));
         }
         if let Cut::NotOwner = cut {
-            let why = "this instance ceased to be the owner".into();
+            let why = "this instance stopped being the owner".into();
             return Err(Stop::Broken(Reason::NotOwner, why));
         }
         (self.watch, self.was_cut) = (None, true);
         // It is logged now, and the backend's end is waited for.
         self.subject.refuse_cut(None, cut);
         if !self.outbox.is_empty() {
-            let why = "the backend had not taken all of what was read".into();
+            let why = "the backend had not yet accepted all of the client's data".into();
             return Err(Stop::Broken(Reason::StaleToken, why));
         }
         if self.down != Down::Open {
-            let why = "the backend had closed its side before".into();
+            let why = "the backend had already closed its side of the connection".into();
             return Err(Stop::Broken(Reason::StaleToken, why));
         }
         self.drop_client();
@@ -366,7 +366,7 @@ impl<'a, 'k> Session<'a, 'k> {
 
     fn finish(mut self) {
         if self.up == Up::Refused {
-            let why = "the backend took no more of it".into();
+            let why = "the backend stopped accepting the session's data".into();
             return self.end(Stop::Broken(Reason::UpstreamFailed, why));
         }
         self.conn.close();

@@ -158,7 +158,7 @@ fn place(reader: &mut Reader, places: &Places, tlv: Option<u8>, preface: Option<
         (None, Some(True)) => Some(TcpToken::Preface),
         (Some(_), Some(True)) => {
             let path = places.path("preface");
-            let message = format!("{path} stands beside proxy_tlv: it comes from one place");
+            let message = format!("{path} can't be used together with proxy_tlv; keep one of them");
             reader.problem(places.key("preface"), message);
             None
         }
@@ -188,7 +188,7 @@ impl RuleKeys {
             .filter(|fence| fence.value.token == TcpToken::Preface);
         if let (Some(_), Some(second)) = (by_preface.next(), by_preface.next()) {
             let message = format!(
-                "{}: a second fence takes its token from the preface, and a session has one; take it from a proxy_tlv",
+                "{}: a second fence takes its token from the preface, but a session has only one preface; take this token from a proxy_tlv",
                 self.places.path("fences")
             );
             reader.problem(second.at, message);
@@ -214,7 +214,7 @@ impl FenceKeys {
                 "resource and token come from the same TLV; give each its own, as 0xE0 and 0xE1"
             }
             (TcpResource::Tlv(_), TcpToken::Preface) | (TcpResource::Preface, TcpToken::Tlv(_)) => {
-                "one comes from a TLV and the other from the preface, which holds both; take both from one of them"
+                "resource and token come from different places; take both from TLVs, or both from the preface"
             }
             _ => {
                 let value = TcpFence {
@@ -262,8 +262,7 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
         // Nothing in front of a session tells which of several rules it could be for.
         let places = &second.terms.places;
         let message = format!(
-            "{} is a second rule, and nothing would ever fall under it: a listener of protocol: tcp has one; for several \
-             fences at once write fences, for other clients another listener",
+            "{} is a second rule, but a listener with protocol: tcp can have only one; to use several fences at once, list them under fences; for other clients, add another listener",
             places.name()
         );
         reader.problem(places.at, message);
@@ -292,7 +291,7 @@ fn accept_proxy(reader: &mut Reader, keys: &TcpKeys, reads_tlvs: bool) -> bool {
         }
         Some(false) if reads_tlvs => {
             let message = format!(
-                "{}: the rule reads a TLV, and that stands in a PROXY header; leave it out, or write true",
+                "{}: the rule reads a TLV, which needs a PROXY header; leave this key out, or write true",
                 places.path("accept_proxy")
             );
             reader.problem(places.key("accept_proxy"), message);
@@ -312,14 +311,14 @@ fn tlv(text: &str) -> Result<u8, String> {
     };
     match kind {
         Some(3) => Err(format!(
-            "{text:?} is the TLV of the header's checksum; own ones are 0xE0 to 0xEF"
+            "{text:?} is the TLV of the header's checksum; for your own TLVs, use 0xE0 to 0xEF"
         )),
         Some(4) => Err(format!(
-            "{text:?} is the TLV that means nothing; own ones are 0xE0 to 0xEF"
+            "{text:?} is the TLV for padding (NOOP); for your own TLVs, use 0xE0 to 0xEF"
         )),
         Some(kind @ 1..) => Ok(kind),
         Some(0) | None => Err(format!(
-            "{text:?} is not the kind of a TLV, from 0x01 to 0xFF; own ones are 0xE0 to 0xEF"
+            "{text:?} is not the kind of a TLV, from 0x01 to 0xFF; for your own TLVs, use 0xE0 to 0xEF"
         )),
     }
 }
@@ -327,7 +326,7 @@ fn tlv(text: &str) -> Result<u8, String> {
 fn resource_name(text: &str) -> Result<Box<str>, String> {
     if text.is_empty() || text.len() > NAME_BYTES_MAX || text.chars().any(char::is_control) {
         return Err(format!(
-            "{text:?} is not the name of a resource; it has 1 to {NAME_BYTES_MAX} bytes and no control characters"
+            "{text:?} is not the name of a resource; it must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
         ));
     }
     if text.contains(['{', '}']) {

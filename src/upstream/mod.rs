@@ -214,7 +214,7 @@ impl Conn {
                 Sent::All => return Ok(()),
                 Sent::Part => {}
                 Sent::Blocked => poll_fn(|cx| self.stream.poll_write_ready(cx)).await,
-                Sent::Cut(_) => return Err(io::Error::other("a newer holder has come")),
+                Sent::Cut(_) => return Err(io::Error::other("a newer holder has arrived")),
                 Sent::Broken(error) => return Err(error),
             }
         }
@@ -329,8 +329,12 @@ async fn connect(upstream: &Upstream) -> io::Result<Stream> {
         }
     };
     let connected = tokio::time::timeout(upstream.connect_timeout, attempt).await;
-    connected
-        .unwrap_or_else(|_elapsed| Err(io::Error::new(io::ErrorKind::TimedOut, "connect_timeout is over")))
+    connected.unwrap_or_else(|_elapsed| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "no connection within connect_timeout",
+        ))
+    })
 }
 
 async fn connect_to(upstream: &Upstream, address: SocketAddr) -> io::Result<Stream> {

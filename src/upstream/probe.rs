@@ -50,18 +50,18 @@ impl Amiss {
     pub fn unreachable(error: io::Error, secured: bool) -> Amiss {
         let advice = match error.kind() {
             io::ErrorKind::ConnectionRefused => {
-                "; nothing listens there: start the backend, or put upstream.url right"
+                "; nothing listens there: start the backend, or correct upstream.url"
             }
             io::ErrorKind::TimedOut if secured => {
-                "; is it a port for TLS? If so, put upstream.url right, or let the gate through to it"
+                "; is it a port for TLS? If so, correct upstream.url, or allow the connection in the firewall"
             }
             io::ErrorKind::TimedOut => {
-                "; nobody answers there within connect_timeout: put upstream.url right, or let the gate through to it"
+                "; nobody answers there within connect_timeout: correct upstream.url, or allow the connection in the firewall"
             }
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof if secured => {
-                "; is it a port for TLS, and a certificate of upstream.tls.ca_file for upstream.tls.server_name?"
+                "; is it a port for TLS, and is its certificate signed by upstream.tls.ca_file and valid for upstream.tls.server_name?"
             }
-            _ => "; put upstream.url right, or the way there",
+            _ => "; check upstream.url and the network path to the backend",
         };
         Amiss {
             problem: error.into(),
@@ -74,7 +74,7 @@ impl Amiss {
 fn is_socket(path: &Path) -> io::Result<()> {
     match path.metadata()?.file_type().is_socket() {
         true => Ok(()),
-        false => Err(io::Error::other("what stands there is no socket")),
+        false => Err(io::Error::other("the file at this path is not a socket")),
     }
 }
 

@@ -106,7 +106,7 @@ type Parsed<'a> = Result<Option<(Header<'a>, usize)>, Malformed>;
 
 fn binary(bytes: &[u8], max: usize) -> Parsed<'_> {
     if !starts_alike(bytes, SIGNATURE) {
-        return Err(Malformed("this is no PROXY header"));
+        return Err(Malformed("this is not a PROXY header"));
     }
     // Each byte is checked by itself, so that a wrong one is refused before the next has come.
     let Some(command) = bytes.get(12) else {
@@ -114,7 +114,7 @@ fn binary(bytes: &[u8], max: usize) -> Parsed<'_> {
     };
     if !matches!(command, 0x20 | 0x21) {
         return Err(Malformed(
-            "a PROXY header's version and command are 2 and LOCAL or PROXY",
+            "a PROXY header must have version 2, and the command LOCAL or PROXY",
         ));
     }
     let Some(family) = bytes.get(13).copied() else {
@@ -190,7 +190,8 @@ fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), Malformed> {
 }
 
 fn check_sum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), Malformed> {
-    let wanted = <[u8; 4]>::try_from(value).map_err(|_| Malformed("a checksum has four bytes"))?;
+    let wanted = <[u8; 4]>::try_from(value)
+        .map_err(|_| Malformed("a PROXY header's checksum must have four bytes"))?;
     let found = crc32c(whole[..at].iter().chain(&[0; 4]).chain(&whole[at + 4..]));
     match found == u32::from_be_bytes(wanted) {
         true => Ok(()),
@@ -221,17 +222,17 @@ fn split_tlv(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 fn line(bytes: &[u8]) -> Parsed<'_> {
     if !starts_alike(bytes, WORD) {
-        return Err(Malformed("this is no PROXY header"));
+        return Err(Malformed("this is not a PROXY header"));
     }
     let window = &bytes[..bytes.len().min(LINE_MAX)];
     let Some(end) = memchr::memchr(b'\n', window) else {
         return match bytes.len() < LINE_MAX {
             true => Ok(None),
-            false => Err(Malformed("a PROXY line has at most 107 bytes")),
+            false => Err(Malformed("a PROXY line is longer than 107 bytes")),
         };
     };
     const WRONG: Malformed =
-        Malformed("a PROXY line is not one of TCP4, TCP6 and UNKNOWN with its addresses");
+        Malformed("a PROXY line must have TCP4 or TCP6 with valid addresses, or UNKNOWN");
     let text = window[..end].strip_suffix(b"\r").ok_or(WRONG)?;
     let text = std::str::from_utf8(text).map_err(|_| WRONG)?;
     let addresses = match text.split(' ').collect::<Vec<_>>()[1..] {

@@ -315,7 +315,7 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
         "settle_after:",
         "must be a duration, and this is empty",
     );
-    assert_refused("version: 1", "version: 2", "it is 1");
+    assert_refused("version: 1", "version: 2", "it must be 1");
     assert_refused(
         "{ kind: file, path: ./data }",
         "file",
@@ -346,7 +346,11 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
         "commit_point: frist_byte",
         "did you mean \"first_byte\"?",
     );
-    assert_refused("kind: file", "kind: sqlite", "it is one of file, etcd, memory");
+    assert_refused(
+        "kind: file",
+        "kind: sqlite",
+        "it must be one of file, etcd, memory",
+    );
     assert_refused(
         "\"/{bucket}/{*key}\"",
         "\"{bucket}/{*key}\"",
@@ -410,8 +414,8 @@ fn a_token_comes_from_one_place_in_one_form() {
         assert_eq!(http(&config).rules.rules[0].fences[0].token.carrier, carrier);
     }
     for (to, words) in [
-        ("header: A, query: t", "query stands beside header"),
-        ("query: a, cookie: t", "cookie stands beside query"),
+        ("header: A, query: t", "query can't be used together with header"),
+        ("query: a, cookie: t", "cookie can't be used together with query"),
         ("pattern: '(x)'", "token lacks the key \"header\""),
         ("header: [A, a]", "a is there twice"),
         ("header: []", "empty list"),
@@ -512,10 +516,12 @@ fn a_rule_that_denies_compares_nothing() {
     assert_eq!(http(&config).rules.rules[0].action, Action::Deny);
     let both = problems(&small_with(fences, &format!("        action: deny\n{fences}")));
     assert!(
-        both.len() == 1 && both[0].contains("rules[0].resource says nothing beside action: deny"),
+        both.len() == 1 && both[0].contains("rules[0].resource has no effect with action: deny"),
         "{both:?}"
     );
-    assert!(problems(&small_with(fences, "        action: drop\n"))[0].contains("it is one of fence, deny"));
+    assert!(
+        problems(&small_with(fences, "        action: drop\n"))[0].contains("it must be one of fence, deny")
+    );
 }
 
 #[test]
@@ -594,7 +600,11 @@ fn paths_are_strict_unless_the_listener_says_otherwise() {
         paths(&small_with("protocol: http", "paths: lenient")),
         Paths::Lenient
     );
-    assert_refused("protocol: http", "paths: loose", "it is one of strict, lenient");
+    assert_refused(
+        "protocol: http",
+        "paths: loose",
+        "it must be one of strict, lenient",
+    );
 }
 
 #[test]
@@ -739,7 +749,7 @@ fn a_rule_has_fences_or_one_resource_and_not_both() {
     assert_eq!(http(&config).rules.rules[0].fences.len(), 2);
     let both = problems(&small_with(single, &format!("{single}{fences}")));
     assert!(
-        both.len() == 1 && both[0].contains("stands beside fences"),
+        both.len() == 1 && both[0].contains("can't be used together with fences"),
         "{both:?}"
     );
     let wrong = problems(&small_with(
@@ -989,7 +999,7 @@ fn explain_says_which_condition_does_not_hold_and_where_the_token_comes_from() {
         ),
         (
             &["POST", "/b?delete&Delete"],
-            "bulk: can't be told: a query field that the rule asks for was sent twice|refused (bad-request)",
+            "bulk: ambiguous: a query field that the rule asks for was sent twice|refused (bad-request)",
         ),
         (
             &["PUT", "http://x.docs.test/docs/1?t=5", "-H", "X-Kind: ab"],
@@ -1038,10 +1048,7 @@ fn explain_says_which_condition_does_not_hold_and_where_the_token_comes_from() {
     let (_, out, _) = lenient.explain(&["PUT", "/a//b", "-H", "Fencing-Token: 5"]);
     assert!(out.contains("bucket/a\n") && out.contains("compared"), "{out}");
     let (_, out, _) = lenient.explain(&["PUT", "/a%2Fb/c"]);
-    assert!(
-        out.contains("bucket: can't be told: whether the path is"),
-        "{out}"
-    );
+    assert!(out.contains("bucket: ambiguous: whether the path is"), "{out}");
 }
 
 #[test]
@@ -1071,7 +1078,7 @@ fn explain_says_what_serve_refuses_before_any_rule() {
             "PUT",
             "/b/k",
             &["Content_Length: 1"],
-            "(bad-request)|400|another sign",
+            "(bad-request)|400|another character",
         ),
         ("PUT", "/b/k", &["Expect: foo"], "(bad-request)|417"),
         ("PUT", "/b/k", &["Connection: authorization"], "(bad-request)|400"),
@@ -1414,7 +1421,7 @@ fn what_is_wrong_with_a_redis_listener_is_said() {
         (
             "action: deny",
             "action: deny, missing: pass",
-            "says nothing beside action: deny",
+            "has no effect with action: deny",
         ),
         (
             "settle_after: 5s",
@@ -1494,7 +1501,7 @@ fn what_is_wrong_with_a_store_in_etcd_is_told_with_what_would_be_right() {
         (&format!("{member}, path: ./data"), "store.path is for kind: file"),
         (
             &format!("{member}, prefix: fencegate"),
-            "starts and ends with a slash",
+            "must start and end with a slash",
         ),
         (&format!("{member}, owner_ttl: 1500ms"), "whole seconds"),
         (&format!("{member}, owner_ttl: 1s"), "2 to 3600"),

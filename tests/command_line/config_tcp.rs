@@ -173,15 +173,15 @@ fn what_could_not_be_meant_is_refused() {
         ),
         (
             "resource: { proxy_tlv: 0xE0 }, token: { preface: true }",
-            "take both from one of them",
+            "take both from TLVs, or both from the preface",
         ),
         (
             "resource: { preface: true }, token: { proxy_tlv: 0xE0 }",
-            "take both from one of them",
+            "take both from TLVs, or both from the preface",
         ),
         (
             "resource: { proxy_tlv: 0xE0, preface: true }, token: { proxy_tlv: 0xE1 }",
-            "it comes from one place",
+            "together with proxy_tlv; keep one of them",
         ),
         (
             "resource: { proxy_tlv: 0x100 }, token: { proxy_tlv: 0xE1 }",
@@ -212,7 +212,7 @@ fn what_could_not_be_meant_is_refused() {
         ("resource: [a], token: { preface: true }", "must be a name"),
         (
             "fences: [{ resource: a, token: { preface: true } }, { resource: b, token: { preface: true } }]",
-            "a session has one",
+            "a session has only one preface",
         ),
         ("missing: pass", "names nothing to fence"),
     ] {
@@ -222,7 +222,7 @@ fn what_could_not_be_meant_is_refused() {
     let second = "      - { name: s, resource: a, token: { proxy_tlv: 0xE1 } }\n";
     let found = parse(&(SMALL.to_owned() + second)).unwrap_err();
     assert!(
-        found.len() == 1 && found[0].contains("nothing would ever fall under it"),
+        found.len() == 1 && found[0].contains("protocol: tcp can have only one"),
         "{found:?}"
     );
     let none = SMALL.split_once("    rules:").unwrap().0;

@@ -340,7 +340,7 @@ fn the_admin_token_is_shown_nowhere() {
     ask("GET", "/metrics")
         .field("Authorization", "Bearer a-wrong-guess")
         .send(gate.admin);
-    gate.wait_for_log("without its token");
+    gate.wait_for_log("did not have the right token");
     printed += &gate.log();
     std::fs::write(folder.path().join("token"), format!("{TOKEN} and {TOKEN}")).unwrap();
     let config = gate.folder.path().join("fencegate.yaml");

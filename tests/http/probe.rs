@@ -25,7 +25,7 @@ fn assert_warned(gate: &Gate, words: &[&str]) {
 /// Asserts that the check has found the backend and no problem.
 #[track_caller]
 fn assert_found(gate: &Gate) {
-    gate.wait_for_log("the backend is there");
+    gate.wait_for_log("the backend is reachable");
     assert!(!gate.log().contains("can't be used"), "{}", gate.log());
 }
 

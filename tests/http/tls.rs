@@ -598,7 +598,7 @@ fn a_pair_that_does_not_fit_keeps_the_old_one_and_shows_in_the_metrics() {
         0.0
     );
     assert_eq!(shown(&gate, &client), before);
-    gate.wait_for_log("not that of the certificate");
+    gate.wait_for_log("does not belong to the certificate");
     std::fs::write(pki.path("server.key"), key).unwrap();
     gate::wait_until("the successful reload", || {
         gate.metric("fencegate_tls_last_reload_successful", &["store"]) == 1.0

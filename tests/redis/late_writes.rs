@@ -715,9 +715,9 @@ fn explain_asks_the_server_which_keys_a_command_touches() {
     );
     says(&explain(&["PING"]), &["passes"]);
     says(&explain(&["GET", "x"]), &["no write", "passes"]);
-    says(&explain(&["FENCE", "3"]), &["the gate's own"]);
+    says(&explain(&["FENCE", "3"]), &["handled by the gate"]);
     says(&explain(&["MULTI"]), &["begins a transaction"]);
-    says(&explain(&["PSYNC", "?", "-1"]), &["a read of everything"]);
+    says(&explain(&["PSYNC", "?", "-1"]), &["reads all keys"]);
 }
 
 // ---- real clients

@@ -216,7 +216,7 @@ fn an_operators_word_is_taken_where_there_is_something_to_adopt() {
     let etcd = Etcd::one();
     let (folder, shared) = (ConfiguredStore::new(), etcd_store(&etcd));
     let (text, code) = folder.run_refused(&["adopt", "--reason", "restored"]);
-    assert!(text.contains("only a store in etcd is adopted"), "{text}");
+    assert!(text.contains("only a store in etcd can be adopted"), "{text}");
     assert_eq!(code, 2);
     let (text, code) = shared.run_refused(&["adopt", "--reason", "restored"]);
     assert!(text.contains("there is nothing to adopt"), "{text}");

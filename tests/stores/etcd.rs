@@ -335,7 +335,7 @@ fn an_unreadable_mark_or_another_format_stops_the_instance_and_names_the_key() {
     assert!(error.contains("marker"), "{error}");
     control.delete(&format!("{PREFIX}marker"));
     let error = Instance::start(settings(etcd.endpoints())).fatal();
-    assert!(error.contains("is missing beside"), "{error}");
+    assert!(error.contains("is missing, although"), "{error}");
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn marks_without_a_marker_are_no_new_prefix() {
         r#"{"format":1,"token":"5","token_format":"integer","raised_at_ms":0}"#,
     );
     let error = Instance::start(settings(etcd.endpoints())).fatal();
-    assert!(error.contains("is missing beside"), "{error}");
+    assert!(error.contains("is missing, although"), "{error}");
 }
 
 #[test]

@@ -343,7 +343,7 @@ fn explain_says_what_becomes_of_a_session() {
     let (code, text) = explain(&["--listener", "anything", "PUT", "/a"]);
     assert!(code == Some(2) && text.contains("no method"), "{text}");
     let (code, text) = explain(&["PUT", "/a"]);
-    assert!(code == Some(2) && text.contains("one of raw TCP"), "{text}");
+    assert!(code == Some(2) && text.contains("uses raw TCP"), "{text}");
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn bytes_that_the_backend_had_not_taken_are_not_sent_after_a_cut() {
         stuck = if old.write(&piece).is_ok() { 0 } else { stuck + 1 };
     }
     let new = session(&gate, "a", 2, b"new");
-    gate.wait_for_log("had not taken all of what was read");
+    gate.wait_for_log("had not yet accepted all of the client's data");
     backend.release();
     // The backend must see a reset. After a normal end, the cut stream would look complete.
     backend.wait_for_end(0, End::Reset);
@@ -363,7 +363,7 @@ fn a_header_that_does_not_come_in_time_is_reset() {
             .listener("limits: { header_timeout: 200ms }")
             .start(backend.port);
         is_reset(&mut open(&gate, bytes));
-        gate.wait_for_log("did not come within header_timeout");
+        gate.wait_for_log("did not arrive within header_timeout");
         assert_eq!(backend.came().len(), 0);
     }
 }
@@ -761,7 +761,7 @@ fn a_backend_that_can_not_be_reached_is_a_reset_and_leaves_nothing() {
     };
     let mut gate = tcp(BY_TLV).start(port);
     is_reset(&mut session(&gate, "a", 1, b"x"));
-    gate.wait_for_log("the backend can't be connected");
+    gate.wait_for_log("the gate can't connect to the backend");
     assert_eq!(gate.stop(), Some(0));
 }
 

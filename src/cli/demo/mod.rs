@@ -128,7 +128,7 @@ async fn play(args: &DemoArgs, folder: &Path) -> Result<Servers, Failed> {
         print(&format!("   {title}\n      {ending}"));
     }
     explain(&format!(
-        "All of this was checked while it was told; what is stored was checked in the store itself. It took {:.1} s.",
+        "The demo checked every step above, and read the stored data from the store itself. It took {:.1} s.",
         begin.elapsed().as_secs_f64()
     ));
     if let Some((gate, _)) = &gate {
@@ -153,10 +153,10 @@ fn introduce(store: &Server) {
 }
 
 fn introduce_gate(gate: &Server) {
-    heading("Now fencegate stands before the same store, which knows nothing of it.");
+    heading("Now fencegate runs in front of the same store, which doesn't know about it.");
     explain(&format!(
         "`fencegate serve` runs as process {}, at {}. For each bucket it keeps the highest token that it has seen. The workers send theirs \
-         as the header Fencing-Token, now as before.",
+         as the header Fencing-Token, as they did before.",
         gate.process.id().unwrap_or_default(),
         gate.address,
     ));

@@ -53,7 +53,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
         &format!("has the lock, its number is {number}, and works on its report"),
     );
     old.signal(libc::SIGSTOP)?;
-    step("--", "A's machine stands still: the lock's lease runs out.");
+    step("--", "A's machine freezes: the lock's lease runs out.");
     let mut new = Job::start(folder, gate, clients, "B").await?;
     step(
         "B",

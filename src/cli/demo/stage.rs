@@ -91,7 +91,7 @@ impl Worker {
         match line.strip_prefix(word) {
             Some(rest) => Ok(rest.trim().to_owned()),
             None => Err(Failed::now(format!(
-                "worker {} should tell its step {word:?}, and told {line:?}",
+                "worker {} should report the step {word:?}, but reported {line:?}",
                 self.booking.0
             ))),
         }

@@ -310,7 +310,7 @@ pub fn claim(claim: &str, holds: bool, found: &dyn Debug) -> Result<(), Failed> 
     match holds {
         true => Ok(()),
         false => Err(Failed::now(format!(
-            "this did not come out as told: {claim}\n  found: {found:?}"
+            "a check of the demo failed: {claim}\n  found: {found:?}"
         ))),
     }
 }

@@ -133,7 +133,7 @@ fn step(old: Token, new: Token) -> u64 {
 }
 
 fn format_named(name: &str) -> Result<TokenFormat, &'static str> {
-    TokenFormat::named(name).ok_or("it is integer, hex or pair")
+    TokenFormat::named(name).ok_or("use integer, hex or pair")
 }
 
 #[cfg(test)]

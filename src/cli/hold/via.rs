@@ -295,7 +295,7 @@ impl Port {
                 Ok(false) => return true,
                 Err(_) => {
                     self.warn_once(
-                        "the gate broke a connection; it may have refused a write, or not have got all of it",
+                        "the gate broke a connection; it may have refused a write, or received only a part of it",
                     );
                     return true;
                 }

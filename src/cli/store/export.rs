@@ -240,7 +240,7 @@ fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), String> {
     }
     let last = contents.marks.last_key_value();
     if last.is_some_and(|(last, _)| *last >= line.resource) {
-        return Err("the marks are not sorted by the bytes of their names, each once".into());
+        return Err("the marks are not sorted by the bytes of their names, or a name appears twice".into());
     }
     let mark = mark(&line.token, &line.format, line.raised_at_ms)?;
     contents.marks.insert(line.resource, mark);
@@ -268,7 +268,7 @@ fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), String> {
 /// Reads a token, which must be written exactly as fencegate writes it.
 fn mark(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, String> {
     let format = TokenFormat::named(format)
-        .ok_or_else(|| format!("the token format {format:?} is unknown; it is integer, hex or pair"))?;
+        .ok_or_else(|| format!("the token format {format:?} is unknown; it must be integer, hex or pair"))?;
     match format.parse(token.as_bytes()) {
         Ok(read) if format.show(read).to_string() == token => Ok(Mark {
             token: read,

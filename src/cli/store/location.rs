@@ -100,7 +100,7 @@ impl Location {
         match self {
             Location::Etcd(settings) => Ok(format!("{self}: {}", etcd::adopt(settings, reason)?)),
             Location::File(_) => Err(Failed::wrong(
-                "only a store in etcd is adopted; a folder keeps no history beside its marks",
+                "only a store in etcd can be adopted, and this store is a folder",
             )),
         }
     }

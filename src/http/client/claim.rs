@@ -24,7 +24,9 @@ pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, 
     };
     let method = std::str::from_utf8(claim.value.trim_ascii()).unwrap_or_default();
     if claims.next().is_some() || !is_field_name(method) || !head.framing.is_empty() {
-        return Err("a claim is a HEAD without a body, and Fencegate-Claim names one method, as PUT");
+        return Err(
+            "a claim must be a HEAD request without a body, and Fencegate-Claim must name one method, as PUT",
+        );
     }
     Ok(Some(method))
 }

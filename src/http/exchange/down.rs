@@ -137,7 +137,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.side.begin(&head, true);
             Progress::Switched
         } else {
-            return Err("the backend switched protocols unasked");
+            return Err("the backend switched protocols, but the request did not ask for that");
         };
         Ok(())
     }
@@ -220,7 +220,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.answer_moved_at = Instant::now();
             return self.read_answer();
         }
-        Err(self.backend_gone("the backend closed the connection before its answer was whole"))
+        Err(self.backend_gone("the backend closed the connection before its answer was complete"))
     }
 
     /// No more of the answer will come. If an idle connection was closed without a word, a read is sent

@@ -64,7 +64,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         {
             return Err(Failure::Unsent(flight));
         }
-        tracing::debug!(%error, "the backend takes no more of the request");
+        tracing::debug!(%error, "the rest of the request can't be sent to the backend");
         self.stop_sending = true;
         Ok(true)
     }

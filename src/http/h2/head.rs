@@ -101,7 +101,7 @@ fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), Answer> {
             continue;
         }
         if is_of_the_connection(name) {
-            return Err(bad("HTTP/2 has no place for fields of the connection"));
+            return Err(bad("HTTP/2 does not allow connection-specific header fields"));
         }
         field(out, name.as_str(), value.as_bytes());
     }
@@ -219,7 +219,11 @@ mod tests {
     #[test]
     fn fields_of_a_connection_and_other_schemes_are_refused() {
         let request = Request::get("http://a.test/r").header("transfer-encoding", "chunked");
-        assert!(written(request, true).unwrap_err().contains("no place"));
+        assert!(
+            written(request, true)
+                .unwrap_err()
+                .contains("connection-specific")
+        );
         let request = Request::get("ftp://a.test/r");
         assert!(written(request, true).unwrap_err().contains(":scheme"));
     }

@@ -104,7 +104,7 @@ impl TokenKeys {
             .filter(|name| places.has(name));
         if let (Some(first), Some(second)) = (written.next(), written.next()) {
             let message = format!(
-                "{} stands beside {first}: a token comes from one place; for one of two header fields write \
+                "{} can't be used together with {first}: a token comes from one place; to accept either of two header fields, write \
                  header: [A, B]",
                 places.path(second)
             );

@@ -40,7 +40,7 @@ fn method(text: &str) -> Result<Box<str>, String> {
     }
     if text.contains('*') {
         return Err(format!(
-            "{text:?} is not a method that clients send, and * is no placeholder here: list the methods, or \
+            "{text:?} is not a method that clients send, and * is not a wildcard here: list the methods, or \
              leave out methods, so that the rule takes all writes"
         ));
     }

@@ -200,8 +200,8 @@ impl Cluster {
             Err(Failure::LoginOver) => {
                 self.members[at].client.lock().take();
                 Err(Failure::Denied(match self.settings.login {
-                    Some(_) => "it does not take the login that it has just given".to_owned(),
-                    None => "it wants a user; set store.username and store.password_file".to_owned(),
+                    Some(_) => "etcd refuses the login token that it has just issued".to_owned(),
+                    None => "a login is required; set store.username and store.password_file".to_owned(),
                 }))
             }
             answer => answer,

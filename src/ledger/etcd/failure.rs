@@ -18,7 +18,7 @@ pub(super) enum Failure {
     #[error("etcd's database is over its quota; compact and defragment it, then disarm the alarm NOSPACE")]
     NoSpace,
     /// The server has too much to do. Try again later.
-    #[error("etcd has too many requests to do")]
+    #[error("etcd is overloaded with too many requests")]
     Busy,
     /// The transaction has more operations than the server takes.
     #[error("etcd takes too few operations in one transaction; --max-txn-ops must be 4 at least")]

@@ -46,12 +46,12 @@ impl History {
     pub(super) fn allows(before: Option<Origin>, answer: Origin) -> Result<(), String> {
         match before {
             Some(known) if known.cluster != answer.cluster => Err(format!(
-                "it is cluster {}, and {} is known",
+                "the answer came from cluster {}, but cluster {} was expected",
                 shown_cluster(answer.cluster),
                 shown_cluster(known.cluster)
             )),
             Some(known) if known.revision > answer.revision => Err(format!(
-                "it has revision {}, and {} is known already: an older copy was restored",
+                "it has revision {}, but revision {} was seen before: an older copy was restored",
                 answer.revision, known.revision
             )),
             Some(_) | None => Ok(()),

@@ -246,7 +246,7 @@ struct Ending<'t>(&'t Tenure);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {
-        self.0.end("the tenure is over");
+        self.0.end("this instance's ownership has ended");
     }
 }
 

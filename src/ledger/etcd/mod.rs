@@ -92,7 +92,7 @@ pub enum OpenError {
         found: u64,
     },
     /// A key is gone.
-    #[error("etcd: the key {key:?} is missing beside {beside:?}; {WAY_OUT}")]
+    #[error("etcd: the key {key:?} is missing, although {beside:?} exists; {WAY_OUT}")]
     Incomplete {
         /// The missing key.
         key: String,
@@ -226,7 +226,7 @@ fn spawn<F: Future<Output = ()>>(
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
-        .map_err(|error| OpenError::Failed(format!("the system gives no thread for the store: {error}")))
+        .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
 
 fn new_runtime() -> Result<Runtime, OpenError> {

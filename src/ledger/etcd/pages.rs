@@ -82,7 +82,7 @@ fn stored(keys: &Keys, kv: &KeyValue) -> Result<Stored, OpenError> {
     };
     let name = keys
         .name(kv.key())
-        .ok_or_else(|| unreadable("it is no mark's key"))?;
+        .ok_or_else(|| unreadable("it is not the key of a mark"))?;
     let name = std::str::from_utf8(name).map_err(|_| unreadable("the resource's name is not UTF-8"))?;
     Ok(Stored {
         name: name.to_owned(),

@@ -140,7 +140,7 @@ fn judge(
             tracing::warn!(
                 cluster = values::shown_cluster(origin.cluster),
                 revision = origin.revision,
-                "an operator has adopted the prefix: its history begins anew"
+                "an operator has adopted the prefix: a new history starts here"
             );
             history.begin_again(origin);
         }

@@ -263,7 +263,7 @@ fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Flaw> {
         .ok_or_else(|| Flaw::Unreadable(format!("the token format {format:?} is unknown")))?;
     let token: Token = format
         .parse(token.as_bytes())
-        .map_err(|_| Flaw::Unreadable(format!("{token:?} is no {} token", format.as_str())))?;
+        .map_err(|_| Flaw::Unreadable(format!("{token:?} is not a valid {} token", format.as_str())))?;
     Ok(Mark {
         token,
         format,

@@ -437,7 +437,7 @@ fn is_record_of(pending: &Pending, entry: &KeyValue) -> bool {
     pending.record().is_some_and(|record| record == entry.value())
 }
 
-const NOT_THE_OWNER: &str = "another instance owns the store, or none";
+const NOT_THE_OWNER: &str = "another instance owns the store, or it has no owner";
 /// How often in a row a transaction may be refused before its changes go back to their callers.
 const ROUNDS_MAX: usize = 12;
 /// The longest time that a stop waits for an etcd that doesn't answer.

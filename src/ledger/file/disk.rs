@@ -114,7 +114,7 @@ impl Disk {
     pub(super) fn title(&self) -> Result<Title, Trouble> {
         let len = self
             .metadata()
-            .map_err(|e| Trouble::from_read("ask its size", &e))?
+            .map_err(|e| Trouble::from_read("read its size", &e))?
             .len();
         // If the file had our page alone, the embedded store would take it for a new, empty store.
         if len <= PAGE as u64 {

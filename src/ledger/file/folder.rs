@@ -140,7 +140,7 @@ fn holds_marks(file: &Path, used_before: bool) -> Result<bool, OpenError> {
         Ok(metadata) if metadata.len() > 0 => return Ok(true),
         Ok(_) => "empty",
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Err(Trouble::from_read("look at it", &error).at(file));
+            return Err(Trouble::from_read("read its metadata", &error).at(file));
         }
         Err(_) if used_before => "missing",
         Err(_) => return Ok(false),
@@ -163,15 +163,15 @@ fn fixed(path: &Path) -> PathBuf {
 /// Checks that the open file is the one at the path. A file that can't be looked at is taken for another one.
 fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), Trouble> {
     let what = match (open, fs::metadata(path)) {
-        (Err(error), _) => format!("the open file can't be looked at: {error}"),
+        (Err(error), _) => format!("the metadata of the open file can't be read: {error}"),
         (Ok(open), _) if open.nlink() == 0 => "the open file was removed".into(),
         (Ok(open), Ok(found)) if (open.dev(), open.ino()) == (found.dev(), found.ino()) => return Ok(()),
-        (Ok(_), Ok(_)) => "there is another file than the open one".into(),
+        (Ok(_), Ok(_)) => "another file has replaced the open file".into(),
         (Ok(_), Err(error)) => format!("the open file is not found there any more: {error}"),
     };
     let folder = path.parent().unwrap_or(path);
     Err(Trouble::Displaced(format!(
-        "{}: {what}; the folder {} was removed, renamed or replaced under this running instance, or the file in it",
+        "{}: {what}; the folder {} or the file in it was removed, renamed or replaced while this instance was running",
         path.display(),
         folder.display()
     )))

@@ -31,7 +31,7 @@ type Page = Box<[u8; PAGE]>;
 
 impl Overlay {
     pub(super) fn over(disk: Disk) -> Result<Overlay, Trouble> {
-        let len = disk.len().map_err(|e| Trouble::from_read("ask its size", &e))?;
+        let len = disk.len().map_err(|e| Trouble::from_read("read its size", &e))?;
         let changes = Mutex::new(Changes {
             len,
             kept: len,

@@ -46,7 +46,7 @@ pub enum OpenError {
         found: u32,
     },
     /// There is no room to write the marker of this run.
-    #[error("{}: no room on the device ({what}); make some and start again", .file.display())]
+    #[error("{}: no room on the device ({what}); free some space and start again", .file.display())]
     Full {
         /// The store's file or folder.
         file: PathBuf,

@@ -100,9 +100,10 @@ impl Contents {
         let not_after = expiry(&chain[0]).map_err(|what| self.unfit("cert_file", what))?;
         match CertifiedKey::from_der(chain.clone(), key.clone_key(), provider) {
             Ok(_) => Ok((chain, key, not_after)),
-            Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-                Err(self.unfit("key_file", "the key is not that of the certificate in cert_file"))
-            }
+            Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err(self.unfit(
+                "key_file",
+                "the key does not belong to the certificate in cert_file",
+            )),
             Err(error) => Err(self.unfit("key_file", format!("the key can't be used: {error}"))),
         }
     }
@@ -155,7 +156,7 @@ pub fn system_authorities() -> Result<RootCertStore, Unfit> {
     Err(Unfit {
         key: "ca_file",
         what: format!(
-            "this machine has no certificates of authorities{why}, so no backend could be trusted; install them \
+            "this machine has no CA certificates{why}, so no backend could be trusted; install them \
              (Debian: ca-certificates), or name a ca_file"
         ),
     })

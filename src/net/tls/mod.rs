@@ -195,7 +195,7 @@ fn server_name(name: &str) -> Result<ServerName<'static>, Unfit> {
     }
     ServerName::try_from(name.to_owned()).map_err(|_| Unfit {
         key: "server_name",
-        what: format!("{name:?} is neither a name in DNS nor an address, and no certificate can be for it"),
+        what: format!("{name:?} is neither a DNS name nor an IP address, so no certificate can match it"),
     })
 }
 

@@ -381,7 +381,7 @@ fn what_is_wrong_with_a_file_is_said_of_its_key() {
     );
     let mismatch = load(&|files| files.key = folder.at("other.pem"));
     assert!(
-        mismatch.key == "key_file" && mismatch.what.contains("not that of"),
+        mismatch.key == "key_file" && mismatch.what.contains("does not belong to"),
         "{mismatch}"
     );
     let noise = load(&|files| files.key = folder.at("noise"));

@@ -39,7 +39,7 @@ impl Style {
 
     /// The line that reports why the log goes on in a file that was moved away.
     pub fn not_opened(self, error: &str) -> String {
-        let what = "log.file can't be opened again; lines go on into the old file";
+        let what = "log.file can't be opened again; fencegate keeps writing to the old file";
         self.warning(what, "error", Value::Text(error))
     }
 

@@ -133,7 +133,7 @@ impl<'a> Session<'a> {
         let leaves_monitor = matches!(command, Some(ConnectionCommand::Quit | ConnectionCommand::Reset));
         if self.server.state.is_monitor && !leaves_monitor {
             return Err(NotSent::Error(
-                "ERR a connection that monitors takes QUIT and RESET only".into(),
+                "ERR only QUIT and RESET are allowed after MONITOR".into(),
             ));
         }
         match command {
@@ -194,7 +194,7 @@ impl<'a> Session<'a> {
                 None => return Ok(Fate::Postponed),
                 Some(true) if command.may_grow() => return Ok(Fate::NeedsMore),
                 Some(true) => {
-                    let detail = "its keys do not come within 16 MiB; split it";
+                    let detail = "the command's keys are not all within its first 16 MiB; split it";
                     self.refuse(&ErrorReply::new(Reason::BadRequest, detail));
                 }
                 Some(false) => {

@@ -81,7 +81,7 @@ impl<'a> Session<'a> {
         self.profile.identity.clear();
         let shown: String = text.escape_ascii().map(char::from).take(60).collect();
         let detail = format!(
-            "{shown:?} is or has no token that a rule of this listener reads; the connection has none now"
+            "{shown:?} contains no token that a rule of this listener reads; the connection now has no token"
         );
         ErrorReply::new(Reason::MalformedToken, detail)
     }

@@ -157,7 +157,7 @@ impl<'a> Session<'a> {
                     info,
                     listener = &*self.gate.listener.name,
                     reason = reason.as_str(),
-                    "a connection is given up with its commands"
+                    "a connection is reset, and its unfinished commands get no reply"
                 );
                 self.client.stream.reset();
             }
@@ -236,7 +236,7 @@ impl<'a> Session<'a> {
             }
             Some(Sent::Cut(cut)) => self.cut_next(cut),
             Some(Sent::Broken(error)) => {
-                tracing::debug!(%error, "the backend takes no more");
+                tracing::debug!(%error, "no more commands can be sent to the backend");
                 // It may have sent replies before that, so reading goes on until the end.
                 self.server.drop_requests();
                 self.is_ending = true;

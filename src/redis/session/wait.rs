@@ -192,7 +192,7 @@ impl Session<'_> {
         let Some(Some(id)) = self.server.state.client_id else {
             paced!(
                 info,
-                "a blocking command can't be ended: the backend does not tell the connection's number"
+                "a blocking command can't be ended: the backend does not report the connection's client ID"
             );
             return Err(End::Lost(Reason::UpstreamFailed));
         };

@@ -149,8 +149,8 @@ impl RedisRules {
     fn judge_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> Result<(), Denial> {
         match self.taker(act, key, &mut notes.captured) {
             Some(rule) => self.claim(rule, act, key, notes),
-            None if key.write => self.unmatched(true, "no rule takes one of the keys that it writes", notes),
-            None => self.unmatched(false, "no rule takes one of the keys that it reads", notes),
+            None if key.write => self.unmatched(true, "the command writes a key that no rule matches", notes),
+            None => self.unmatched(false, "the command reads a key that no rule matches", notes),
         }
     }
 
@@ -169,11 +169,12 @@ impl RedisRules {
         match self.rules.iter().find(takes) {
             Some(rule) => self.claim(rule, act, key, notes),
             None if act.undeclared => {
-                let detail = "its keys are unknown, and no rule takes such commands";
+                let detail = "the command's keys are unknown, and no rule matches such commands";
                 self.unmatched(true, detail, notes)
             }
             None => {
-                let detail = "it writes without naming a key, and no rule takes it by its name";
+                let detail =
+                    "the command writes without naming a key, and no rule matches the command's name";
                 self.unmatched(true, detail, notes)
             }
         }

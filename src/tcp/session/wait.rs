@@ -154,7 +154,7 @@ impl Session<'_, '_> {
                 Ok(())
             }
             Late::Idle => {
-                let why = "nothing moved within idle_timeout".into();
+                let why = "neither side sent data within idle_timeout".into();
                 Err(Stop::Broken(Reason::UpstreamTimeout, why))
             }
             // As if the client had ended its side: it still gets what the backend sends.

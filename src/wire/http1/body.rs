@@ -52,7 +52,7 @@ pub enum BodyError {
     #[error("the trailer section is too long")]
     TrailersTooLong,
     /// The connection ended before the body did.
-    #[error("the body was broken off")]
+    #[error("the body ended before it was complete")]
     BrokenOff,
 }
 
@@ -188,7 +188,7 @@ impl BodyReader {
             (State::Size { digits, size }, _) if let Some(digit) = char::from(byte).to_digit(16) => {
                 // Smaller than 2^59 before this digit: smaller than 2^63 with it.
                 if digits == 16 || size >> 59 != 0 {
-                    return Err(BodyError::Chunk("too large a size"));
+                    return Err(BodyError::Chunk("the size is too large"));
                 }
                 Ok(State::Size {
                     digits: digits + 1,
@@ -215,7 +215,7 @@ impl BodyReader {
     fn extension_byte(&mut self, size: u64, bytes: u32) -> Result<State, BodyError> {
         self.extension_bytes += 1;
         if bytes == EXTENSION_MAX || self.extension_bytes > EXTENSIONS_MAX {
-            return Err(BodyError::Chunk("too long an extension"));
+            return Err(BodyError::Chunk("an extension is too long"));
         }
         Ok(State::Extension {
             size,
@@ -270,7 +270,7 @@ pub fn check_trailers(section: &[u8]) -> Result<(), BodyError> {
         return Err(BodyError::Trailer("a bare LF"));
     }
     match fields.iter().any(|field| is_forbidden_in_trailers(field.name)) {
-        true => Err(BodyError::Trailer("a field that must stand in the head")),
+        true => Err(BodyError::Trailer("a field that is only allowed as a header")),
         false => Ok(()),
     }
 }

@@ -158,7 +158,9 @@ impl<'b> Found<'b> {
             }
             (Kind::TransferEncoding, _) => self.take_coding(value, version)?,
             (Kind::Disguised, Side::Request) => {
-                return Err(bad("a framing field's name with another sign for its -"));
+                return Err(bad(
+                    "a field name looks like Content-Length or Transfer-Encoding, with another character in place of the -",
+                ));
             }
             (Kind::Connection, _) => {
                 self.take_connection(value)?;
@@ -203,7 +205,7 @@ impl<'b> Found<'b> {
             } else if name.eq_ignore_ascii_case("keep-alive") {
                 self.keep_alive = true;
             } else if must_go_on(name) {
-                return Err(bad("the Connection field names a field that must go on"));
+                return Err(bad("the Connection field names a field that must be forwarded"));
             } else if self.named.len() == NAMED_MAX {
                 return Err(bad("the Connection field names too many fields"));
             } else {

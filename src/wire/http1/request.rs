@@ -100,7 +100,7 @@ fn token_error(raw: &[u8], error: httparse::Error) -> HeadError {
     use httparse::Error;
     let (status, detail) = match error {
         Error::TooManyHeaders => (431, "too many fields"),
-        Error::Version if names_other_version(raw) => (505, "only HTTP/1.0 and HTTP/1.1 are spoken here"),
+        Error::Version if names_other_version(raw) => (505, "only HTTP/1.0 and HTTP/1.1 are supported"),
         Error::Version | Error::Token | Error::Status => (400, "the request line is malformed"),
         Error::NewLine => (400, "a CR without its LF"),
         Error::HeaderName => (400, "a field's name is malformed, followed by space, or folded"),

@@ -135,7 +135,7 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
         ),
         (of(&["x"]), 1, "column 1"),
         (of(&[FIRST, B, A]), 3, "not sorted by the bytes"),
-        (of(&[FIRST, A, A]), 3, "each once"),
+        (of(&[FIRST, A, A]), 3, "a name appears twice"),
         (of(&[FIRST, RESET, A]), 3, "marks come first"),
         (of(&[FIRST, RESET, RESET]), 3, "not sorted by their sequence"),
         (of(&[FIRST, A, FIRST]), 3, "a second export"),
