@@ -1,18 +1,13 @@
 //! Measures how many raises a second become durable in a real etcd, first one by one and then all at once:
 //! `cargo bench --bench etcd`.
 
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "other users of this module need the rest"
-)]
-#[path = "../tests/harness/etcd/mod.rs"]
-mod etcd;
+#[path = "../tests/harness/mod.rs"]
+mod harness;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use etcd::{Etcd, Instance, raise, settings};
+use harness::etcd::{Etcd, Instance, raise, settings};
 
 fn main() {
     let etcd = Etcd::one();
