@@ -35,6 +35,61 @@ fn the_readmes_steps_protect_a_folder_and_run_a_job_under_a_lock() {
 }
 
 #[test]
+fn the_commands_of_the_other_pages_work_with_the_readmes_gate() {
+    let (apache, etcd) = (Apache::start(), Etcd::one());
+    let mut steps = Steps::new(&[section(&page("README.md"), "## Protect your own store")]);
+    let block = |name: &str, start: &str| {
+        let mut all = blocks(&page(&format!("docs/{name}.md"))).into_iter();
+        all.find(|block| block.text.starts_with(start)).expect(start).text
+    };
+    fs::write(
+        steps.folder.path().join("nightly.sh"),
+        format!("#!/bin/sh\n{}\n", block("hold", "curl")),
+    )
+    .unwrap();
+    let lines = [
+        "chmod +x nightly.sh; echo sums > report.csv; cp fence.yaml new.yaml".to_owned(),
+        "curl -X MKCOL http://127.0.0.1:9000/reports/".to_owned(),
+        block("hold", "fencegate hold --lock etcd"),
+        block("http", "curl -I"),
+        block("events", "curl") + " --max-time 2 | cat # prints: ownership",
+        block("operating", "fencegate check") + " # prints: nothing differs",
+        block("getting-started", "fencegate explain") + " # prints: 34",
+        block("troubleshooting", "fencegate explain") + " # prints: folder/scratch\n",
+    ];
+    let bind = Regex::new(r#"bind: "(.*?)""#).unwrap();
+    let binds: Vec<_> = bind.captures_iter(&steps.config).collect();
+    steps.script += &lines
+        .join("\n")
+        .replace("127.0.0.1:8080", &binds[0][1])
+        .replace("127.0.0.1:9901", &binds[1][1]);
+    let lock = etcd.endpoint(0).replace("http://", "etcd://");
+    steps
+        .with("127.0.0.1:9000", apache.port)
+        .with_text("etcd://127.0.0.1:2379", &lock)
+        .run();
+    assert_eq!(
+        fs::read_to_string(apache.file("/reports/today")).unwrap(),
+        "sums\n"
+    );
+}
+
+#[test]
+fn the_python_example_for_redis_writes_with_its_token() {
+    let (server, gate) = crate::harness::redis::start();
+    let example = blocks(&page("docs/redis.md"))
+        .into_iter()
+        .find(|block| block.language == "python");
+    let script = example.unwrap().text.replace("6380", &gate.port.to_string());
+    let printed = run(program("/usr/bin/python3", gate.folder.path()).args(["-c", &script]));
+    assert!(
+        server.client().ask("GET orders:1").contains("paid"),
+        "{}",
+        printed.err
+    );
+}
+
+#[test]
 fn the_first_steps_with_s3_protect_a_bucket() {
     let store = S3::start();
     first_steps("## S3").with("127.0.0.1:9000", store.port).run();
