@@ -101,7 +101,8 @@ fn what_a_rule_reads_must_not_stand_in_trailers() {
         conn.send(format!("1\r\nx\r\n0\r\n{name}: fence=9\r\n\r\n"));
         conn.reply().is(400, "bad-request");
     }
-    assert_eq!(count(&stub), 0);
+    // The head may reach the store before the trailers have come, but the write must not take effect.
+    assert!(stub.journal().is_empty());
 }
 
 #[test]

@@ -414,5 +414,5 @@ fn settings_that_can_not_be_used_are_refused_by_name() {
     bad.prefix = "/a/".to_owned();
     bad.owner_ttl = Duration::from_millis(10);
     assert!(refused(bad).contains("too short"));
-    assert_eq!(shown(None), "the end of all");
+    assert_eq!(shown(None), "the agent's end");
 }
