@@ -3,12 +3,15 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
+pub mod conversation;
 pub mod http1;
+pub mod mysql;
+pub mod postgres;
 pub mod preface;
 pub mod proxy;
 pub mod resp;
 
-/// What is wrong with the bytes before a connection's payload. More bytes would not help.
+/// What is wrong with the bytes of a connection. More bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub &'static str);

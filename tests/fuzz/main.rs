@@ -48,6 +48,16 @@ fn what_stands_in_front_of_a_session_is_read_the_same_at_every_split() {
     run("opening", checks::opening::check, 4 * MUTATIONS);
 }
 
+#[test]
+fn a_postgresql_session_has_one_reading_and_is_never_idle_too_early() {
+    run("postgres", checks::postgres::check, MUTATIONS);
+}
+
+#[test]
+fn a_mysql_session_has_one_reading_and_is_never_idle_too_early() {
+    run("mysql", checks::mysql::check, MUTATIONS);
+}
+
 /// Runs the check on the seeds, then on mutations of them.
 fn run(target: &str, check: fn(&[u8]), mutations: usize) {
     let seeds = seeds(target);

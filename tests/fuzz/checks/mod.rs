@@ -5,12 +5,15 @@
 pub mod codec_request;
 pub mod codec_response;
 pub mod config;
+pub mod mysql;
 pub mod opening;
 pub mod paths;
+pub mod postgres;
 pub mod resp;
 pub mod tokens;
 
 mod body;
+mod conversation;
 mod plain;
 
 /// A random generator whose seed is the input. So a check does the same each time that it gets this input.

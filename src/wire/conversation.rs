@@ -1,0 +1,79 @@
+//! What a gate has to know of a database session: where its messages end, and whether the server still works
+//! on one. Messages pass in pieces, so a large one needs no large buffer.
+
+use super::Malformed;
+use crate::base::Reason;
+
+/// Follows the messages of one session in both directions, after the login.
+pub trait Conversation: Clone + Send + Sync {
+    /// The message with which a client ends its session in order.
+    const QUIT: &'static [u8];
+
+    /// What to do with the client's next bytes. This changes nothing.
+    ///
+    /// # Errors
+    /// The client breaks the protocol.
+    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed>;
+
+    /// Notes that a piece goes to the server. Its length comes from [`Conversation::peek`].
+    fn send(&mut self, piece: &[u8]);
+
+    /// Notes the server's next piece, and returns its length. A piece belongs to one message. Zero means that
+    /// more bytes have to come first.
+    ///
+    /// # Errors
+    /// The session can't go on.
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed>;
+
+    /// Whether the server's next bytes begin an error message.
+    fn is_error(&self, bytes: &[u8]) -> bool;
+
+    /// What the server does with the messages that it has got whole.
+    fn activity(&self) -> Activity;
+
+    /// Whether the server's last answer said that a transaction is open.
+    fn in_transaction(&self) -> bool;
+
+    /// Whether only a part of the client's last message was sent.
+    fn is_sending(&self) -> bool;
+
+    /// Whether only a part of the server's last message was received.
+    fn is_receiving(&self) -> bool;
+
+    /// If the server may be holding answers back: the message that asks for them. It executes nothing.
+    fn flush(&self) -> Option<&'static [u8]> {
+        None
+    }
+
+    /// An error message for the client. `None` if the client would read none before it has sent more.
+    fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>>;
+}
+
+/// What to do with the client's next bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Upcoming {
+    /// So many bytes are for the server. They belong to one message.
+    Piece(usize),
+    /// So many bytes are a whole message that may change the session's token or resource.
+    ForGate(usize),
+    /// The client ends its session.
+    Quit,
+    /// More bytes have to come first.
+    Incomplete,
+    /// The server has to answer first.
+    Early,
+}
+
+/// What the server does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Activity {
+    /// Nothing can take effect.
+    Idle,
+    /// The server works, and will say when it has finished.
+    Working,
+    /// The server may work, or wait for the client. If the client sends no more, only the end of the
+    /// connection shows that the server has finished.
+    Unfinished,
+    /// The server has said that it ends the session. It has finished when it closes the connection.
+    Closing,
+}

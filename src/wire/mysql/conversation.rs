@@ -1,0 +1,295 @@
+//! Finds the end of the answer to each MySQL command.
+//!
+//! A command goes to the server only when the one before it is answered. The server works on one at a time
+//! anyway, and so a command can never be taken for a part of a file that the server has asked for.
+
+use super::{COM_CHANGE_USER, COM_INIT_DB, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, Payload, error, header};
+use crate::base::Reason;
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
+
+/// The state of one session.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MysqlConversation {
+    has_eof_packets: bool,
+    expected: Expected,
+    /// What is expected once the client's present message is whole.
+    after_sending: Expected,
+    sending: Progress,
+    receiving: Progress,
+    /// The sequence number of the next packet of an answer.
+    sequence: u8,
+    /// The command may open a cursor. Its result then has columns, but no rows.
+    wants_cursor: bool,
+    in_transaction: bool,
+}
+
+/// The next message of a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Expected {
+    #[default]
+    Command,
+    /// The client's file for `LOAD DATA LOCAL`, up to an empty packet.
+    File,
+    /// The first packet of a result.
+    Result,
+    /// So many descriptions of columns.
+    Columns(u64),
+    ColumnsEnd,
+    Rows,
+    /// The first packet of the answer to `COM_STMT_PREPARE`.
+    Prepared,
+    /// So many packets of any kind, and then the answer ends.
+    Packets(u64),
+    /// Events for a replica. They may never end, and sending them changes nothing.
+    Binlog,
+}
+
+/// How far a message has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Progress {
+    /// The bytes of the present packet that are still to come.
+    left: usize,
+    /// The next packet belongs to the same message.
+    continues: bool,
+}
+
+impl Progress {
+    fn of_packet(len: usize) -> Progress {
+        Progress {
+            left: HEADER + len,
+            continues: len == PAYLOAD_MAX,
+        }
+    }
+
+    fn is_partial(self) -> bool {
+        self.left > 0 || self.continues
+    }
+}
+
+impl MysqlConversation {
+    /// For a session whose login has ended. See [`super::LoginPacket::has_eof_packets`].
+    #[must_use]
+    pub fn new(has_eof_packets: bool) -> Self {
+        Self {
+            has_eof_packets,
+            ..Self::default()
+        }
+    }
+
+    /// For a session whose client waits for the packet with this number, as the answer to its login.
+    #[must_use]
+    pub fn logging_in(sequence: u8) -> Self {
+        Self {
+            expected: Expected::Result,
+            sequence,
+            ..Self::default()
+        }
+    }
+
+    fn after_client(&mut self, start: &[u8]) -> Expected {
+        if self.expected == Expected::File {
+            return if start.is_empty() {
+                Expected::Result
+            } else {
+                Expected::File
+            };
+        }
+        self.wants_cursor = matches!(start, [COM_STMT_EXECUTE, _, _, _, _, flags, ..] if flags & 1 != 0);
+        match start.first().copied() {
+            Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => Expected::Command,
+            Some(COM_STMT_PREPARE) => Expected::Prepared,
+            Some(COM_FIELD_LIST | COM_STMT_FETCH) => Expected::Rows,
+            Some(COM_STATISTICS) => Expected::Packets(1),
+            Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => Expected::Binlog,
+            _ => Expected::Result,
+        }
+    }
+
+    /// What follows the server's message that has `len` bytes in its first packet, and begins with `start`.
+    #[inline]
+    fn after_server(&mut self, start: &[u8], len: usize) -> Result<Expected, Malformed> {
+        Ok(match (self.expected, start.first().copied()) {
+            (_, Some(ERR)) => Expected::Command,
+            // A row can begin with this byte too, but only if it fills its packet.
+            (Expected::Rows | Expected::Binlog | Expected::Result, Some(EOF)) if len < PAYLOAD_MAX => {
+                self.after_result(start)?
+            }
+            (Expected::Rows | Expected::Binlog, _) => self.expected,
+            (Expected::Result, Some(OK)) => self.after_result(start)?,
+            (Expected::Result, Some(LOCAL_FILE)) => Expected::File,
+            (Expected::Result, _) => Expected::Columns(Payload(start).varint()?),
+            (Expected::Columns(left @ 2..), _) => Expected::Columns(left - 1),
+            (Expected::Columns(_), _) if self.has_eof_packets => Expected::ColumnsEnd,
+            (Expected::Columns(_), _) => Expected::Rows,
+            // A procedure with a cursor of its own sets the flag too, and then sends rows and more results.
+            (Expected::ColumnsEnd, Some(EOF)) => match self.status(start)? & (CURSOR_EXISTS | MORE_RESULTS) {
+                CURSOR_EXISTS if self.wants_cursor => self.after_result(start)?,
+                _ => Expected::Rows,
+            },
+            (Expected::Prepared, Some(OK)) => self.after_prepared(start)?,
+            (Expected::Packets(left @ 2..), _) => Expected::Packets(left - 1),
+            (Expected::Packets(_), _) => Expected::Command,
+            (Expected::Command | Expected::File | Expected::ColumnsEnd | Expected::Prepared, _) => {
+                return Err(Malformed(
+                    "the server sent a packet that fencegate did not expect",
+                ));
+            }
+        })
+    }
+
+    fn after_result(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
+        let status = self.status(start)?;
+        self.in_transaction = status & IN_TRANSACTION != 0;
+        Ok(if status & MORE_RESULTS == 0 {
+            Expected::Command
+        } else {
+            Expected::Result
+        })
+    }
+
+    fn after_prepared(&self, start: &[u8]) -> Result<Expected, Malformed> {
+        let mut rest = Payload(start);
+        let _statement = rest.take(5)?;
+        let packets = |count: u64| count + u64::from(count > 0 && self.has_eof_packets);
+        Ok(match packets(rest.number(2)?) + packets(rest.number(2)?) {
+            0 => Expected::Command,
+            count => Expected::Packets(count),
+        })
+    }
+
+    /// The status flags of an OK or an EOF packet.
+    fn status(&self, start: &[u8]) -> Result<u64, Malformed> {
+        let mut rest = Payload(start);
+        if rest.take(1)? == [EOF] && (self.has_eof_packets || start.len() == 5) {
+            let _warnings = rest.take(2)?;
+        } else {
+            let _rows_and_last_id = (rest.varint()?, rest.varint()?);
+        }
+        rest.number(2)
+    }
+}
+
+impl Conversation for MysqlConversation {
+    const QUIT: &'static [u8] = &[1, 0, 0, 0, COM_QUIT];
+
+    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed> {
+        if self.sending.left > 0 && !bytes.is_empty() {
+            return Ok(Upcoming::Piece(self.sending.left.min(bytes.len())));
+        }
+        let Some((len, sequence, start)) = packet_start(bytes) else {
+            return Ok(Upcoming::Incomplete);
+        };
+        let piece = Upcoming::Piece(bytes.len().min(HEADER + len));
+        if self.sending.continues || self.expected == Expected::File {
+            return Ok(piece);
+        }
+        if self.expected != Expected::Command || self.is_receiving() {
+            return Ok(Upcoming::Early);
+        }
+        match start.first().copied() {
+            _ if sequence != 0 => Err(Malformed("the client's packets are out of order")),
+            Some(COM_QUIT) => Ok(Upcoming::Quit),
+            Some(COM_INIT_DB | COM_CHANGE_USER) if len > LOGIN_MAX => {
+                Err(Malformed("the command is too long"))
+            }
+            Some(COM_INIT_DB | COM_CHANGE_USER) if bytes.len() < HEADER + len => Ok(Upcoming::Incomplete),
+            Some(COM_INIT_DB | COM_CHANGE_USER) => Ok(Upcoming::ForGate(HEADER + len)),
+            // MySQL answers these only if they are too short. That error would pass for the next answer.
+            Some(COM_STMT_CLOSE) if len < 5 => Err(super::SHORT),
+            Some(COM_STMT_SEND_LONG_DATA) if len < 7 => Err(super::SHORT),
+            None | Some(COM_CLONE | COM_MULTI) => Err(Malformed("fencegate does not support this command")),
+            Some(_) => Ok(piece),
+        }
+    }
+
+    fn send(&mut self, piece: &[u8]) {
+        if self.sending.left == 0 {
+            let (len, sequence, start) = packet_start(piece).expect("peek has read this start");
+            if !self.sending.continues {
+                self.after_sending = self.after_client(start);
+            }
+            (self.sending, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
+        }
+        self.sending.left -= piece.len();
+        if !self.is_sending() {
+            self.expected = self.after_sending;
+        }
+    }
+
+    #[inline]
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+        if self.receiving.left == 0 {
+            let Some((len, sequence, start)) = packet_start(bytes) else {
+                return Ok(0);
+            };
+            if !self.receiving.continues {
+                self.expected = self.after_server(start, len)?;
+            }
+            (self.receiving, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
+        }
+        let len = self.receiving.left.min(bytes.len());
+        self.receiving.left -= len;
+        Ok(len)
+    }
+
+    fn is_error(&self, bytes: &[u8]) -> bool {
+        !self.is_receiving() && bytes.get(HEADER) == Some(&ERR)
+    }
+
+    fn activity(&self) -> Activity {
+        match self.expected {
+            Expected::Command if !self.is_receiving() => Activity::Idle,
+            Expected::Binlog => Activity::Idle,
+            Expected::File => Activity::Unfinished,
+            _ => Activity::Working,
+        }
+    }
+
+    fn in_transaction(&self) -> bool {
+        self.in_transaction
+    }
+
+    fn is_sending(&self) -> bool {
+        self.sending.is_partial()
+    }
+
+    fn is_receiving(&self) -> bool {
+        self.receiving.is_partial()
+    }
+
+    fn error(&self, _: Reason, text: &str) -> Option<Vec<u8>> {
+        let client_reads = !matches!(self.expected, Expected::Command | Expected::File);
+        client_reads.then(|| error(self.sequence, text))
+    }
+}
+
+/// The length of a packet's payload, its sequence number, and as much of the payload as the gate reads.
+#[inline]
+fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
+    let (len, sequence) = header(bytes)?;
+    Some((len, sequence, bytes.get(HEADER..HEADER + len.min(START_MAX))?))
+}
+
+/// The status flags of an OK packet end here at the latest.
+const START_MAX: usize = 21;
+
+const LOCAL_FILE: u8 = 0xFB;
+const EOF: u8 = 0xFE;
+
+const IN_TRANSACTION: u64 = 0x01;
+const MORE_RESULTS: u64 = 0x08;
+const CURSOR_EXISTS: u64 = 0x40;
+
+const COM_QUIT: u8 = 0x01;
+const COM_FIELD_LIST: u8 = 0x04;
+const COM_STATISTICS: u8 = 0x09;
+const COM_BINLOG_DUMP: u8 = 0x12;
+const COM_STMT_PREPARE: u8 = 0x16;
+const COM_STMT_EXECUTE: u8 = 0x17;
+const COM_STMT_SEND_LONG_DATA: u8 = 0x18;
+const COM_STMT_CLOSE: u8 = 0x19;
+const COM_STMT_FETCH: u8 = 0x1C;
+const COM_BINLOG_DUMP_GTID: u8 = 0x1E;
+const COM_CLONE: u8 = 0x20;
+const COM_MULTI: u8 = 0xFE;

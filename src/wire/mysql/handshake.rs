@@ -1,0 +1,305 @@
+//! The server's greeting and the client's login. Both lose the capabilities that would change where an answer
+//! ends in a way that the gate doesn't know.
+
+use super::{COM_CHANGE_USER, Payload};
+use crate::wire::Malformed;
+
+/// The server's first packet.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Greeting {
+    /// The number of the session, for `KILL`.
+    pub connection_id: u64,
+    capabilities: u32,
+    payload: Vec<u8>,
+    /// Where the lower half of the capabilities is in the payload.
+    capabilities_at: usize,
+}
+
+impl Greeting {
+    /// Reads the payload.
+    ///
+    /// # Errors
+    /// It is not the greeting of a server of version 4.1 or newer.
+    pub fn parse(payload: &[u8]) -> Result<Greeting, Malformed> {
+        let mut rest = Payload(payload);
+        if rest.number(1)? != 10 {
+            return Err(Malformed("the server does not speak MySQL's protocol"));
+        }
+        let _version = rest.terminated()?;
+        let connection_id = rest.number(4)?;
+        let _salt = rest.take(9)?;
+        let capabilities_at = payload.len() - rest.0.len();
+        let fixed = rest.take(18)?;
+        Ok(Greeting {
+            connection_id,
+            capabilities: u32::from_le_bytes([fixed[0], fixed[1], fixed[5], fixed[6]]),
+            payload: payload.to_vec(),
+            capabilities_at,
+        })
+    }
+
+    /// Whether the server offers TLS.
+    #[must_use]
+    pub fn offers_tls(&self) -> bool {
+        self.capabilities & SSL != 0
+    }
+
+    /// The payload for the client, with or without the offer of TLS.
+    #[must_use]
+    pub fn to_payload(&self, tls: bool) -> Vec<u8> {
+        let mut payload = self.payload.clone();
+        let fixed = &mut payload[self.capabilities_at..];
+        [fixed[0], fixed[1], fixed[5], fixed[6]] = known(self.capabilities, tls);
+        keep_known_of_mariadb(&mut fixed[14..18]);
+        payload
+    }
+}
+
+/// A client's answer to the greeting, or its `COM_CHANGE_USER`. The gate writes the packet anew, so the
+/// server reads the same user and database as the gate.
+#[derive(Clone, PartialEq, Eq)]
+pub struct LoginPacket {
+    /// The user's name.
+    pub user: Vec<u8>,
+    /// The default database; empty if there is none.
+    pub database: Vec<u8>,
+    /// The connection attributes.
+    pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    capabilities: u32,
+    /// The largest packet, the character set, and MariaDB's capabilities.
+    fixed: Vec<u8>,
+    /// The proof of the password, with its length.
+    proof: Vec<u8>,
+    plugin: Vec<u8>,
+    /// The character set of a `COM_CHANGE_USER`; `None` in the first login.
+    changed_charset: Option<Vec<u8>>,
+}
+
+impl LoginPacket {
+    /// Whether this payload asks for TLS. The login then follows inside TLS.
+    #[must_use]
+    pub fn asks_for_tls(payload: &[u8]) -> bool {
+        payload.len() == TLS_REQUEST
+            && Payload(payload)
+                .number(4)
+                .is_ok_and(|flags| flags as u32 & SSL != 0)
+    }
+
+    /// Reads the payload of an answer to this greeting.
+    ///
+    /// # Errors
+    /// It is malformed, or needs a capability that the gate has not offered.
+    pub fn parse(payload: &[u8], greeting: &Greeting) -> Result<LoginPacket, Malformed> {
+        let mut rest = Payload(payload);
+        let wanted = rest.number(4)? as u32;
+        if wanted & PROTOCOL_41 == 0 || wanted & SECURE_CONNECTION == 0 {
+            return Err(Malformed(
+                "the client must speak version 4.1 of MySQL's protocol, or a newer one",
+            ));
+        }
+        if wanted & COMPRESSION != 0 {
+            return Err(Malformed(
+                "fencegate can't read compressed sessions; turn compression off in the client",
+            ));
+        }
+        // Some clients name these also if the server lacks them, and then don't use them.
+        let capabilities = wanted & (greeting.capabilities | !(DEPRECATE_EOF | QUERY_ATTRIBUTES));
+        let mut login = LoginPacket {
+            capabilities,
+            fixed: rest.take(TLS_REQUEST - 4)?.to_vec(),
+            user: rest.terminated()?.to_vec(),
+            proof: proof(&mut rest, capabilities & LONG_PROOF != 0)?,
+            database: optional_text(&mut rest, capabilities & WITH_DATABASE != 0)?,
+            plugin: optional_text(&mut rest, capabilities & PLUGIN != 0)?,
+            attributes: attributes(&mut rest, capabilities & ATTRIBUTES != 0)?,
+            changed_charset: None,
+        };
+        keep_known_of_mariadb(&mut login.fixed[24..]);
+        Ok(login)
+    }
+
+    /// Reads the payload of a `COM_CHANGE_USER` in the session that this login has begun.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, Malformed> {
+        let mut rest = Payload(payload);
+        let _command = rest.take(1)?;
+        Ok(LoginPacket {
+            capabilities: self.capabilities,
+            fixed: self.fixed.clone(),
+            user: rest.terminated()?.to_vec(),
+            proof: proof(&mut rest, false)?,
+            database: rest.terminated()?.to_vec(),
+            changed_charset: Some(rest.take(2).unwrap_or(&[self.fixed[4], 0]).to_vec()),
+            plugin: optional_text(&mut rest, self.capabilities & PLUGIN != 0)?,
+            attributes: attributes(&mut rest, self.capabilities & ATTRIBUTES != 0)?,
+        })
+    }
+
+    /// Checks that the server reads the names of the user and the database as the gate does.
+    ///
+    /// # Errors
+    /// The server would convert them from another character set, or take quotes away. One database could
+    /// then have two names, and so two fences.
+    pub fn check_names(&self) -> Result<(), Malformed> {
+        let collation = self.changed_charset.as_deref().unwrap_or(&self.fixed[4..5]);
+        let is_utf8 = matches!(collation, [33 | 45 | 46 | 83 | 192..=215 | 224..=247 | 255, rest @ ..] if matches!(rest, [] | [0]));
+        // swe7 and the character set for file names give some ASCII bytes another meaning.
+        let keeps_ascii = !matches!(collation[0], 10 | 17 | 82);
+        let is_clear =
+            |name: &[u8]| name.is_ascii() && keeps_ascii || is_utf8 && str::from_utf8(name).is_ok();
+        if !is_clear(&self.user) || !is_clear(&self.database) {
+            return Err(Malformed(
+                "the name of this user or database needs the character set utf8mb4",
+            ));
+        }
+        match self.user.starts_with(b"'")
+            || self.database.starts_with(b"#mysql50#")
+            || self.database.ends_with(b" ")
+        {
+            true => Err(Malformed(
+                "the server could read the name of the user or the database in another way",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Sets a connection attribute, in place of all values that the client has given it.
+    pub fn set_attribute(&mut self, name: &str, value: &str) {
+        self.capabilities |= ATTRIBUTES;
+        self.attributes
+            .retain(|(other, _)| !other.eq_ignore_ascii_case(name.as_bytes()));
+        self.attributes.push((name.into(), value.into()));
+    }
+
+    /// Whether the server sends an EOF packet after the columns of a result.
+    #[must_use]
+    pub fn has_eof_packets(&self) -> bool {
+        self.capabilities & DEPRECATE_EOF == 0
+    }
+
+    /// The payload of a query in this session.
+    #[must_use]
+    pub fn query(&self, sql: &str) -> Vec<u8> {
+        let no_parameters: &[u8] = if self.capabilities & QUERY_ATTRIBUTES == 0 {
+            &[]
+        } else {
+            &[0, 1]
+        };
+        [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
+    }
+
+    /// The payload that asks the server for TLS before this login.
+    #[must_use]
+    pub fn tls_request(&self) -> Vec<u8> {
+        self.start(true)
+    }
+
+    /// The payload for the server. `tls` says whether the connection to it has TLS.
+    #[must_use]
+    pub fn to_payload(&self, tls: bool) -> Vec<u8> {
+        let is_change = self.changed_charset.is_some();
+        let mut payload = if is_change {
+            vec![COM_CHANGE_USER]
+        } else {
+            self.start(tls)
+        };
+        payload.extend([&self.user, &[0][..], &self.proof].concat());
+        if is_change || self.capabilities & WITH_DATABASE != 0 {
+            payload.extend(self.database.iter().chain(&[0]));
+        }
+        payload.extend(self.changed_charset.iter().flatten());
+        if self.capabilities & PLUGIN != 0 {
+            payload.extend(self.plugin.iter().chain(&[0]));
+        }
+        if self.capabilities & ATTRIBUTES != 0 {
+            let texts = self.attributes.iter().flat_map(|(name, value)| [name, value]);
+            payload.extend(counted(
+                &texts.flat_map(|text| counted(text)).collect::<Vec<u8>>(),
+            ));
+        }
+        payload
+    }
+
+    fn start(&self, tls: bool) -> Vec<u8> {
+        [&known(self.capabilities, tls)[..], &self.fixed].concat()
+    }
+}
+
+/// Never shows the proof, which can be the password itself.
+impl std::fmt::Debug for LoginPacket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "login of {}", self.user.escape_ascii())
+    }
+}
+
+fn proof(rest: &mut Payload<'_>, may_be_long: bool) -> Result<Vec<u8>, Malformed> {
+    if !may_be_long && rest.0.first().is_some_and(|len| *len > 250) {
+        return Err(Malformed("the proof of the password is too long"));
+    }
+    rest.counted().map(counted)
+}
+
+fn optional_text(rest: &mut Payload<'_>, is_announced: bool) -> Result<Vec<u8>, Malformed> {
+    match is_announced && !rest.0.is_empty() {
+        true => rest.terminated().map(<[u8]>::to_vec),
+        false => Ok(Vec::new()),
+    }
+}
+
+type Attributes = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn attributes(rest: &mut Payload<'_>, is_announced: bool) -> Result<Attributes, Malformed> {
+    let mut all = Vec::new();
+    let mut block = Payload(if is_announced && !rest.0.is_empty() {
+        rest.counted()?
+    } else {
+        &[]
+    });
+    while !block.0.is_empty() {
+        if all.len() == ATTRIBUTES_MAX {
+            return Err(Malformed("the login has more than 1000 connection attributes"));
+        }
+        all.push((block.counted()?.to_vec(), block.counted()?.to_vec()));
+    }
+    Ok(all)
+}
+
+fn counted(text: &[u8]) -> Vec<u8> {
+    let len = text.len().to_le_bytes();
+    match text.len() {
+        ..=250 => [&len[..1], text].concat(),
+        251..=0xFFFF => [&[0xFC], &len[..2], text].concat(),
+        _ => [&[0xFD], &len[..3], text].concat(),
+    }
+}
+
+fn known(capabilities: u32, tls: bool) -> [u8; 4] {
+    let kept = capabilities & !(COMPRESSION | OPTIONAL_METADATA | EXTENSION | SSL);
+    (if tls { kept | SSL } else { kept }).to_le_bytes()
+}
+
+/// Keeps bulk operations and extended metadata among MariaDB's four bytes of capabilities.
+fn keep_known_of_mariadb(capabilities: &mut [u8]) {
+    capabilities[0] &= 0b1100;
+    capabilities[1..].fill(0);
+}
+
+const TLS_REQUEST: usize = 32;
+const ATTRIBUTES_MAX: usize = 1000;
+
+const WITH_DATABASE: u32 = 1 << 3;
+/// zlib and zstd.
+const COMPRESSION: u32 = 1 << 5 | 1 << 26;
+const PROTOCOL_41: u32 = 1 << 9;
+const SSL: u32 = 1 << 11;
+const SECURE_CONNECTION: u32 = 1 << 15;
+const PLUGIN: u32 = 1 << 19;
+const ATTRIBUTES: u32 = 1 << 20;
+const LONG_PROOF: u32 = 1 << 21;
+const DEPRECATE_EOF: u32 = 1 << 24;
+const OPTIONAL_METADATA: u32 = 1 << 25;
+const QUERY_ATTRIBUTES: u32 = 1 << 27;
+/// Reserved in MySQL. Old versions of MariaDB use it for progress reports.
+const EXTENSION: u32 = 1 << 29;

@@ -1,0 +1,93 @@
+//! The protocol of MySQL and MariaDB, version 4.1 and newer, without compression.
+
+mod conversation;
+mod handshake;
+
+pub use self::conversation::MysqlConversation;
+pub use self::handshake::{Greeting, LoginPacket};
+use super::Malformed;
+
+/// The length of a packet and its sequence number take so many bytes.
+pub const HEADER: usize = 4;
+/// A packet with a payload of this length is continued by the next packet.
+pub const PAYLOAD_MAX: usize = 0xFF_FFFF;
+/// The longest payload of a login. Servers take 64 KiB of connection attributes.
+pub const LOGIN_MAX: usize = 128 * 1024;
+
+/// The first byte of an answer that reports success.
+pub const OK: u8 = 0x00;
+/// The first byte of an error.
+pub const ERR: u8 = 0xFF;
+/// The command that changes the default database.
+pub const COM_INIT_DB: u8 = 0x02;
+/// The command with a text of SQL.
+pub const COM_QUERY: u8 = 0x03;
+/// The command that logs in again.
+pub const COM_CHANGE_USER: u8 = 0x11;
+
+/// The length of the payload and the sequence number of the packet at the start of `bytes`.
+#[inline]
+#[must_use]
+pub fn header(bytes: &[u8]) -> Option<(usize, u8)> {
+    let &[low, middle, high, sequence] = bytes.first_chunk()?;
+    Some((u32::from_le_bytes([low, middle, high, 0]) as usize, sequence))
+}
+
+/// A packet. Its payload is shorter than [`PAYLOAD_MAX`].
+#[must_use]
+pub fn packet(sequence: u8, payload: &[u8]) -> Vec<u8> {
+    [&payload.len().to_le_bytes()[..3], &[sequence], payload].concat()
+}
+
+/// The gate's error: number 1644 with SQLSTATE 45000, as from a `SIGNAL`.
+#[must_use]
+pub fn error(sequence: u8, text: &str) -> Vec<u8> {
+    // Clients have room for 512 bytes.
+    let text = &text[..text.floor_char_boundary(500)];
+    packet(
+        sequence,
+        &[&[ERR][..], &1644_u16.to_le_bytes(), b"#45000", text.as_bytes()].concat(),
+    )
+}
+
+/// The part of a payload that was not read yet.
+struct Payload<'a>(&'a [u8]);
+
+impl<'a> Payload<'a> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
+        self.0.split_off(..len).ok_or(SHORT)
+    }
+
+    /// A number of `len` bytes.
+    fn number(&mut self, len: usize) -> Result<u64, Malformed> {
+        Ok(self
+            .take(len)?
+            .iter()
+            .rfold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    /// A number whose first byte says how long it is.
+    fn varint(&mut self) -> Result<u64, Malformed> {
+        match self.number(1)? {
+            0xFC => self.number(2),
+            0xFD => self.number(3),
+            0xFE => self.number(8),
+            0xFB | 0xFF => Err(Malformed("a packet has a malformed number")),
+            small => Ok(small),
+        }
+    }
+
+    /// A text that has its length before it.
+    fn counted(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = self.varint()?;
+        self.take(usize::try_from(len).map_err(|_| SHORT)?)
+    }
+
+    /// A text that ends with a zero byte.
+    fn terminated(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = memchr::memchr(0, self.0).ok_or(SHORT)?;
+        Ok(&self.take(len + 1)?[..len])
+    }
+}
+
+const SHORT: Malformed = Malformed("a packet is too short for its fields");

@@ -1,0 +1,263 @@
+//! Counts the answers that a PostgreSQL server still owes.
+//!
+//! A *batch* is a Query, a FunctionCall, or messages of the extended protocol up to a Sync. The server
+//! answers each batch with at least one message and then ReadyForQuery. A Sync alone is no batch, and a
+//! ReadyForQuery alone ends none. So it doesn't matter which Syncs the server ignores during a COPY.
+//!
+//! The count may be too high, but never too low.
+
+use memchr::memmem;
+
+use super::{HEADER, fatal, header};
+use crate::base::Reason;
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
+
+/// The state of one session.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct PostgresConversation {
+    kind: SessionKind,
+    /// The type of the client's last message, and how many of its bytes are still to be sent.
+    sending: (u8, usize),
+    /// How many bytes of the server's last message are still to come.
+    receiving: usize,
+    /// Batches that were sent whole and have no ReadyForQuery yet.
+    owed: u64,
+    /// The server may join batches, so `owed` may never reach zero.
+    may_owe_less: bool,
+    /// A batch has begun, and its Sync was not sent yet.
+    needs_sync: bool,
+    /// The last batch uses the extended protocol.
+    is_extended: bool,
+    /// The server has answered something since its last ReadyForQuery.
+    has_answered: bool,
+    copy: CopyIn,
+    /// The status in the last ReadyForQuery, if a transaction is open.
+    transaction: Option<u8>,
+    is_closing: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum SessionKind {
+    #[default]
+    Usual,
+    ReadOnly,
+    Encrypted,
+}
+
+/// What the server waits for in a COPY from the client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum CopyIn {
+    #[default]
+    Nothing,
+    Data,
+    Sync,
+}
+
+impl PostgresConversation {
+    /// For a session that has to keep `default_transaction_read_only` on.
+    #[must_use]
+    pub fn read_only() -> Self {
+        Self {
+            kind: SessionKind::ReadOnly,
+            ..Self::default()
+        }
+    }
+
+    /// For a session that the gate can't read. It is in flight until the server has closed it.
+    #[must_use]
+    pub fn encrypted() -> Self {
+        Self {
+            kind: SessionKind::Encrypted,
+            ..Self::default()
+        }
+    }
+
+    /// The status for a ReadyForQuery.
+    #[must_use]
+    pub fn status(&self) -> u8 {
+        self.transaction.unwrap_or(b'I')
+    }
+
+    fn peek_short_query(&self, query: Option<&[u8]>) -> Result<Upcoming, Malformed> {
+        match (query, self.activity()) {
+            (None, _) => Ok(Upcoming::Incomplete),
+            (Some(query), _) if token_in_query(query).is_none() => Ok(Upcoming::Piece(query.len())),
+            (Some(query), Activity::Idle) => Ok(Upcoming::ForGate(query.len())),
+            (Some(_), Activity::Working | Activity::Closing) => Ok(Upcoming::Early),
+            (Some(_), Activity::Unfinished) => Err(Malformed(
+                "the token can't change inside a pipeline or a COPY; end that first",
+            )),
+        }
+    }
+
+    /// The server has got a whole message of this type.
+    fn sent_whole(&mut self, kind: u8) {
+        match (kind, self.copy) {
+            (b'd' | b'H', _) => {}
+            (b'c' | b'f', CopyIn::Data) if self.is_extended => self.copy = CopyIn::Sync,
+            (b'c' | b'f', CopyIn::Data) => self.copy = CopyIn::Nothing,
+            // The client has not waited for the COPY to begin.
+            (b'c' | b'f', _) => self.may_owe_less |= self.owed > 0,
+            (b'S', copy) => {
+                self.owed += u64::from(std::mem::take(&mut self.needs_sync));
+                if copy == CopyIn::Sync {
+                    self.copy = CopyIn::Nothing;
+                }
+            }
+            (b'Q' | b'F', copy) => {
+                // After an error in the extended protocol, the server skips these too.
+                self.may_owe_less |= self.needs_sync || copy != CopyIn::Nothing;
+                self.owed += 1;
+                (self.needs_sync, self.is_extended) = (false, false);
+            }
+            (_, copy) => {
+                self.may_owe_less |= copy != CopyIn::Nothing;
+                (self.needs_sync, self.is_extended) = (true, true);
+            }
+        }
+    }
+
+    /// A message of the server begins. `body` is empty unless the message is one that has to be read.
+    fn begin_answer(&mut self, kind: u8, body: &[u8]) -> Result<(), Malformed> {
+        match (kind, body) {
+            (b'Z', &[status]) => {
+                self.transaction = (status != b'I').then_some(status);
+                self.copy = CopyIn::Nothing;
+                self.owed = self
+                    .owed
+                    .saturating_sub(std::mem::take(&mut self.has_answered).into());
+                self.may_owe_less &= self.owed > 0;
+            }
+            (b'Z', _) => return Err(Malformed("the server sent a malformed ReadyForQuery")),
+            (b'S', b"default_transaction_read_only\0off\0") if self.kind == SessionKind::ReadOnly => {
+                return Err(Malformed(
+                    "a session without a token must keep default_transaction_read_only on",
+                ));
+            }
+            // These may come at any time.
+            (b'S' | b'N' | b'A', _) => {}
+            (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyIn::Data, true),
+            (b'E', _) => (self.is_closing, self.has_answered) = (ends_session(body), true),
+            _ => self.has_answered = true,
+        }
+        Ok(())
+    }
+}
+
+impl Conversation for PostgresConversation {
+    const QUIT: &'static [u8] = b"X\0\0\0\x04";
+
+    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed> {
+        match (bytes.len(), self.sending.1) {
+            (0, _) => return Ok(Upcoming::Incomplete),
+            (len, _) if self.kind == SessionKind::Encrypted => return Ok(Upcoming::Piece(len)),
+            (len, left @ 1..) => return Ok(Upcoming::Piece(len.min(left))),
+            _ => {}
+        }
+        match header(bytes)? {
+            None => Ok(Upcoming::Incomplete),
+            Some((b'X', _)) => Ok(Upcoming::Quit),
+            Some((b'Q', len @ ..=SHORT_MAX)) => self.peek_short_query(bytes.get(..len)),
+            // With a body, these would get an error that belongs to no batch.
+            Some((b'S' | b'H', HEADER)) => Ok(Upcoming::Piece(HEADER)),
+            Some((b'Q' | b'F' | b'P' | b'B' | b'E' | b'D' | b'C' | b'd' | b'c' | b'f', len)) => {
+                Ok(Upcoming::Piece(len.min(bytes.len())))
+            }
+            Some(_) => Err(Malformed(
+                "the client sent a message that PostgreSQL's protocol does not have",
+            )),
+        }
+    }
+
+    fn send(&mut self, piece: &[u8]) {
+        if self.kind == SessionKind::Encrypted {
+            return;
+        }
+        if self.sending.1 == 0 {
+            self.sending = header(piece).ok().flatten().expect("peek has read this header");
+        }
+        self.sending.1 -= piece.len();
+        if self.sending.1 == 0 {
+            self.sent_whole(self.sending.0);
+        }
+    }
+
+    #[inline]
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+        if self.kind == SessionKind::Encrypted {
+            return Ok(bytes.len());
+        }
+        if self.receiving == 0 {
+            let Some((kind, len)) = header(bytes)? else {
+                return Ok(0);
+            };
+            let is_read = matches!(kind, b'Z' | b'S' | b'E') && len <= SHORT_MAX;
+            let Some(body) = bytes.get(HEADER..if is_read { len } else { HEADER }) else {
+                return Ok(0);
+            };
+            self.begin_answer(kind, body)?;
+            self.receiving = len;
+        }
+        let len = self.receiving.min(bytes.len());
+        self.receiving -= len;
+        Ok(len)
+    }
+
+    fn is_error(&self, bytes: &[u8]) -> bool {
+        !self.is_receiving() && bytes.first() == Some(&b'E')
+    }
+
+    fn activity(&self) -> Activity {
+        match self.owed {
+            _ if self.kind == SessionKind::Encrypted => Activity::Unfinished,
+            _ if self.is_closing => Activity::Closing,
+            0 if !self.needs_sync => Activity::Idle,
+            1.. if self.copy == CopyIn::Nothing && !self.may_owe_less => Activity::Working,
+            _ => Activity::Unfinished,
+        }
+    }
+
+    fn in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    fn is_sending(&self) -> bool {
+        self.sending.1 > 0 || self.kind == SessionKind::Encrypted
+    }
+
+    fn is_receiving(&self) -> bool {
+        self.receiving > 0 || self.kind == SessionKind::Encrypted
+    }
+
+    fn flush(&self) -> Option<&'static [u8]> {
+        (self.is_extended && self.copy == CopyIn::Nothing).then_some(b"H\0\0\0\x04")
+    }
+
+    fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>> {
+        Some(fatal(reason, text))
+    }
+}
+
+/// The token in a whole Query that is exactly `SET fencegate.token = '…'`. Letter case, white space around
+/// the statement and a semicolon after it don't matter.
+#[must_use]
+pub fn token_in_query(query: &[u8]) -> Option<&[u8]> {
+    const START: &[u8] = b"SET fencegate.token = '";
+    let text = query.get(HEADER..)?.strip_suffix(b"\0")?.trim_ascii();
+    let (start, rest) = text
+        .strip_suffix(b";")
+        .unwrap_or(text)
+        .split_at_checked(START.len())?;
+    let token = rest.strip_suffix(b"'")?;
+    (start.eq_ignore_ascii_case(START) && !token.contains(&b'\'')).then_some(token)
+}
+
+/// Whether an error says that the server's process ends: by an administrator's order, or after a timeout.
+fn ends_session(error: &[u8]) -> bool {
+    let has = |field: &[u8]| memmem::find(error, field).is_some();
+    has(b"\0VFATAL\0") && (has(b"\0C57P") || has(b"\0C25P"))
+}
+
+/// The gate reads only messages of up to this length.
+const SHORT_MAX: usize = 1024;

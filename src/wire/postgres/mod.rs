@@ -1,0 +1,65 @@
+//! The protocol of PostgreSQL, versions 3.0 to 3.2: the first packet of a connection, and the messages after
+//! it.
+
+mod conversation;
+mod startup;
+
+pub use self::conversation::{PostgresConversation, token_in_query};
+pub use self::startup::{FirstPacket, SSL_REQUEST, Startup, first_packet_len};
+use super::Malformed;
+use crate::base::Reason;
+
+/// The type of a message and its length take so many bytes.
+pub const HEADER: usize = 5;
+
+/// The type of the message at the start of `bytes`, and its length with the header. `None` if the header has
+/// not come whole.
+///
+/// # Errors
+/// No message can have this length.
+#[inline]
+pub fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, Malformed> {
+    let Some(&[kind, len @ ..]) = bytes.first_chunk::<HEADER>() else {
+        return Ok(None);
+    };
+    match usize::try_from(i32::from_be_bytes(len)) {
+        Ok(len @ 4..) => Ok(Some((kind, len + 1))),
+        _ => Err(Malformed("a message has an impossible length")),
+    }
+}
+
+/// A message of this type.
+#[must_use]
+pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+    [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
+}
+
+/// The error with which the gate ends a session.
+#[must_use]
+pub fn fatal(reason: Reason, text: &str) -> Vec<u8> {
+    let (code, text) = (sqlstate(reason), text.replace('\0', " "));
+    message(b'E', format!("SFATAL\0VFATAL\0C{code}\0M{text}\0\0").as_bytes())
+}
+
+fn sqlstate(reason: Reason) -> &'static str {
+    match reason {
+        Reason::StaleToken
+        | Reason::MissingToken
+        | Reason::MalformedToken
+        | Reason::StepTooLarge
+        | Reason::UnmatchedWrite
+        | Reason::NotAllowed => "ZF001",
+        // cannot_connect_now: a client that knows several hosts tries the next one.
+        Reason::Draining
+        | Reason::StoreUnavailable
+        | Reason::NotOwner
+        | Reason::Overloaded
+        | Reason::UpstreamUnreachable => "57P03",
+        // transaction_resolution_unknown
+        Reason::UpstreamFailed | Reason::UpstreamTimeout => "08007",
+        // protocol_violation
+        Reason::BadRequest | Reason::AmbiguousPath | Reason::MethodOverride | Reason::UpgradeRefused => {
+            "08P01"
+        }
+    }
+}
