@@ -3,12 +3,14 @@
 //! The modules stand on floors. A module imports only from lower floors (`tests/architecture/` checks it).
 //!
 //! ```text
-//! 10 main.rs           the program: it only calls cli/
-//! 9 cli/               the commands: serve, check, explain, hold, fences, health, store, schema, demo
-//! 8 server/            start, reload and stop of the gates
+//! 11 main.rs           the program: it only calls cli/
+//! 10 cli/              the commands: serve, check, explain, hold, fences, health, store, schema, demo
+//! 9 server/            start, reload and stop of the gates
 //!   protocols.rs       the table of protocols, a line for each
-//! 7 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
+//! 8 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
+//!   postgres/ mysql/
 //!   admin/             the address for operators
+//! 7 database/          what the gates for PostgreSQL and MySQL share: the session after the login
 //! 6 admission/         how a request becomes a flight: the claims, the wait, the connection, the texts of refusals
 //!   gate/              what all gates have in common, and how a new configuration replaces one
 //! 5 upstream/          connections to the backend. Sending needs a `&Flight`
@@ -43,15 +45,18 @@ pub mod admission;
 pub mod base;
 pub mod cli;
 pub mod config;
+pub mod database;
 pub mod fence;
 pub mod gate;
 pub mod http;
 pub mod keeper;
 pub mod ledger;
 pub mod locks;
+pub mod mysql;
 pub mod net;
 pub mod observe;
 pub mod owner;
+pub mod postgres;
 pub mod protocols;
 pub mod redis;
 pub mod rules;

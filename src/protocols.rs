@@ -4,13 +4,22 @@
 use std::path::Path;
 
 use crate::config;
+use crate::database::Database;
 use crate::gate::{Entry, Loaded, entry};
 use crate::http::Http;
+use crate::mysql::Mysql;
+use crate::postgres::Postgres;
 use crate::redis::Redis;
 use crate::tcp::Tcp;
 
 /// All protocols.
-pub static PROTOCOLS: &[&Entry] = &[&entry::<Http>(), &entry::<Tcp>(), &entry::<Redis>()];
+pub static PROTOCOLS: &[&Entry] = &[
+    &entry::<Http>(),
+    &entry::<Tcp>(),
+    &entry::<Redis>(),
+    &entry::<Database<Postgres>>(),
+    &entry::<Database<Mysql>>(),
+];
 
 /// Reads and checks a configuration file. Warnings come with it.
 ///

@@ -44,11 +44,23 @@ impl Process {
 
     /// The processor time so far, in seconds.
     pub fn cpu(&self) -> f64 {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).expect("the process runs");
-        let after_name = stat.rsplit_once(')').expect("a stat line has a name").1;
-        let ticks = |at: usize| -> f64 { after_name.split_whitespace().nth(at).unwrap().parse().unwrap() };
-        // The fields 14 and 15 of the line are utime and stime, in hundredths of a second.
-        (ticks(11) + ticks(12)) / 100.0
+        // This clock counts nanoseconds, also those of threads that have ended. /proc/PID/stat counts 10 ms.
+        let (mut clock, mut time) = (
+            0,
+            libc::timespec {
+                tv_sec: 0,
+                tv_nsec: 0,
+            },
+        );
+        // SAFETY: each call writes only to the variable that it gets.
+        unsafe {
+            assert_eq!(
+                libc::clock_getcpuclockid(self.0.id().cast_signed(), &mut clock),
+                0
+            );
+            assert_eq!(libc::clock_gettime(clock, &mut time), 0);
+        }
+        time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
     }
 }
 

@@ -6,6 +6,7 @@ use crate::base::{Reason, Token};
 use crate::fence::Claim;
 use crate::keeper::{Ask, Cut, Keeper, Refused};
 use crate::observe::events;
+use crate::rules::Unfit;
 
 /// A refusal, and what is known of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +36,16 @@ impl Refusal {
             token: None,
             highest: None,
             index: None,
+        }
+    }
+
+    /// For a request that its rule refuses, whatever the marks are.
+    #[must_use]
+    pub fn unfit(unfit: Unfit, asks: &[Ask<'_>]) -> Refusal {
+        let refusal = Refusal::new(unfit.reason, unfit.detail);
+        match unfit.claim {
+            Some(index) => refusal.about(asks, index),
+            None => refusal,
         }
     }
 

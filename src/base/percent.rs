@@ -19,6 +19,21 @@ pub fn encoded(text: &str) -> String {
     encoded
 }
 
+/// Decodes each `%` with its two hex digits. `None` if a `%` lacks them.
+#[must_use]
+pub fn decoded(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.bytes();
+    while let Some(byte) = rest.next() {
+        let mut digit = || char::from(rest.next()?).to_digit(16);
+        bytes.push(match byte {
+            b'%' => u8::try_from(digit()? * 16 + digit()?).expect("two hex digits are a byte"),
+            _ => byte,
+        });
+    }
+    Some(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::encoded;

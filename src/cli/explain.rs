@@ -14,14 +14,14 @@ use crate::http::Http;
 pub(super) struct Arguments {
     #[command(flatten)]
     configured: Configured,
-    /// The request: for HTTP its method and its URL, or its path alone; for Redis the words of a command; for
-    /// a listener of raw TCP nothing.
+    /// The request. HTTP: the method and the URL or path. Redis: the words of a command. PostgreSQL and MySQL:
+    /// database=NAME user=NAME. Plain TCP: nothing.
     #[arg(value_name = "METHOD URL", allow_negative_numbers = true)]
     words: Vec<String>,
-    /// The resource that a session of raw TCP names.
+    /// The resource, if the client names it: for plain TCP and databases.
     #[arg(long, value_name = "NAME")]
     resource: Option<String>,
-    /// The token that the session of raw TCP presents, or the connection of a Redis client.
+    /// The token, for all protocols but HTTP.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
     /// A header field of the request.

@@ -11,6 +11,7 @@ mod job;
 mod processes;
 mod say;
 mod signals;
+mod tls_options;
 mod via;
 
 use std::collections::HashSet;
@@ -67,8 +68,9 @@ pub(super) struct Arguments {
     /// the token. The URL is http://, https://, redis://, postgres://, mysql:// or tcp://HOST:PORT/RESOURCE.
     #[arg(long, value_name = "NAME=URL")]
     via: Vec<String>,
-    /// The header field from which the gate's rules read the token.
-    #[arg(long, value_name = "NAME", default_value = "Fencing-Token")]
+    /// The header field from which the gate's rules read the token. Another name than the default also
+    /// replaces PostgreSQL's option fencegate.token and MySQL's connection attribute fencing_token.
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_HEADER)]
     header: String,
     /// Shut older holders out of this URL's resource before the command starts, and fail if no rule fences
     /// it.
@@ -364,6 +366,7 @@ impl Stop {
     }
 }
 
+const DEFAULT_HEADER: &str = "Fencing-Token";
 /// Header fields that can't carry a token.
 const RESERVED: [&str; 7] = [
     "Host",

@@ -14,9 +14,6 @@ pub(super) struct Protocols {
     pub(super) present: Option<&'static str>,
 }
 
-/// Protocols that are planned, with the keys that only they will have.
-pub(super) const LATER: &[(&str, &[&str])] = &[("postgres", &["startup_option", "database"]), ("mysql", &[])];
-
 /// A guess at what an unknown key means, as the end of a sentence. `what` names the map, and `keys` are the
 /// keys that it can have.
 pub(super) fn of_key(protocols: &Protocols, what: &'static str, keys: &[Key], name: &str) -> String {
@@ -45,16 +42,8 @@ fn of_another_protocol(protocols: &Protocols, what: &'static str, name: &str) ->
         .filter(|(_, keys)| has_like("a listener", &keys(), what, name))
         .map(|(word, _)| *word)
         .collect();
-    if !words.is_empty() {
-        let words = words.join(" or ");
-        return Some(format!(
-            "; it is for protocol: {words}, and this listener's is {own}"
-        ));
-    }
-    let (word, _) = LATER.iter().find(|(_, keys)| keys.contains(&name))?;
-    Some(format!(
-        "; it is for protocol: {word}, which is not supported yet"
-    ))
+    let words = words.join(" or ");
+    (!words.is_empty()).then(|| format!("; it is for protocol: {words}, and this listener's is {own}"))
 }
 
 /// Whether there is a map called `what` that knows `name`, here or below.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::across::{Origin, check_across};
-use super::hint;
 use super::kinds::Optional;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
@@ -76,6 +75,17 @@ pub struct Upstream {
     pub max_connections: usize,
 }
 
+impl Upstream {
+    /// The same backend, for a protocol that begins without TLS and then asks for it.
+    #[must_use]
+    pub fn without_tls(&self) -> Upstream {
+        Upstream {
+            tls: None,
+            ..self.clone()
+        }
+    }
+}
+
 impl fmt::Display for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.url.fmt(f)
@@ -120,7 +130,7 @@ impl ListenerKeys {
     ) -> Option<Arc<Listener>> {
         let upstream = Upstream {
             url: url.clone(),
-            tls: tls::towards(reader, &backend.places, url, backend.tls.as_ref())?,
+            tls: tls::towards(reader, &backend.places, url, backend.tls.as_ref(), alpn)?,
             connect_timeout: backend.connect_timeout,
             settle_after,
             max_connections: backend.max_connections,
@@ -141,7 +151,7 @@ impl ListenerKeys {
         }
         Some(Arc::new(Listener {
             name: self.name.as_str().into(),
-            protocol: reader.protocols.present.unwrap_or(BY_DEFAULT),
+            protocol: reader.protocol(),
             bind: self.bind,
             tls,
             upstream,
@@ -174,6 +184,14 @@ pub fn settle_after(
         reader.warn(places.value("settle_after"), message);
     }
     settle_after
+}
+
+impl Reader {
+    /// The protocol of the listener that is being read.
+    #[must_use]
+    pub fn protocol(&self) -> &'static str {
+        self.protocols.present.unwrap_or(BY_DEFAULT)
+    }
 }
 
 /// The protocol of a listener that names none.
@@ -251,12 +269,6 @@ fn protocol_of<'p, S>(
             .copied();
     };
     let path = format!("{}.protocol", item.path);
-    if let Value::Text(word) = &entry.node.value
-        && hint::LATER.iter().any(|(later, _)| later == word)
-    {
-        reader.problem(entry.node.at, format!("{path}: {word} is not supported yet"));
-        return None;
-    }
     let words: Vec<_> = protocols.iter().map(|one| (one.word, *one)).collect();
     reader.choose(&Item::new(&entry.node, entry.at, path), &words)
 }

@@ -16,6 +16,7 @@ mod kinds;
 mod listener;
 mod problem;
 mod process;
+mod proxy;
 mod published;
 mod reader;
 mod rule;
@@ -40,6 +41,7 @@ pub use self::listener::{
 };
 pub use self::problem::{At, Problem, Problems};
 pub use self::process::{Admin, Log, LogFormat};
+pub use self::proxy::{Tlv, accept_proxy};
 pub use self::published::{example, json_schema, reference, wrapped};
 pub use self::reader::{Item, Map, Places, Reader};
 pub use self::rule::{

@@ -77,11 +77,12 @@ impl ClientTlsKeys {
 
     /// Reads the files for the server at `host`. The map `above` has its URL. `None` means that a problem was
     /// reported.
-    fn load(&self, reader: &mut Reader, above: &Places, host: &str) -> Option<Arc<ClientTls>> {
+    fn load(&self, reader: &mut Reader, above: &Places, host: &str, alpn: Alpn) -> Option<Arc<ClientTls>> {
         let files = ClientFiles {
             ca: self.ca_file.clone(),
             pair: self.pair(reader)?,
-            alpn: None,
+            // Backends get the oldest of the protocols that clients may speak.
+            alpn: alpn.last().and_then(|name| str::from_utf8(name).ok()),
         };
         let loaded = match ClientTls::load(files, self.server_name.as_deref().unwrap_or(host)) {
             // The name comes from the URL, so the problem is reported there.
@@ -106,6 +107,7 @@ pub(super) fn towards(
     above: &Places,
     url: &Url,
     keys: Option<&ClientTlsKeys>,
+    alpn: Alpn,
 ) -> Option<Option<Arc<ClientTls>>> {
     let by_default = ClientTlsKeys::none(above);
     let (host, keys) = match (&url.target, url.scheme, keys) {
@@ -127,7 +129,7 @@ pub(super) fn towards(
             return None;
         }
     };
-    let tls = keys.load(reader, above, host)?;
+    let tls = keys.load(reader, above, host, alpn)?;
     if keys.server_name.is_none() {
         let name = format!("{}.server_name", above.path("tls"));
         reader.shown.push((name, host.clone().into()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use super::{Gate, Protocol};
+use super::{Gate, Origin, Protocol};
 use crate::base::Idle;
 use crate::net::Stream;
 
@@ -19,24 +19,26 @@ impl<P: Protocol> Gate<P> {
         patience: Duration,
         idle: &Idle,
     ) -> Option<Stream> {
-        let Some(tls) = &self.listener.tls else {
+        if self.listener.tls.is_none() {
             return Some(Stream::tcp(socket));
-        };
+        }
         // No request has begun: a stop may end the connection at any moment.
         idle.rest();
         if self.phase.is_closed() {
             return None;
         }
-        let accepted = tokio::time::timeout(patience, tls.accept(socket)).await;
-        if !idle.wake() {
-            return None;
-        }
-        let why = match accepted {
+        let stream = self.handshake(socket, Origin::at(peer), patience).await;
+        idle.wake().then_some(stream)?
+    }
+
+    /// Makes the TLS handshake of a listener that has TLS. `None` if it fails or takes longer than `patience`.
+    pub async fn handshake(&self, socket: TcpStream, origin: Origin, patience: Duration) -> Option<Stream> {
+        let why = match tokio::time::timeout(patience, self.listener.tls.as_ref()?.accept(socket)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "it did not end in time".to_owned(),
         };
-        self.note_failed_handshake(peer, None, &why);
+        self.note_failed_handshake(origin.peer, origin.announced.map(|client| client.ip()), &why);
         None
     }
 

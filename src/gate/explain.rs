@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use crate::config::Listener;
+use crate::rules::{Missing, Mode, RuleTerms, Scratch, Unfit};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
 #[derive(Clone, Debug)]
@@ -34,8 +35,54 @@ impl Lines {
         lines
     }
 
+    /// Adds the resources and tokens of a session. `unread` is a token that the rule could not read.
+    pub fn add_claims(&mut self, scratch: &Scratch, unread: Option<&str>) {
+        for claim in scratch.claims() {
+            let token = claim
+                .token
+                .map(|token| format!("{} ({})", claim.format.show(token), claim.format.as_str()));
+            self.add("resource", claim.resource);
+            self.add("token", token.as_deref().or(unread).unwrap_or("none"));
+        }
+    }
+
+    /// Adds what happens to a session that its rule has judged.
+    pub fn add_session_decision(&mut self, rule: &RuleTerms, judged: Result<(), Unfit>) {
+        self.add("decision", &decide(rule, judged));
+    }
+
     /// Adds a finding.
     pub fn add(&mut self, label: &str, what: &str) {
         let _ = writeln!(self.0, "{label:<10}{what}");
+    }
+}
+
+fn decide(rule: &RuleTerms, judged: Result<(), Unfit>) -> String {
+    let text = match judged {
+        Err(unfit) => format!(
+            "refused ({}): {}; the session is ended",
+            unfit.reason.as_str(),
+            unfit.detail
+        ),
+        Ok(()) => {
+            let text = format!(
+                "compared: a token lower than the highest seen for its resource is refused, an equal one goes on, \
+                 a higher one raises the mark, cuts older sessions and waits for them, for up to {:?}",
+                rule.drain_timeout
+            );
+            match rule.missing {
+                Missing::Deny => text,
+                Missing::Pass => text + "; without a token it passes, and counts as older than every token",
+                Missing::PassUntilFenced => {
+                    text + "; without a token it passes until the resource has seen one"
+                }
+            }
+        }
+    };
+    match rule.mode {
+        Mode::Enforce => text,
+        Mode::Observe => {
+            text + "; the rule only observes: this is counted and logged, and the session goes through"
+        }
     }
 }

@@ -8,6 +8,7 @@
 
 mod accept;
 mod explain;
+mod origin;
 mod phase;
 
 use std::any::Any;
@@ -24,6 +25,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 
 pub use self::explain::{Asked, Lines};
+pub use self::origin::{Origin, read_proxy_header};
 pub use self::phase::Phase;
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
@@ -194,6 +196,17 @@ impl<P: Protocol> Gate<P> {
             shutdown_timeout: context.shutdown_timeout,
             listener,
             settings,
+        }
+    }
+
+    /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
+    /// of a lost session would not end in the rest of it.
+    #[must_use]
+    pub fn session_patience(&self) -> Duration {
+        let (all, doubt) = (self.shutdown_timeout, self.listener.upstream.settle_after);
+        match all.saturating_sub(doubt) {
+            Duration::ZERO => all / 2,
+            spare => spare.min(all / 2),
         }
     }
 

@@ -16,6 +16,8 @@ pub struct Phase {
     closed_ms: AtomicU64,
     /// Wakes tasks at each step.
     told: Notify,
+    /// Wakes tasks at the last step only.
+    closing: Notify,
 }
 
 impl Default for Phase {
@@ -25,6 +27,7 @@ impl Default for Phase {
             born: Instant::now(),
             closed_ms: AtomicU64::new(0),
             told: Notify::new(),
+            closing: Notify::new(),
         }
     }
 }
@@ -42,6 +45,7 @@ impl Phase {
         let ms = u64::try_from(self.born.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.closed_ms.store(ms + 1, Ordering::SeqCst);
         self.drain();
+        self.closing.notify_waiters();
     }
 
     /// Whether connections are closed with their next answer.
@@ -68,6 +72,11 @@ impl Phase {
     /// Ends at the next step. Call it before looking at the state, or a step in between is missed.
     pub fn next(&self) -> Notified<'_> {
         self.told.notified()
+    }
+
+    /// As [`Phase::next`], but only for [`Phase::close`].
+    pub fn closing(&self) -> Notified<'_> {
+        self.closing.notified()
     }
 
     /// Waits for [`Phase::drain`].

@@ -58,6 +58,8 @@ pub enum Sleeps {
     Uncommitted,
     /// A flight past its commit point.
     Committed,
+    /// A session, with or without a flight.
+    Session,
 }
 
 /// A place in a fence's list of sleepers. The id is unique in the process: a fence's active state comes and

@@ -287,19 +287,7 @@ impl<'k> Flight<'k> {
 
     fn why_cut(&self, at: usize) -> Cut {
         let fence_ref = &self.fence_refs[at];
-        let mut slot = fence_ref.fence.active.lock();
-        let highest = match slot.as_deref_mut() {
-            Some(active) => {
-                active.refused += 1;
-                active.core.highest()
-            }
-            None => fence_ref.fence.door.mark(),
-        };
-        match (fence_ref.claim(), highest) {
-            (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
-            (Claim::Token(_), _) => Cut::Reset,
-            (Claim::Without { .. }, _) => Cut::Fenced { index: at },
-        }
+        why_cut(&fence_ref.fence, fence_ref.claim(), at)
     }
 
     /// Removes the flight from the counts of its first `n` fences, and advances a raise that waited for the
@@ -389,6 +377,23 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// The same registration, which doesn't count as a flight.
+    pub(super) fn uncounted(mut self) -> Watch {
+        self.kind = Sleeps::Session;
+        self
+    }
+
+    /// Why [`Watch::poll_shut`] was ready.
+    pub(super) fn cut(&self) -> Cut {
+        let at = self
+            .posts
+            .iter()
+            .position(|(fence, claim, _)| !fence.door.admits(*claim))
+            .unwrap_or(0);
+        let (fence, claim, _) = &self.posts[at];
+        why_cut(fence, *claim, at)
+    }
+
     /// Ready when one of the fences has shut, or has another token. A flight that has not committed is then
     /// cut, and a raise waits for a flight that has.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -412,5 +417,22 @@ impl Drop for Watch {
                 active::forget(&fence, id);
             }
         }
+    }
+}
+
+/// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
+fn why_cut(fence: &Fence, claim: Claim, at: usize) -> Cut {
+    let mut slot = fence.active.lock();
+    let highest = match slot.as_deref_mut() {
+        Some(active) => {
+            active.refused += 1;
+            active.core.highest()
+        }
+        None => fence.door.mark(),
+    };
+    match (claim, highest) {
+        (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
+        (Claim::Token(_), _) => Cut::Reset,
+        (Claim::Without { .. }, _) => Cut::Fenced { index: at },
     }
 }

@@ -15,6 +15,7 @@ mod lapse_waiters;
 mod observed;
 mod operator;
 mod recent;
+mod session_watch;
 mod tally;
 mod timer;
 
@@ -35,6 +36,7 @@ use self::lapse_waiters::LapseWaiters;
 pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
 use self::recent::Recent;
+pub use self::session_watch::SessionWatch;
 use self::tally::Tally;
 use self::timer::Timer;
 use crate::base::clock::wall_ms;

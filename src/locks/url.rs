@@ -128,18 +128,8 @@ fn options(query: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 fn decoded(text: &str) -> Result<String, String> {
-    let wrong = || "a % in a lock's URL must be followed by two hex digits, as %2F".to_owned();
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16));
-        let (high, low) = (digit().ok_or_else(wrong)?, digit().ok_or_else(wrong)?);
-        bytes.push(u8::try_from(high * 16 + low).expect("two hex digits are a byte"));
-    }
+    let bytes = crate::base::percent::decoded(text)
+        .ok_or("a % in a lock's URL must be followed by two hex digits, as %2F")?;
     String::from_utf8(bytes).map_err(|_| "a lock's name must be UTF-8 text".to_owned())
 }
 

@@ -13,7 +13,7 @@ mod tls;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -96,6 +96,62 @@ impl Stream {
                 read => return read,
             }
         }
+    }
+
+    /// Reads until `buf` has `len` bytes, and no further. Returns these bytes. If the caller gives up the wait,
+    /// no byte is lost.
+    ///
+    /// # Errors
+    /// Those of the socket, and `UnexpectedEof` if the peer ends its side before.
+    pub async fn fill<'b>(&mut self, buf: &'b mut Buf, len: usize) -> io::Result<&'b [u8]> {
+        while buf.len() < len {
+            poll_fn(|cx| self.poll_read_ready(cx)).await;
+            match self.try_read(buf, len - buf.len()) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(&buf.filled()[..len])
+    }
+
+    /// Writes all of `bytes`. It must not carry a fenced request, because it asks no flight.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            poll_fn(|cx| self.poll_write_ready(cx)).await;
+            match self.try_write(bytes) {
+                Ok(len) => bytes = &bytes[len..],
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the peer's next byte, and tells whether it begins a TLS handshake. The byte is not read.
+    pub async fn begins_with_tls(&self) -> bool {
+        let (Io::Tcp(socket), mut first) = (&self.0, [0]) else {
+            return false;
+        };
+        socket.peek(&mut first).await.is_ok() && first == [0x16]
+    }
+
+    /// The socket of a plain TCP connection, to start TLS on it.
+    #[must_use]
+    pub fn into_tcp(self) -> Option<TcpStream> {
+        match self.0 {
+            Io::Tcp(socket) => Some(socket),
+            Io::Unix(_) | Io::Tls(_) => None,
+        }
+    }
+
+    /// The peer's address; `None` for a Unix socket.
+    #[must_use]
+    pub fn peer_address(&self) -> Option<SocketAddr> {
+        self.tcp_socket()?.peer_addr().ok()
     }
 
     /// One read of at most `max` bytes to the end of `buf`. Zero bytes: the peer has ended its side.
@@ -253,7 +309,7 @@ impl Stream {
     }
 
     /// From now on dropping it closes it in order, also if it was set up to be reset.
-    pub fn forgive(&mut self) {
+    pub fn forgive(&self) {
         self.set_linger(None);
     }
 

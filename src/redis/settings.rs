@@ -38,9 +38,9 @@ section! {
         ..listener: ListenerKeys,
         /// The server.
         upstream: RedisUpstreamKeys,
-        /// Bounds on clients.
+        /// Limits for clients.
         limits: Limits = "{}",
-        /// What happens to keys that no rule takes, and to commands that write without naming a key.
+        /// What happens to keys that no rule matches, and to commands that write without naming a key.
         unmatched: UnmatchedKeys = "{}",
         /// The rules, in order. The first rule that takes a key counts for it.
         rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
@@ -66,7 +66,7 @@ section! {
 }
 
 section! {
-    /// Bounds on clients.
+    /// Limits for clients.
     pub struct Limits = "limits" {
         /// How long a client may be silent. If left out, for ever.
         idle_timeout: Optional<Positive> => "1h",

@@ -10,6 +10,7 @@
 mod allow;
 mod claims;
 mod condition;
+pub mod database;
 mod destination;
 mod fold;
 mod former;

@@ -85,7 +85,7 @@ impl TokenSource {
     }
 }
 
-fn only<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Sent<'a> {
+pub(super) fn only<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Sent<'a> {
     match (values.next(), values.next()) {
         (None, _) => Sent::Nothing,
         (Some(value), None) => Sent::One(value.into()),
@@ -142,6 +142,11 @@ impl TokenPattern {
         self.0.as_str()
     }
 
+    /// The text without the part that the expression matches.
+    pub(super) fn remove_from(&self, text: &str) -> String {
+        String::from_utf8_lossy(&self.0.replace(text.as_bytes(), b"")).into_owned()
+    }
+
     pub(super) fn take<'a>(&self, value: Cow<'a, [u8]>) -> Sent<'a> {
         let mut matches = self.0.captures_iter(&value);
         let group = match (matches.next(), matches.next()) {
@@ -155,6 +160,12 @@ impl TokenPattern {
             (Some(place), Cow::Borrowed(value)) => Sent::One(value[place].into()),
             (Some(place), Cow::Owned(value)) => Sent::One(value[place].to_vec().into()),
         }
+    }
+}
+
+impl PartialEq for TokenPattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
     }
 }
 

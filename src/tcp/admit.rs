@@ -12,7 +12,7 @@ use crate::keeper::{Cut, Flight, Keeper, Lost};
 use crate::net::{Alarm, Stream};
 use crate::observe::events::Actor;
 use crate::observe::paced;
-use crate::rules::{Missing, Mode, Sender, Unfit};
+use crate::rules::{Missing, Mode, Sender};
 use crate::upstream::Conn;
 use crate::wire::proxy;
 
@@ -85,15 +85,7 @@ impl Subject<'_> {
                 self.gate.tell(self.who, &Refusal::new(unfit.reason, ""), true);
                 Ok(false)
             }
-            Err(unfit) => Err(self.unfit(unfit)),
-        }
-    }
-
-    fn unfit(&self, unfit: Unfit) -> Refusal {
-        let refusal = Refusal::new(unfit.reason, unfit.detail);
-        match unfit.claim {
-            Some(index) => refusal.about(&asks(&self.scratch, Missing::Deny), index),
-            None => refusal,
+            Err(unfit) => Err(Refusal::unfit(unfit, &asks(&self.scratch, rule.missing))),
         }
     }
 

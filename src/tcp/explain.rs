@@ -4,7 +4,7 @@
 use super::Settings;
 use crate::config::Listener;
 use crate::gate::{Asked, Lines};
-use crate::rules::{Missing, Mode, Opening, Scratch, Sender, TcpResource, TcpRule, TcpToken, Unfit};
+use crate::rules::{Opening, Scratch, Sender, TcpResource, TcpRule, TcpToken};
 
 /// Explains the session that is asked about.
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -22,15 +22,8 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let mut lines = Lines::about(listener);
     lines.add("session", &opens_with(listener, settings));
     lines.add("rule", &format!("{}: takes every session", rule.name));
-    for claim in scratch.claims() {
-        lines.add("resource", claim.resource);
-        let token = claim
-            .token
-            .map(|t| format!("{} ({})", claim.format.show(t), claim.format.as_str()));
-        let token = token.or_else(|| asked.token.clone().filter(|_| judged.is_err()));
-        lines.add("token", token.as_deref().unwrap_or("none"));
-    }
-    lines.add("decision", &decide(rule, judged));
+    lines.add_claims(&scratch, asked.token.as_deref().filter(|_| judged.is_err()));
+    lines.add_session_decision(rule, judged);
     Ok(lines.0)
 }
 
@@ -73,35 +66,5 @@ fn opens_with(listener: &Listener, settings: &Settings) -> String {
     match parts.is_empty() {
         true => "begins at once: the gate expects no PROXY header and no preface".into(),
         false => format!("opens with {}", parts.join(", then ")),
-    }
-}
-
-fn decide(rule: &TcpRule, judged: Result<(), Unfit>) -> String {
-    let text = match judged {
-        Err(unfit) => format!(
-            "refused ({}): {}; its connection is reset",
-            unfit.reason.as_str(),
-            unfit.detail
-        ),
-        Ok(()) => {
-            let text = format!(
-                "compared: a token lower than the highest seen for its resource is refused and reset, an equal one goes on, \
-                 a higher one raises the mark, cuts older sessions and waits for them, for up to {:?}",
-                rule.drain_timeout
-            );
-            match rule.missing {
-                Missing::Deny => text,
-                Missing::Pass => text + "; without a token it passes, and counts as older than every token",
-                Missing::PassUntilFenced => {
-                    text + "; without a token it passes until the resource has seen one"
-                }
-            }
-        }
-    };
-    match rule.mode {
-        Mode::Enforce => text,
-        Mode::Observe => {
-            text + "; the rule only observes: this is counted and logged, and the session goes through"
-        }
     }
 }

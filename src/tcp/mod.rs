@@ -11,9 +11,8 @@ mod opening;
 mod session;
 mod settings;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::net::TcpStream;
 
@@ -22,7 +21,7 @@ pub use self::settings::{Limits, ProxyProtocol, Settings, TcpKeys};
 use crate::admission::Refusal;
 use crate::base::{Idle, Spare};
 use crate::config::{Configured, Listener, Reader};
-use crate::gate::{self, Asked, CurrentGate, Protocol};
+use crate::gate::{self, Asked, CurrentGate, Origin, Protocol};
 use crate::net::Stream;
 use crate::observe::{Decisions, events};
 use crate::rules::{Scratch, TcpRule};
@@ -78,18 +77,8 @@ impl Gate {
         self.decisions(Some(0))
     }
 
-    /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
-    /// of a lost session would not end in the rest of it.
-    fn patience(&self) -> Duration {
-        let (all, doubt) = (self.shutdown_timeout, self.listener.upstream.settle_after);
-        match all.saturating_sub(doubt) {
-            Duration::ZERO => all / 2,
-            spare => spare.min(all / 2),
-        }
-    }
-
     /// Counts and logs the refusal of a session, and resets its client.
-    fn refuse(&self, client: Option<Stream>, who: Who, refusal: &Refusal) {
+    fn refuse(&self, client: Option<Stream>, who: Origin, refusal: &Refusal) {
         self.counters().count_refused(refusal.reason, false);
         self.tell(who, refusal, false);
         if let Some(client) = client {
@@ -98,39 +87,13 @@ impl Gate {
     }
 
     /// Logs a refusal. `observed`: the rule only observes, and the session goes on.
-    fn tell(&self, who: Who, refusal: &Refusal, observed: bool) {
+    fn tell(&self, who: Origin, refusal: &Refusal, observed: bool) {
         self.metrics.refusal(events::Refusal {
             rule: Some(&self.settings.rule.name),
             observed,
             peer: who.via(),
             ..refusal.event(&self.listener.name, who.client(), &self.current_keeper.get())
         });
-    }
-}
-
-/// The client of a session.
-#[derive(Clone, Copy, Debug)]
-struct Who {
-    /// The address from which the connection comes.
-    peer: SocketAddr,
-    /// The client's address in the PROXY header.
-    announced: Option<SocketAddr>,
-}
-
-impl Who {
-    fn peer(&self) -> IpAddr {
-        self.peer.ip().to_canonical()
-    }
-
-    /// The client's address, for logs. The rules use [`Who::peer`], because a PROXY header proves nothing.
-    fn client(&self) -> IpAddr {
-        self.announced
-            .map_or(self.peer(), |announced| announced.ip().to_canonical())
-    }
-
-    /// The address of a proxy that connects for the client.
-    fn via(&self) -> Option<IpAddr> {
-        Some(self.peer()).filter(|peer| *peer != self.client())
     }
 }
 
@@ -145,7 +108,7 @@ pub struct Core {
 struct Subject<'a> {
     gate: &'a Arc<Gate>,
     core: &'a Core,
-    who: Who,
+    who: Origin,
     /// The resources that the session names, and their tokens.
     scratch: Scratch,
 }
@@ -156,10 +119,7 @@ async fn serve(gate: &Arc<Gate>, core: &Core, socket: TcpStream, peer: SocketAdd
     if gate.phase.is_closed() {
         return;
     }
-    let mut who = Who {
-        peer,
-        announced: None,
-    };
+    let mut who = Origin::at(peer);
     let opened = Opening::read(gate, socket, &mut who).await;
     if !idle.wake() {
         return;

@@ -1,19 +1,18 @@
 //! Reads what a client sends before the session's own bytes: the PROXY header, TLS's handshake, and the
 //! preface. Together they may take `header_timeout`.
 
-use std::io;
-
 use smallvec::SmallVec;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Gate, Who};
+use super::Gate;
 use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason};
+use crate::gate::{Origin, read_proxy_header};
 use crate::net::Stream;
 use crate::rules::{self, Missing};
 use crate::wire::preface::{self, Begins};
-use crate::wire::proxy::{self, Addresses, Header};
+use crate::wire::proxy::{Addresses, Header};
 
 /// A session that was opened, and that its rule has not judged yet.
 #[derive(Debug)]
@@ -47,7 +46,7 @@ const LATE: &str = "the PROXY header or the preface did not arrive within header
 impl Opening {
     /// Reads it from a new connection, and adds the client's address to `who` as soon as a PROXY header tells
     /// it.
-    pub async fn read(gate: &Gate, socket: TcpStream, who: &mut Who) -> Result<Opening, Failed> {
+    pub async fn read(gate: &Gate, socket: TcpStream, who: &mut Origin) -> Result<Opening, Failed> {
         let (limits, rule) = (&gate.settings.keys.limits, &gate.settings.rule);
         let max = limits.max_header_bytes;
         let deadline = Instant::now() + limits.header_timeout;
@@ -57,7 +56,7 @@ impl Opening {
         };
         let mut header = Vec::new();
         if gate.settings.accept_proxy {
-            let read = timeout_at(deadline, read_header(&socket, max, &mut header)).await;
+            let read = timeout_at(deadline, read_proxy_header(&socket, max, &mut header)).await;
             match read.unwrap_or(Err(Some(LATE))) {
                 Ok(Some(announced)) => {
                     who.announced = Some(announced.source);
@@ -126,30 +125,6 @@ impl Failed {
         match what {
             Some(what) => Failed::Refused(client, Refusal::new(Reason::BadRequest, what)),
             None => Failed::Ended,
-        }
-    }
-}
-
-/// Reads exactly the header, because the bytes behind it may be TLS's. `Err(None)`: the client has left.
-async fn read_header(
-    socket: &TcpStream,
-    max: usize,
-    header: &mut Vec<u8>,
-) -> Result<Option<Addresses>, Option<&'static str>> {
-    let mut room = [0; 4096];
-    loop {
-        if let Some((whole, _)) = Header::parse(header, max).map_err(|malformed| Some(malformed.0))? {
-            return Ok(whole.addresses);
-        }
-        let wanted = proxy::wanted(header).min(room.len());
-        match socket.try_read(&mut room[..wanted]) {
-            Ok(0) if header.is_empty() => return Err(None),
-            Ok(0) => return Err(Some("the connection ended within its PROXY header")),
-            Ok(read) => header.extend_from_slice(&room[..read]),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                socket.readable().await.map_err(|_| None)?;
-            }
-            Err(_) => return Err(None),
         }
     }
 }

@@ -370,7 +370,7 @@ impl<'a, 'k> Session<'a, 'k> {
             return self.end(Stop::Broken(Reason::UpstreamFailed, why));
         }
         self.conn.close();
-        if let Some(mut client) = self.client.take() {
+        if let Some(client) = self.client.take() {
             client.forgive();
             client.close();
         }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::config::{
     Choice, Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional,
-    Placed, Places, Positive, ReadRule, Reader, TcpUrl, TermKeys, True, UpstreamKeys, build_rules, fences_of,
-    whole,
+    Placed, Places, Positive, ReadRule, Reader, TcpUrl, TermKeys, Tlv, True, UpstreamKeys, accept_proxy,
+    build_rules, fences_of,
 };
 use crate::rules::{Action, Former, TcpFence, TcpResource, TcpRule, TcpToken};
 use crate::{scalars, section, words};
@@ -30,7 +30,7 @@ section! {
         /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, as the rule needs
         /// it.
         accept_proxy: Optional<Flag> => "true",
-        /// Bounds on clients.
+        /// Limits for clients.
         limits: Limits = "{}",
         /// The one rule that all sessions fall under.
         rules: List<RuleKeys> => "[{ name: db, resource: db/main, token: { proxy_tlv: 0xE1 } }]",
@@ -52,13 +52,13 @@ section! {
 }
 
 section! {
-    /// Bounds on clients.
+    /// Limits for clients.
     pub struct Limits = "limits" {
         /// How long TLS, a PROXY header and a first line may take to arrive, together.
         header_timeout: Positive = "10s",
         /// How large a PROXY header or a first line may be.
         max_header_bytes: HeadSize = "64KiB",
-        /// How long a session may stand idle. If left out, for ever.
+        /// How long a session may be idle. If left out, for ever.
         idle_timeout: Optional<Positive> => "1h",
         /// How many sessions may wait at once for older ones.
         max_waiting: Count = "1024",
@@ -93,7 +93,7 @@ section! {
     pub struct PlaceKeys = "resource" => TcpToken {
         /// The TLV of the PROXY header that holds it.
         proxy_tlv: Optional<Tlv> => "0xE0",
-        /// true: it stands in a first line, FENCE RESOURCE TOKEN.
+        /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
         preface: Optional<True> => "true",
     }
 }
@@ -103,7 +103,7 @@ section! {
     pub struct TokenKeys = "token" => ReadToken {
         /// The TLV of the PROXY header that holds it.
         proxy_tlv: Optional<Tlv> => "0xE1",
-        /// true: it stands in a first line, FENCE RESOURCE TOKEN.
+        /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
         preface: Optional<True> => "true",
         ..form: FormatKeys,
     }
@@ -123,8 +123,6 @@ words! {
 }
 
 scalars! {
-    /// The kind of a TLV of a PROXY header.
-    Tlv(u8): "the kind of a TLV", "kinds of TLVs", Form::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
     /// The name of a resource, in which nothing is captured.
     ResourceName(Box<str>): "a name as \"db/main\"", "names", Form::Text, resource_name;
 }
@@ -269,7 +267,7 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
         fences.truncate(keys.rules[0].fences.len());
     }
     let rule = rules.into_iter().next()?;
-    let accept_proxy = accept_proxy(reader, &keys, rule.reads_tlvs());
+    let accept_proxy = accept_proxy(reader, &keys.places, keys.accept_proxy, rule.reads_tlvs());
     Some(Configured {
         listener,
         rules: 1,
@@ -280,47 +278,6 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
             rule: Arc::new(rule),
         },
     })
-}
-
-fn accept_proxy(reader: &mut Reader, keys: &TcpKeys, reads_tlvs: bool) -> bool {
-    let places = &keys.places;
-    match keys.accept_proxy {
-        None => {
-            reader.imply(places, "accept_proxy", reads_tlvs);
-            reads_tlvs
-        }
-        Some(false) if reads_tlvs => {
-            let message = format!(
-                "{}: the rule reads a TLV, which needs a PROXY header; leave this key out, or write true",
-                places.path("accept_proxy")
-            );
-            reader.problem(places.key("accept_proxy"), message);
-            false
-        }
-        Some(accepted) => accepted,
-    }
-}
-
-fn tlv(text: &str) -> Result<u8, String> {
-    let kind = match text.strip_prefix("0x") {
-        Some(digits) if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_hexdigit()) => {
-            u8::from_str_radix(digits, 16).ok()
-        }
-        Some(_) => None,
-        None => whole(text).and_then(|n| u8::try_from(n).ok()),
-    };
-    match kind {
-        Some(3) => Err(format!(
-            "{text:?} is the TLV of the header's checksum; for your own TLVs, use 0xE0 to 0xEF"
-        )),
-        Some(4) => Err(format!(
-            "{text:?} is the TLV for padding (NOOP); for your own TLVs, use 0xE0 to 0xEF"
-        )),
-        Some(kind @ 1..) => Ok(kind),
-        Some(0) | None => Err(format!(
-            "{text:?} is not the kind of a TLV, from 0x01 to 0xFF; for your own TLVs, use 0xE0 to 0xEF"
-        )),
-    }
 }
 
 fn resource_name(text: &str) -> Result<Box<str>, String> {
@@ -338,19 +295,3 @@ fn resource_name(text: &str) -> Result<Box<str>, String> {
 }
 
 const NAME_BYTES_MAX: usize = 512;
-
-#[cfg(test)]
-mod tests {
-    use super::tlv;
-
-    #[test]
-    fn a_tlv_has_a_kind_that_nothing_else_means() {
-        assert_eq!(
-            (tlv("0xE0"), tlv("0xef"), tlv("234"), tlv("0x2")),
-            (Ok(0xe0), Ok(0xef), Ok(234), Ok(2))
-        );
-        for bad in ["0xE00", "256", "0", "0x", "E0", "3", "0x04", "-1", "0x+1", ""] {
-            assert!(tlv(bad).is_err(), "{bad:?}");
-        }
-    }
-}

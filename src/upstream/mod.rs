@@ -21,7 +21,7 @@ pub use self::probe::{Amiss, probe};
 use crate::base::Buf;
 use crate::config::{Target, Upstream};
 use crate::keeper::{Cut, Flight};
-use crate::net::{SplicePipe, Stream};
+use crate::net::{ClientTls, SplicePipe, Stream};
 
 /// One connection to the backend.
 #[derive(Debug)]
@@ -303,6 +303,37 @@ impl Conn {
         idle <= idle_max && self.stream.is_silent(idle >= PAUSE)
     }
 
+    /// Starts TLS on a connection of [`Pool::without_tls`]. The caller has to limit the time.
+    ///
+    /// # Errors
+    /// The handshake failed, or unencrypted bytes came before it. Anybody on the way could have sent those.
+    pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<Conn> {
+        if !self.inbox.is_empty() {
+            return Err(io::Error::other("unencrypted data came before the TLS handshake"));
+        }
+        self.stream = tls.upgrade(self.stream).await?;
+        Ok(self)
+    }
+
+    /// `upstream` with the address that this connection has. Its name may lead to other servers too.
+    #[must_use]
+    pub fn same_server(&self, upstream: &Upstream) -> Upstream {
+        let mut server = upstream.clone();
+        if let Some(address) = self.stream.peer_address() {
+            server.url.target = Target::Tcp {
+                host: address.ip().to_string(),
+                port: address.port(),
+            };
+        }
+        server
+    }
+
+    /// Whether it is one of the connections that are reserved for fenced writes.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.slot.is_reserved
+    }
+
     /// Ends our side of a tunnel or a session.
     ///
     /// # Errors
@@ -312,14 +343,18 @@ impl Conn {
     }
 
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
-    pub fn close(mut self) {
+    pub fn close(self) {
         self.stream.forgive();
         self.stream.close();
     }
 }
 
 /// Connects. The name is resolved anew each time, and its addresses are tried in their order.
-async fn connect(upstream: &Upstream) -> io::Result<Stream> {
+/// The connection is outside every pool and limit, so it is not for the requests of clients.
+///
+/// # Errors
+/// No address could be connected within `connect_timeout`.
+pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
     let attempt = async {
         match &upstream.url.target {
             Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),

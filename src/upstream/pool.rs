@@ -115,7 +115,7 @@ pub fn limit_connections(open_max: usize) {
 #[derive(Debug)]
 pub struct Slot {
     slots: Arc<Slots>,
-    is_reserved: bool,
+    pub(super) is_reserved: bool,
 }
 
 impl Slots {
@@ -265,6 +265,15 @@ impl Pool {
             upstream: listener.upstream.clone(),
             slots,
             idle,
+        }
+    }
+
+    /// For a protocol that begins without TLS, and then calls [`Conn::start_tls`].
+    #[must_use]
+    pub fn without_tls(self) -> Pool {
+        Pool {
+            upstream: self.upstream.without_tls(),
+            ..self
         }
     }
 

@@ -36,7 +36,7 @@ pub async fn probe(upstream: &Upstream) -> Result<(), Amiss> {
             let knocked = tokio::time::timeout(upstream.connect_timeout, knocked).await;
             knocked.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
         }
-        (Target::Tcp { .. }, Some(_)) => connect(upstream).await.map(|mut stream| {
+        (Target::Tcp { .. }, Some(_)) => connect(upstream).await.map(|stream| {
             stream.forgive();
             stream.close();
         }),

@@ -104,7 +104,7 @@ fn the_first_steps_with_redis_protect_a_key() {
 #[test]
 fn the_first_steps_with_a_database_protect_its_sessions() {
     let server = Service::postgres();
-    let steps = first_steps("## Databases and other TCP services");
+    let steps = first_steps("## PostgreSQL and MySQL");
     let steps = steps.with("127.0.0.1:5432", server.port);
     steps.with_text("/scratch --", "/app --").run();
 }

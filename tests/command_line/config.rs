@@ -366,15 +366,6 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
 }
 
 #[test]
-fn what_is_not_built_is_refused_by_name() {
-    for word in ["postgres", "mysql"] {
-        let found = problems(&small_with("protocol: http", &format!("protocol: {word}")));
-        assert_eq!(found.len(), 1, "{word}: {found:#?}");
-        assert!(found[0].contains("not supported yet"), "{word}: {}", found[0]);
-    }
-}
-
-#[test]
 fn a_key_of_another_protocol_is_refused_with_its_protocol() {
     assert_refused(
         "header: Fencing-Token",

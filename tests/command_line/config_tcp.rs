@@ -159,7 +159,8 @@ fn keys_of_another_protocol_are_refused_by_its_name() {
         );
     let found = parse(&http).unwrap_err();
     assert!(
-        found.len() == 1 && found[0].contains("it is for protocol: tcp, and this listener's is http"),
+        found.len() == 1
+            && found[0].contains("it is for protocol: tcp or postgres or mysql, and this listener's is http"),
         "{found:?}"
     );
 }

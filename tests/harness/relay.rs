@@ -44,6 +44,8 @@ struct State {
     /// One piece in this many of a large command is held for a while. 0: none.
     stall_one_in: u64,
     held_until: [Option<Instant>; 2],
+    /// How many pieces of data are held now.
+    held: usize,
     open: Vec<Weak<Pair>>,
 }
 
@@ -88,6 +90,7 @@ impl Relay {
                 accident_one_in: 0,
                 stall_one_in: 0,
                 held_until: [None; 2],
+                held: 0,
                 open: Vec::new(),
             }),
             changed: Condvar::new(),
@@ -130,6 +133,11 @@ impl Relay {
                 pair.held_until.lock().unwrap()[way as usize] = Some(Instant::now() + time);
             }
         }
+    }
+
+    /// Whether bytes have arrived that are held now.
+    pub fn is_holding(&self) -> bool {
+        self.shared.state.lock().unwrap().held > 0
     }
 
     /// Resets one connection in `one_in`.
@@ -256,7 +264,9 @@ impl Shared {
             if now >= until || came + self.held_max <= now {
                 break;
             }
+            state.held += 1;
             state = self.changed.wait_timeout(state, until - now).unwrap().0;
+            state.held -= 1;
         }
         let is_large = pair.count(way, len) > ROOM;
         let one_in = state.stall_one_in;

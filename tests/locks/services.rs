@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::backends::{Nginx, installed};
 use crate::harness::etcd::Etcd;
-use crate::harness::gate::{Setup, ask, program, sessions, wait_until};
+use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
@@ -339,27 +339,6 @@ fn three_redis_servers_give_locks_by_majority() {
     let lock = Lock::new(format!("redis://{}/nightly", hosts.join(",")));
     assert_excludes_and_counts(&lock);
     assert_late_write_is_refused(&lock, "integer");
-}
-
-/// The gate fences sessions of PostgreSQL as plain TCP. The resource is the name of the database.
-#[test]
-fn an_unchanged_psql_writes_under_the_lock_and_a_late_one_does_not() {
-    let service = Service::postgres();
-    let lock = postgres(&service);
-    let gate = sessions::tcp(sessions::BY_PREFACE)
-        .settle_after("1s")
-        .start(service.port);
-    let via = format!("DB=postgres://me@127.0.0.1:{}/app", gate.port);
-    let psql = postgres_program("psql");
-    let order = "CREATE TABLE IF NOT EXISTS t (v text); INSERT INTO t VALUES ('new'); SELECT count(*) FROM t";
-    let script = format!("{psql} \"$DB\" -Atqc \"{order}\"");
-    let (code, printed) = lock.run(&["--via", &via], &script);
-    assert_eq!((code, printed.lines().next()), (0, Some("1")), "{printed}");
-    let late = Lock::new("exec:echo 1".into());
-    let (code, printed) = late.run(&["--via", &via], &script);
-    assert_ne!(code, 0, "{printed}");
-    let (code, printed) = lock.run(&["--via", &via], &script);
-    assert_eq!((code, printed.lines().next()), (0, Some("2")), "{printed}");
 }
 
 // ---- barriers

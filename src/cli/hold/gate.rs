@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::tls_options::TlsOptions;
 use crate::net::{ClientFiles, ClientTls, Stream};
 
 /// A URL that leads to a gate: `SCHEME://[LOGIN@]HOST[:PORT][REST]`.
@@ -30,6 +31,10 @@ pub(super) enum Protocol {
     Http,
     /// By the command `FENCE`.
     Redis,
+    /// In an option of the startup packet.
+    Postgres,
+    /// In a connection attribute.
+    Mysql,
     /// In a first line.
     Tcp,
 }
@@ -47,24 +52,44 @@ impl GateUrl {
             let (port, gate) = entry.split_once('=')?;
             (url.host == format!("127.0.0.1:{port}")).then_some(gate)
         });
-        match gate {
-            Some(gate) => GateUrl::parse(&format!("{gate}{}", url.rest)),
-            None => Ok(url),
+        let Some(gate) = gate else {
+            return Ok(url);
+        };
+        GateUrl::parse(&match gate.split_once('?') {
+            Some((origin, tls)) => format!("{origin}{}", TlsOptions::read(&url.rest).replaced_by(tls)),
+            None => format!("{gate}{}", url.rest),
+        })
+    }
+
+    /// The resource of a plain TCP session.
+    pub(super) fn resource(&self) -> &str {
+        self.rest.trim_start_matches('/')
+    }
+
+    /// The URL without its path. The URL of a database keeps its options for TLS.
+    pub(super) fn origin(&self) -> String {
+        let origin = format!("{}://{}{}", self.scheme, self.login, self.host);
+        match self.protocol {
+            Protocol::Postgres | Protocol::Mysql if self.has_tls() => {
+                format!("{origin}?{}", TlsOptions::read(&self.rest).query())
+            }
+            _ => origin,
         }
     }
 
-    /// The resource of a plain TCP session. For a database it is the database's name.
-    pub(super) fn resource(&self) -> &str {
-        let path = match self.scheme {
-            "tcp" => &*self.rest,
-            _ => self.rest.split('?').next().unwrap_or_default(),
+    /// The same URL for a local port, which has no TLS.
+    pub(super) fn local(&self, port: u16) -> String {
+        let rest = match self.protocol {
+            Protocol::Postgres if self.has_tls() => TlsOptions::read(&self.rest).with_mode("disable"),
+            Protocol::Mysql if self.has_tls() => TlsOptions::read(&self.rest).with_mode("DISABLED"),
+            _ => self.rest.clone(),
         };
-        path.trim_start_matches('/')
+        let scheme = self.scheme.replace("https", "http");
+        format!("{scheme}://{}127.0.0.1:{port}{rest}", self.login)
     }
 
-    /// The URL without its path.
-    pub(super) fn origin(&self) -> String {
-        format!("{}://{}{}", self.scheme, self.login, self.host)
+    pub(super) fn has_tls(&self) -> bool {
+        self.tls.is_some()
     }
 
     fn parse(text: &str) -> Result<GateUrl, String> {
@@ -81,11 +106,7 @@ impl GateUrl {
         let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (login, host) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
         let address = address(host, default_port).ok_or_else(wrong)?;
-        let files = ClientFiles {
-            ca: std::env::var_os("SSL_CERT_FILE").map(Into::into),
-            ..ClientFiles::default()
-        };
-        let tls = (scheme == "https").then(|| ClientTls::load(files, &address.0));
+        let tls = tls_files(scheme, protocol, rest).map(|files| ClientTls::load(files, &address.0));
         Ok(GateUrl {
             scheme,
             protocol,
@@ -98,20 +119,44 @@ impl GateUrl {
     }
 
     /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
-    /// that has come in part.
+    /// that has come in part. The connection to a database begins without TLS.
     pub(super) async fn connect(&self) -> io::Result<Stream> {
-        let connecting = async {
-            let socket = TcpStream::connect((&*self.address.0, self.address.1)).await?;
-            socket.set_nodelay(true)?;
-            match &self.tls {
-                None => Ok(Stream::tcp(socket)),
-                Some(tls) => tls.connect(socket).await,
-            }
-        };
-        let mut stream = timeout(CONNECT_MAX, connecting).await??;
+        let socket = timeout(
+            CONNECT_MAX,
+            TcpStream::connect((&*self.address.0, self.address.1)),
+        )
+        .await??;
+        socket.set_nodelay(true)?;
+        let mut stream = Stream::tcp(socket);
         stream.reset_on_drop();
-        Ok(stream)
+        match self.protocol {
+            Protocol::Postgres | Protocol::Mysql => Ok(stream),
+            Protocol::Http | Protocol::Redis | Protocol::Tcp => self.start_tls(stream).await,
+        }
     }
+
+    /// Does the TLS handshake, if the URL asks for TLS.
+    pub(super) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
+        match &self.tls {
+            Some(tls) => timeout(CONNECT_MAX, tls.upgrade(stream)).await?,
+            None => Ok(stream),
+        }
+    }
+}
+
+/// The files for TLS to the gate. `None` if the URL doesn't ask for TLS.
+fn tls_files(scheme: &str, protocol: Protocol, rest: &str) -> Option<ClientFiles> {
+    let options = TlsOptions::read(rest);
+    let mut files = match protocol {
+        Protocol::Http if scheme == "https" => ClientFiles::default(),
+        Protocol::Postgres if options.is_required() => options.files("postgresql"),
+        Protocol::Mysql if options.is_required() => options.files("mysql"),
+        _ => return None,
+    };
+    files.ca = files
+        .ca
+        .or_else(|| std::env::var_os("SSL_CERT_FILE").map(Into::into));
+    Some(files)
 }
 
 /// Splits `HOST[:PORT]`. An IPv6 address has brackets.
@@ -124,14 +169,14 @@ fn address(host: &str, default_port: Option<u16>) -> Option<(String, u16)> {
 }
 
 /// Each scheme with its default port.
-const SCHEMES: [(&str, Protocol, Option<u16>); 7] = [
+const SCHEMES: [(&str, Protocol, Option<u16>); 8] = [
     ("http", Protocol::Http, Some(80)),
     ("https", Protocol::Http, Some(443)),
     ("redis", Protocol::Redis, Some(6379)),
-    // A gate fences the sessions of a database as plain TCP.
-    ("postgres", Protocol::Tcp, Some(5432)),
-    ("postgresql", Protocol::Tcp, Some(5432)),
-    ("mysql", Protocol::Tcp, Some(3306)),
+    ("postgres", Protocol::Postgres, Some(5432)),
+    ("postgresql", Protocol::Postgres, Some(5432)),
+    ("mysql", Protocol::Mysql, Some(3306)),
+    ("mariadb", Protocol::Mysql, Some(3306)),
     ("tcp", Protocol::Tcp, None),
 ];
 /// The variable that tells an inner `hold` which gate is behind each local port: `PORT=ORIGIN`, separated by

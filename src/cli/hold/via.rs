@@ -2,7 +2,10 @@
 //! processes of the same user can use them.
 
 mod http;
+mod mysql;
+mod opening;
 mod peer;
+mod postgres;
 mod redis;
 
 use std::future::pending;
@@ -21,13 +24,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use self::mysql::Handshake;
+use self::opening::{Endpoint, NotOpened};
 use self::peer::Guard;
-use super::SILENT_MAX;
 use super::gate::{GATES, GateUrl, Protocol};
 use super::say::say;
-use crate::base::Buf;
+use super::{DEFAULT_HEADER, SILENT_MAX};
+use crate::base::Reason;
 use crate::locks::Number;
 use crate::net::{Alarm, Duplex, Stream, linger};
+use crate::wire::postgres::fatal;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
 #[derive(Clone)]
@@ -122,12 +128,8 @@ impl Ports {
         let mut variables = Vec::new();
         let mut gates = String::new();
         for Port { number, via, .. } in self.ports.iter().map(|port| &**port) {
-            let gate = &via.gate;
-            // The local side has no TLS.
-            let scheme = gate.scheme.replace("https", "http");
-            let url = format!("{scheme}://{}127.0.0.1:{number}{}", gate.login, gate.rest);
-            variables.push((via.variable.clone(), url));
-            gates += &format!("{number}={} ", gate.origin());
+            variables.push((via.variable.clone(), via.gate.local(*number)));
+            gates += &format!("{number}={} ", via.gate.origin());
         }
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
@@ -220,6 +222,8 @@ async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Recei
 impl Port {
     /// Serves a connection until either side ends it.
     async fn serve(&self, client: TcpStream, peer: SocketAddr) {
+        // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
+        let _best_effort = client.set_nodelay(true);
         let mut client = Stream::tcp(client);
         client.reset_on_drop();
         let port = self.number;
@@ -227,34 +231,53 @@ impl Port {
             return say!("a connection to the local port {port} was refused: {reason}");
         }
         self.is_used.store(true, Ordering::Relaxed);
-        match self.via.gate.connect().await {
-            Ok(gate) => self.forward(client, gate).await,
-            Err(error) => self.refuse(client, &error).await,
+        let (mut client, mut handshake) = (Endpoint::new(client), Handshake::default());
+        let (reason, message) = match self.open(&mut client, &mut handshake).await {
+            Ok(gate) => return self.forward(client, gate, &handshake).await,
+            Err(NotOpened::ClientLeft) => return,
+            Err(NotOpened::Malformed(malformed)) => (Reason::BadRequest, malformed.to_string()),
+            Err(NotOpened::Unreachable(error)) => (
+                Reason::UpstreamUnreachable,
+                format!("the gate at {} can't be reached: {error}", self.via.gate.host),
+            ),
+        };
+        self.refuse(client, &handshake, reason, &message).await;
+    }
+
+    /// Connects to the gate. Only MySQL uses `handshake`.
+    async fn open(&self, client: &mut Endpoint, handshake: &mut Handshake) -> Result<Endpoint, NotOpened> {
+        match self.via.gate.protocol {
+            Protocol::Postgres => postgres::open(client, self).await,
+            Protocol::Mysql => handshake.open(client, self).await,
+            Protocol::Http | Protocol::Redis | Protocol::Tcp => {
+                Ok(Endpoint::new(self.via.gate.connect().await?))
+            }
         }
     }
 
-    /// Tells the client that the gate can't be reached, if its protocol has a way to say that.
-    async fn refuse(&self, client: Stream, error: &io::Error) {
-        let message = format!("the gate at {} can't be reached: {error}", self.via.gate.host);
+    /// Tells the client why its connection is not forwarded, if its protocol has a way to say that.
+    async fn refuse(&self, mut client: Endpoint, handshake: &Handshake, reason: Reason, message: &str) {
         say!("{message}");
+        let text = format!("fencegate hold: {message}");
         let answer = match self.via.gate.protocol {
-            Protocol::Http => http::bad_gateway(&message),
-            Protocol::Redis => format!("-ERR fencegate hold: {message}\r\n"),
+            Protocol::Http => http::bad_gateway(message).into_bytes(),
+            Protocol::Redis => format!("-ERR {text}\r\n").into_bytes(),
+            Protocol::Postgres => fatal(reason, &text),
+            Protocol::Mysql => handshake.error(&text),
             Protocol::Tcp => return,
         };
-        let mut client = Duplex::new(client, Buf::default());
-        let _client_has_left = client.write_all(answer.as_bytes()).await;
-        close(client.into_stream()).await;
+        let _client_has_left = client.send(&answer).await;
+        close(client.stream).await;
     }
 
-    async fn forward(&self, client: Stream, gate: Stream) {
-        let (from_client, to_client) = split(Duplex::new(client, Buf::default()));
-        let (from_gate, to_gate) = split(Duplex::new(gate, Buf::default()));
+    async fn forward(&self, client: Endpoint, gate: Endpoint, handshake: &Handshake) {
+        let (from_client, to_client) = split(client.into_duplex());
+        let (from_gate, to_gate) = split(gate.into_duplex());
         let mut requests = OneWay::new(from_client, to_gate);
         let mut answers = OneWay::new(from_gate, to_client);
         let all_is_sent = AtomicBool::new(false);
         let has_gate_ended = tokio::select! {
-            () = self.forward_requests(&mut requests, &all_is_sent) => false,
+            () = self.forward_requests(&mut requests, handshake, &all_is_sent) => false,
             has_ended = self.forward_answers(&mut answers, &all_is_sent) => has_ended,
         };
         if has_gate_ended {
@@ -265,11 +288,13 @@ impl Port {
     }
 
     /// Forwards the client's requests, with the token. Returns only if the client's connection breaks.
-    async fn forward_requests(&self, requests: &mut OneWay, all_is_sent: &AtomicBool) {
+    async fn forward_requests(&self, requests: &mut OneWay, handshake: &Handshake, all_is_sent: &AtomicBool) {
         let gate = &self.via.gate;
         let ended = match gate.protocol {
             Protocol::Http => http::forward(requests, self).await,
             Protocol::Redis => redis::forward(requests, self.token).await,
+            Protocol::Postgres => requests.pass_all().await,
+            Protocol::Mysql => handshake.forward(requests, self).await,
             Protocol::Tcp => {
                 requests.received = format!("FENCE {} {}\n", gate.resource(), self.token).into_bytes();
                 requests.pass_all().await
@@ -312,16 +337,30 @@ impl Port {
     /// Warns if the gate refuses a request. The command may not show it, or even report success.
     fn warn_of_refusal(&self, answer: &[u8]) {
         let head = &answer[..answer.len().min(HEAD_SHOWN_MAX)];
+        // The error of a database is its last message.
+        let tail = &answer[answer.len() - head.len()..];
         let reason = match self.via.gate.protocol {
             Protocol::Http if head.starts_with(b"HTTP/1.1 4") || head.starts_with(b"HTTP/1.1 5") => {
-                memmem::find(head, REASON).map(|at| &head[at + REASON.len()..])
+                after(head, REASON)
             }
             Protocol::Redis => head.strip_prefix(b"-FENCED "),
+            Protocol::Postgres => after(tail, b"\0Mfencegate: "),
+            Protocol::Mysql => after(tail, b"#45000fencegate: "),
             Protocol::Http | Protocol::Tcp => None,
         };
-        if let Some(reason) = reason.and_then(|reason| reason.split(|byte| *byte == b'\r').next()) {
+        if let Some(reason) = reason.and_then(|reason| reason.split(|byte| matches!(byte, b'\r' | 0)).next())
+        {
             let reason = String::from_utf8_lossy(reason);
             self.warn_once(&format!("the gate refuses a request: {reason}"));
+        }
+    }
+
+    /// The name of the token in a login: the protocol's `usual` name, unless `--header` gives another.
+    fn token_name<'n>(&'n self, usual: &'n str) -> &'n str {
+        if self.header.eq_ignore_ascii_case(DEFAULT_HEADER) {
+            usual
+        } else {
+            &self.header
         }
     }
 
@@ -359,6 +398,22 @@ impl OneWay {
         len.map(|len| len > 0).map_err(|_| Broken::Sender)
     }
 
+    /// Waits until `len` bytes are there. False if the sender ends its side before.
+    async fn fill(&mut self, len: usize) -> Result<bool, Broken> {
+        while self.received.len() < len && self.receive().await? {}
+        Ok(self.received.len() >= len)
+    }
+
+    /// Passes on the next `left` bytes as they come, or fewer if the sender ends its side.
+    async fn pass_next(&mut self, mut left: usize) -> Result<(), Broken> {
+        while left > 0 && self.fill(1).await? {
+            let len = left.min(self.received.len());
+            self.pass(len).await?;
+            left -= len;
+        }
+        Ok(())
+    }
+
     /// Passes on the first `len` received bytes.
     async fn pass(&mut self, len: usize) -> Result<(), Broken> {
         let sent = send(&mut self.to, &self.received[..len]).await;
@@ -382,8 +437,13 @@ async fn send(to: &mut WriteHalf<Duplex>, bytes: &[u8]) -> Result<(), Broken> {
     to.flush().await.map_err(|_| Broken::Receiver)
 }
 
+/// The bytes after the first `marker`.
+fn after<'b>(bytes: &'b [u8], marker: &[u8]) -> Option<&'b [u8]> {
+    memmem::find(bytes, marker).map(|at| &bytes[at + marker.len()..])
+}
+
 /// Closes a connection so that the client gets everything that was sent to it.
-async fn close(mut client: Stream) {
+async fn close(client: Stream) {
     client.forgive();
     linger::close(client, &mut Alarm::default()).await;
 }

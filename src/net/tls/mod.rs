@@ -70,7 +70,12 @@ pub struct ServerFiles {
 /// TLS towards clients.
 #[derive(Debug)]
 pub struct ServerTls {
-    held: FromFiles<ServerConfig>,
+    held: FromFiles<ServerSetup>,
+}
+
+struct ServerSetup {
+    config: Arc<ServerConfig>,
+    certificate: Vec<u8>,
 }
 
 impl ServerTls {
@@ -88,12 +93,18 @@ impl ServerTls {
         Ok(ServerTls { held })
     }
 
+    /// Whether clients are shown this certificate.
+    #[must_use]
+    pub fn shows(&self, certificate: &[u8]) -> bool {
+        self.held.get().certificate == certificate
+    }
+
     /// Does the handshake with a client. The caller has to limit the time.
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the client's TLS or certificate is not accepted.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
-        let tls = ServerConnection::new(self.held.get()).map_err(io::Error::other)?;
+        let tls = ServerConnection::new(Arc::clone(&self.held.get().config)).map_err(io::Error::other)?;
         Ok(Stream::tls(Session::open(socket, tls.into()).await?))
     }
 }
@@ -108,8 +119,9 @@ impl Watched for ServerTls {
     }
 }
 
-fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerConfig> {
+fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
     let (chain, key, not_after) = contents.pair(&PROVIDER)?;
+    let certificate = chain.first().map(|own| own.to_vec()).unwrap_or_default();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_safe_default_protocol_versions()
         .expect("the provider knows the versions that it comes with");
@@ -127,7 +139,13 @@ fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerConfig> {
         .with_single_cert(chain, key)
         .map_err(|error| contents.unfit("cert_file", error))?;
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-    Ok((config, Some(not_after)))
+    Ok((
+        ServerSetup {
+            config: Arc::new(config),
+            certificate,
+        },
+        Some(not_after),
+    ))
 }
 
 /// A backend's files.
@@ -166,6 +184,15 @@ impl ClientTls {
             client_config(contents, system.as_ref(), alpn)
         })?;
         Ok(ClientTls { name, held })
+    }
+
+    /// As [`ClientTls::connect`], on a connection that has begun without TLS.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn upgrade(&self, stream: Stream) -> io::Result<Stream> {
+        self.connect(stream.into_tcp().ok_or(io::ErrorKind::Unsupported)?)
+            .await
     }
 
     /// Does the handshake with the backend. The caller has to limit the time.

@@ -71,7 +71,7 @@ impl Folder {
     async fn pair_of_ends(&self) -> (Stream, Blocking) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let config = self.server().held.get();
+        let config = Arc::clone(&self.server().held.get().config);
         let far = tokio::task::spawn_blocking(move || Blocking::accept(&listener, config));
         let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();

@@ -129,7 +129,7 @@ impl Session<'_, '_> {
             sooner(self.moved_at + idle_timeout, Late::Idle);
         }
         if let (Some(since), false) = (self.subject.gate.phase.closed_at(), self.stopped) {
-            sooner(since + self.subject.gate.patience(), Late::Stopping);
+            sooner(since + self.subject.gate.session_patience(), Late::Stopping);
             if self.outbox.is_empty() && self.reply.is_empty() {
                 sooner(self.moved_at.max(since) + QUIET, Late::Stopping);
             }

@@ -260,6 +260,19 @@ impl Gate {
         ready
     }
 
+    /// Writes the configuration from `setup` again, and lets the running gate read it.
+    #[track_caller]
+    pub fn reload(&self) {
+        let config = self.folder.path().join("fencegate.yaml");
+        std::fs::write(&config, self.setup.text(self)).unwrap();
+        let output = Command::new(program())
+            .args(["reload", "-c"])
+            .arg(config)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+
     /// The log since the last start.
     pub fn log(&self) -> String {
         self.run

@@ -31,12 +31,18 @@ pub const PASSWORD: &str = "s3cret";
 impl Service {
     /// PostgreSQL with a user `me` that owns a database `app`.
     pub fn postgres() -> Service {
+        Service::postgres_with(&[], &[])
+    }
+
+    /// Like [`Service::postgres`], with more options, and more files in the data folder.
+    pub fn postgres_with(options: &'static [&str], files: &[PathBuf]) -> Service {
         static CLUSTER: OnceLock<TempDir> = OnceLock::new();
         let folder = folder();
         let data = folder.path().join("data");
         // `initdb` takes three seconds, so it runs once, and each server gets a copy.
         let cluster = CLUSTER.get_or_init(new_cluster).path().join("data");
         ran(as_nobody("/bin/cp").arg("-r").args([&cluster, &data]));
+        copy_for_server(files, &data);
         let port = free_port();
         let begin = move || {
             let mut server = as_nobody(&postgres_program("postgres"));
@@ -44,7 +50,8 @@ impl Service {
                 .arg("-D")
                 .arg(&data)
                 .args(["-k", "", "-h", "127.0.0.1", "-p"])
-                .arg(port.to_string());
+                .arg(port.to_string())
+                .args(options);
             server
         };
         let service = Service::start(folder, port, begin);
@@ -58,16 +65,22 @@ impl Service {
 
     /// MariaDB with a user `me` and a database `app`.
     pub fn mariadb() -> Service {
+        Service::mariadb_with(&[], &[], "")
+    }
+
+    /// Like [`Service::mariadb`], with more options, more files in the data folder, and SQL for the start.
+    pub fn mariadb_with(options: &'static [&str], files: &[PathBuf], sql: &str) -> Service {
         let folder = folder();
         let (data, socket) = (folder.path().join("data"), folder.path().join("socket"));
         let users = folder.path().join("users.sql");
         let mut install = as_nobody("/usr/bin/mariadb-install-db");
         ran(install
-            .args(["--no-defaults", "--skip-test-db"])
+            .args(["--no-defaults", "--skip-test-db", SMALL_LOG])
             .arg(format!("--datadir={}", data.display())));
+        copy_for_server(files, &data);
         let text = format!(
             "CREATE DATABASE IF NOT EXISTS app;\nCREATE USER IF NOT EXISTS me IDENTIFIED BY '{PASSWORD}';\n\
-             GRANT ALL ON app.* TO me;\n"
+             GRANT ALL ON app.* TO me;\n{sql}"
         );
         fs::write(&users, text).unwrap();
         let port = free_port();
@@ -78,7 +91,9 @@ impl Service {
                 .arg(format!("--port={port}"))
                 .arg(format!("--datadir={}", data.display()))
                 .arg(format!("--socket={}", socket.display()))
-                .arg(format!("--init-file={}", users.display()));
+                .arg(format!("--init-file={}", users.display()))
+                .arg(SMALL_LOG)
+                .args(options);
             server
         };
         Service::start(folder, port, begin)
@@ -135,6 +150,13 @@ impl Service {
         }
     }
 
+    /// Lets the server run until the test program ends, so that tests can share it. Returns its port.
+    pub fn keep(self) -> u16 {
+        let script = format!("kill -QUIT {}; sleep 1; rm -rf \"$0\"", self.child.id());
+        at_exit(&script, self.folder.path());
+        std::mem::ManuallyDrop::new(self).port
+    }
+
     /// Kills the server and starts it again on the same folder.
     pub fn restart(&mut self) {
         self.signal(libc::SIGKILL);
@@ -151,8 +173,43 @@ impl Drop for Service {
     }
 }
 
+/// Runs a shell script, with `path` as `$0`, when the test program has ended. Rust never drops a `static`.
+#[allow(clippy::zombie_processes, reason = "the shell ends after this program")]
+fn at_exit(script: &str, path: &Path) {
+    let mut shell = Command::new("/bin/sh");
+    shell
+        .arg("-c")
+        .arg(format!("read -r _; {script}"))
+        .arg(path)
+        .process_group(0);
+    shell
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    // The system closes the pipe when this program ends, even if it is killed.
+    std::mem::forget(shell.spawn().unwrap().stdin.take());
+}
+
+/// Removes the folder when the test program has ended.
+pub fn remove_at_exit(folder: &Path) {
+    at_exit("rm -rf \"$0\"", folder);
+}
+
+/// Only the server may read the copies: PostgreSQL refuses a key that others can read.
+fn copy_for_server(files: &[PathBuf], folder: &Path) {
+    for file in files {
+        let copy = folder.join(file.file_name().unwrap());
+        fs::copy(file, &copy).unwrap();
+        fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).unwrap();
+        if is_root() {
+            chown(&copy, Some(NOBODY), Some(NOBODY)).unwrap();
+        }
+    }
+}
+
 fn new_cluster() -> TempDir {
     let folder = folder();
+    remove_at_exit(folder.path());
     let password = folder.path().join("password");
     fs::write(&password, PASSWORD).unwrap();
     let data = folder.path().join("data");
@@ -228,4 +285,5 @@ fn is_root() -> bool {
         .is_ok_and(|about| std::os::unix::fs::MetadataExt::uid(&about) == 0)
 }
 
+const SMALL_LOG: &str = "--innodb-log-file-size=8M";
 const NOBODY: u32 = 65534;

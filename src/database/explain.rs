@@ -1,0 +1,68 @@
+//! `fencegate explain` for databases: says what the gate would do with a login.
+
+use crate::config::Listener;
+use crate::gate::{Asked, Lines};
+use crate::rules::database::{Access, DatabaseRules, Login, LoginField, Naming};
+use crate::rules::{Scratch, Sender};
+
+/// Explains the login that is asked about.
+pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Result<String, String> {
+    let login = login(rules, asked)?;
+    let (rule, mut scratch) = (rules.rule_of(&login), Scratch::default());
+    let judged = rules.judge(&login, &Sender::at(asked.from), &mut scratch);
+    let mut lines = Lines::about(listener);
+    lines.add(
+        "login",
+        &format!("user {:?}, database {:?}", login.user, login.database),
+    );
+    lines.add("rule", rule.map_or("none matches", |rule| &rule.name));
+    lines.add_claims(&scratch, asked.token.as_deref().filter(|_| judged.is_err()));
+    match (judged, rule) {
+        (Ok(Access::Fenced), Some(rule)) => lines.add_session_decision(rule, Ok(())),
+        (Ok(Access::ReadOnly), _) => {
+            lines.add("decision", "passes: it has no token, so it starts as read-only")
+        }
+        (Ok(_), _) => lines.add("decision", "passes without a fence"),
+        (Err(unfit), Some(rule)) => lines.add_session_decision(rule, Err(unfit)),
+        (Err(unfit), None) => lines.add(
+            "decision",
+            &format!("refused ({}): {}", unfit.reason.as_str(), unfit.detail),
+        ),
+    }
+    Ok(lines.0)
+}
+
+fn login(rules: &DatabaseRules, asked: &Asked) -> Result<Login, String> {
+    let mut login = Login {
+        renewed: asked.token.clone().map(String::into_bytes),
+        ..Login::default()
+    };
+    if asked.words.is_empty() || !asked.fields.is_empty() {
+        return Err(USAGE.to_owned());
+    }
+    for word in &asked.words {
+        match word.split_once('=').ok_or(USAGE)? {
+            ("user", user) => user.clone_into(&mut login.user),
+            ("database", database) => database.clone_into(&mut login.database),
+            (name, value) => login.settings.push((name.into(), value.into())),
+        }
+    }
+    let fence = rules.rule_of(&login).and_then(|rule| rule.fences.first());
+    if let (Some(Naming::Client(source)), Some(resource)) =
+        (fence.map(|fence| &fence.resource), &asked.resource)
+    {
+        match &source.field {
+            LoginField::Setting(name) => login
+                .settings
+                .push((name.clone().into(), resource.clone().into())),
+            LoginField::Tlv(kind) => login.tlvs.push((*kind, resource.clone().into())),
+            LoginField::User => {
+                return Err("the rule takes the resource from the user's name; give user=NAME".into());
+            }
+        }
+    }
+    Ok(login)
+}
+
+const USAGE: &str = "describe the login as NAME=VALUE, for example: database=ledger user=app --token 34; other names are \
+                     startup options or connection attributes";

@@ -1,0 +1,109 @@
+//! What the client of a session that ends still gets: the answers to its last statements, and the error.
+
+use super::link::ClientLink;
+use crate::base::Reason;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
+
+/// The answers that the client gets before the gate's error.
+pub struct LastAnswers<C> {
+    bytes: Vec<u8>,
+    /// The session as the client sees it after these bytes.
+    seen: C,
+    /// Further answers are thrown away.
+    pub is_full: bool,
+    /// A statement may have succeeded whose answer is not among these bytes.
+    pub is_incomplete: bool,
+    failure: Option<Failure<C>>,
+}
+
+/// Errors at the end of the answers. The gate has most likely caused them, so its own text replaces them.
+struct Failure<C> {
+    /// The length of the answers, and the client's view, before the first of these errors.
+    len: usize,
+    seen: C,
+    /// The last message was an error. The next one only says that the server is ready.
+    awaits_ready: bool,
+}
+
+impl<C: Conversation> LastAnswers<C> {
+    pub fn new(bytes: Vec<u8>, seen: C) -> Self {
+        LastAnswers {
+            bytes,
+            seen,
+            is_full: false,
+            is_incomplete: false,
+            failure: None,
+        }
+    }
+
+    pub fn begin_message(&mut self, is_error: bool) {
+        match &mut self.failure {
+            Some(failure) if is_error || failure.awaits_ready => failure.awaits_ready = is_error,
+            // A later statement of a pipeline may have succeeded. The client has to learn that.
+            Some(_) => self.failure = None,
+            None => {
+                self.failure = is_error.then(|| Failure {
+                    len: self.bytes.len(),
+                    seen: self.seen.clone(),
+                    awaits_ready: true,
+                });
+            }
+        }
+    }
+
+    pub fn keep(&mut self, piece: &[u8], after: &C) {
+        // A message that has begun gets more room, because an error can only follow a whole one.
+        let room = KEPT_MAX * if self.seen.is_receiving() { 2 } else { 1 };
+        self.is_full |= self.bytes.len() > room;
+        self.is_incomplete |= self.is_full && self.failure.is_none();
+        if !self.is_full {
+            self.bytes.extend_from_slice(piece);
+            self.seen.clone_from(after);
+        }
+    }
+
+    /// Sends the answers, and the error as soon as the client would read it.
+    pub async fn deliver(mut self, mut client: ClientLink, reason: Reason, text: &str) -> Option<()> {
+        if let Some(failure) = self.failure.take() {
+            self.bytes.truncate(failure.len);
+            self.seen = failure.seen;
+        }
+        client
+            .stream
+            .write_all(&std::mem::take(&mut self.bytes))
+            .await
+            .ok()?;
+        let error = loop {
+            if self.seen.is_receiving() || self.seen.activity() == Activity::Closing {
+                break Vec::new();
+            }
+            if let Some(error) = self.seen.error(reason, text) {
+                break error;
+            }
+            match self.seen.peek(client.inbox.filled()).ok()? {
+                Upcoming::Piece(len) | Upcoming::ForGate(len) => {
+                    self.seen.send(&client.inbox.filled()[..len]);
+                    client.inbox.consume(len);
+                }
+                // An idle client has to notice that its server is gone, so that a pool can replace it.
+                Upcoming::Incomplete if reason == Reason::UpstreamUnreachable => break Vec::new(),
+                Upcoming::Incomplete => {
+                    tokio::task::yield_now().await;
+                    client
+                        .stream
+                        .read(&mut client.inbox)
+                        .await
+                        .ok()
+                        .filter(|len| *len > 0)?;
+                }
+                Upcoming::Quit | Upcoming::Early => return None,
+            }
+        };
+        client.stream.write_all(&error).await.ok()?;
+        client.close(&[]).await;
+        Some(())
+    }
+}
+
+/// So many bytes of answers are kept for the client. The rest is thrown away.
+const KEPT_MAX: usize = 192 * 1024;

@@ -1,0 +1,135 @@
+//! What the gates for PostgreSQL and MySQL share. Each of them is a [`Dialect`]: it logs a client in, and
+//! knows how to stop a statement.
+//!
+//! After the login, `session.rs` relays the messages. A session has a flight only while the server works for
+//! it. `holder.rs` gets these flights, and notices a newer holder. `ending.rs` then settles what is in
+//! flight, and tells the client why its session ends.
+
+mod ending;
+mod explain;
+mod holder;
+mod last_answers;
+mod link;
+mod session;
+mod settings;
+
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+
+pub use self::holder::Holder;
+pub use self::link::{ClientLink, End, Link, read_server, send_server};
+pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
+use crate::base::{Idle, Spare};
+use crate::config::{Configured, Listener, Reader, Section};
+use crate::gate::{Asked, CurrentGate, Gate, Protocol};
+use crate::rules::database::DatabaseRules;
+use crate::upstream::{self, Amiss, Pool};
+use crate::wire::conversation::Conversation;
+
+/// The protocol of one kind of database. A value is what the dialect remembers of one session.
+pub trait Dialect: Debug + Send + Sync + Sized + 'static {
+    /// See [`Protocol::WORD`].
+    const WORD: &'static str;
+    /// See [`Protocol::ABOUT`].
+    const ABOUT: &'static str;
+
+    /// The keys of a listener.
+    type Keys: Section;
+    /// The settings that only this dialect has.
+    type Options: Debug + Send + Sync;
+    /// Follows the messages of a session.
+    type Conversation: Conversation;
+
+    /// See [`Protocol::check`].
+    fn check(reader: &mut Reader, keys: Self::Keys) -> Option<Configured<Settings<Self::Options>>>;
+
+    /// Relays the login, and admits the session. `None` if the connection has ended.
+    fn log_in(
+        holder: &mut Holder<'_, Self>,
+        client: ClientLink,
+    ) -> impl Future<Output = Option<(Self, Link<Self::Conversation>)>> + Send;
+
+    /// Handles the client's next `len` bytes: a message that may change the session's token or resource.
+    /// Nothing is in flight meanwhile.
+    fn handle(
+        &mut self,
+        holder: &mut Holder<'_, Self>,
+        link: &mut Link<Self::Conversation>,
+        len: usize,
+    ) -> impl Future<Output = Result<(), End>> + Send;
+
+    /// Asks the server to stop the session's present statement. Safety doesn't depend on its success.
+    /// `is_lost` says that the session's connection broke, so the server may be another one by now.
+    fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
+}
+
+/// The gate for the databases of a dialect.
+#[derive(Debug)]
+pub struct Database<D>(PhantomData<D>);
+
+/// What one core keeps for one gate.
+#[derive(Debug)]
+pub struct Core {
+    pool: Pool,
+    spare: Spare,
+}
+
+impl<D: Dialect> Protocol for Database<D> {
+    const WORD: &'static str = D::WORD;
+    const ABOUT: &'static str = D::ABOUT;
+
+    type Keys = D::Keys;
+    type Settings = Settings<D::Options>;
+    type Rules = DatabaseRules;
+    type Core = Core;
+
+    fn check(reader: &mut Reader, keys: D::Keys) -> Option<Configured<Self::Settings>> {
+        D::check(reader, keys)
+    }
+
+    fn rules(settings: &Self::Settings) -> &Arc<DatabaseRules> {
+        &settings.rules
+    }
+
+    fn max_waiting(settings: &Self::Settings) -> usize {
+        settings.limits.max_waiting
+    }
+
+    fn explain(listener: &Listener, settings: &Self::Settings, asked: &Asked) -> Result<String, String> {
+        explain::explain(listener, &settings.rules, asked)
+    }
+
+    fn core(gate: &Gate<Self>) -> Core {
+        Core {
+            pool: gate.pool().without_tls(),
+            spare: Spare::default(),
+        }
+    }
+
+    async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {
+        upstream::probe(&gate.listener.upstream.without_tls()).await
+    }
+
+    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
+        // Nothing is in flight during the login: a stop may end the connection at any moment.
+        idle.rest();
+        let keeper = current_gate.get().gate.current_keeper.get();
+        let mut holder = Holder::new(current_gate, &keeper, peer);
+        let Some(client) = Box::pin(holder.accept(socket)).await else {
+            return;
+        };
+        let Some((dialect, link)) = Box::pin(D::log_in(&mut holder, client)).await else {
+            return;
+        };
+        if !idle.wake() {
+            return;
+        }
+        let mut session = session::Session::new(dialect, holder, link);
+        let end = session.run().await;
+        Box::pin(ending::finish(session, end, &idle)).await;
+    }
+}

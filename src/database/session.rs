@@ -1,0 +1,299 @@
+//! Relays the messages of a session until something ends it.
+//!
+//! The session gets a flight when the client sends a message, and settles it when the server has answered
+//! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
+//! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use super::Dialect;
+use super::holder::Holder;
+use super::link::{End, Link};
+use crate::base::buf::BUF_MAX;
+use crate::base::{Buf, Reason};
+use crate::keeper::Flight;
+use crate::net::Alarm;
+use crate::upstream::Sent;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
+
+/// A session whose login has ended.
+pub struct Session<'k, D: Dialect> {
+    pub dialect: D,
+    pub holder: Holder<'k, D>,
+    /// It stands before the flight, so that a dropped session resets the connection before its doubt begins.
+    pub link: Link<D::Conversation>,
+    pub flight: Option<Flight<'k>>,
+    /// Bytes for the server. The conversation takes them for sent.
+    pub outbox: Buf,
+    /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
+    pub answer_len: usize,
+    /// The inbox has no bytes that could be handled.
+    wants_client: bool,
+    /// The client will send no more.
+    has_quit: bool,
+    moved_at: Instant,
+    alarm: Alarm,
+}
+
+impl<'k, D: Dialect> Session<'k, D> {
+    pub fn new(dialect: D, holder: Holder<'k, D>, link: Link<D::Conversation>) -> Self {
+        Session {
+            dialect,
+            holder,
+            link,
+            flight: None,
+            outbox: Buf::default(),
+            answer_len: 0,
+            wants_client: false,
+            has_quit: false,
+            moved_at: Instant::now(),
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// Relays until the session has to end.
+    pub async fn run(&mut self) -> End {
+        let phase = Arc::clone(&self.holder.gate().phase);
+        let mut closing = pin!(phase.closing());
+        // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
+        let _has_closed = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
+        loop {
+            if let Err(end) = self.turn().await {
+                return end;
+            }
+        }
+    }
+
+    /// Moves the bytes that can be moved, and waits for more.
+    async fn turn(&mut self) -> Result<(), End> {
+        self.read_server()?;
+        self.write_client()?;
+        self.settle();
+        self.read_client()?;
+        self.take_messages().await?;
+        self.write_server()?;
+        self.settle();
+        if self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
+            return Err(End::Over);
+        }
+        self.moved_at = Instant::now();
+        poll_fn(|cx| self.poll_wait(cx)).await
+    }
+
+    // ---- client → server
+
+    fn reads_client(&self) -> bool {
+        self.wants_client && !self.has_quit && self.outbox.is_empty()
+    }
+
+    fn read_client(&mut self) -> Result<(), End> {
+        if !self.reads_client() {
+            return Ok(());
+        }
+        let client = &mut self.link.client;
+        self.holder.spare().lend(&mut client.inbox);
+        match client.stream.try_read(&mut client.inbox, usize::MAX) {
+            Ok(0) => self.has_quit = true,
+            Ok(len) => grow_after(len, &mut client.inbox),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(_) => return Err(End::Over),
+        }
+        Ok(())
+    }
+
+    /// Moves the client's messages to the outbox, as far as they may go now.
+    async fn take_messages(&mut self) -> Result<(), End> {
+        loop {
+            let upcoming = self.link.conversation.peek(self.link.client.inbox.filled())?;
+            self.wants_client = upcoming == Upcoming::Incomplete;
+            match upcoming {
+                Upcoming::Piece(len) => {
+                    if self.flight.is_none() {
+                        self.flight = Some(self.holder.admit(&self.link.client.stream).await?);
+                    }
+                    let piece = &self.link.client.inbox.filled()[..len];
+                    self.link.conversation.send(piece);
+                    self.outbox.tail().extend_from_slice(piece);
+                    self.link.client.inbox.consume(len);
+                }
+                Upcoming::ForGate(len) => {
+                    self.write_server()?;
+                    self.settle();
+                    if !self.is_idle() {
+                        return Ok(());
+                    }
+                    Box::pin(self.dialect.handle(&mut self.holder, &mut self.link, len)).await?;
+                }
+                Upcoming::Quit => {
+                    self.has_quit = true;
+                    return Ok(());
+                }
+                Upcoming::Incomplete | Upcoming::Early => return Ok(()),
+            }
+        }
+    }
+
+    fn write_server(&mut self) -> Result<(), End> {
+        let Some(flight) = &mut self.flight else {
+            return Ok(());
+        };
+        match self.link.server.carry(flight, &mut self.outbox) {
+            Sent::All | Sent::Part | Sent::Blocked => Ok(()),
+            Sent::Cut(cut) => Err(self.holder.cut(cut).into()),
+            Sent::Broken(error) => Err(End::unreachable(error)),
+        }
+    }
+
+    /// Settles the flight if nothing that was sent can take effect any more.
+    fn settle(&mut self) {
+        let conversation = &self.link.conversation;
+        if let Some(flight) = &mut self.flight
+            && self.outbox.is_empty()
+            && conversation.activity() == Activity::Idle
+        {
+            flight.settle_here();
+            // The rest of a message belongs to the flight of its beginning.
+            if !conversation.is_sending() {
+                self.flight = None;
+            }
+        }
+    }
+
+    // ---- server → client
+
+    fn read_server(&mut self) -> Result<(), End> {
+        if self.answer_len > 0 {
+            return Ok(());
+        }
+        let Link {
+            server, conversation, ..
+        } = &mut self.link;
+        self.holder.spare().lend(&mut server.inbox);
+        match server.read() {
+            Ok(0) => return Err(End::unreachable("the server has closed it")),
+            Ok(len) => grow_after(len, &mut server.inbox),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(End::unreachable(error)),
+        }
+        let bytes = server.inbox.filled();
+        while let len @ 1.. = conversation.receive(&bytes[self.answer_len..])? {
+            self.answer_len += len;
+        }
+        Ok(())
+    }
+
+    fn write_client(&mut self) -> Result<(), End> {
+        if self.answer_len == 0 {
+            return Ok(());
+        }
+        let inbox = &mut self.link.server.inbox;
+        match self
+            .link
+            .client
+            .stream
+            .try_write(&inbox.filled()[..self.answer_len])
+        {
+            Ok(len) => {
+                inbox.consume(len);
+                self.answer_len -= len;
+                Ok(())
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            Err(_) => Err(End::Over),
+        }
+    }
+
+    // ---- waiting
+
+    fn is_flushed(&self) -> bool {
+        self.outbox.is_empty() && self.answer_len == 0
+    }
+
+    fn is_idle(&self) -> bool {
+        self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
+    }
+
+    fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
+        if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
+            return Poll::Ready(Err(refusal.into()));
+        }
+        let gate = self.holder.gate();
+        let patience = if is_at_rest && self.is_flushed() {
+            Duration::ZERO
+        } else {
+            gate.session_patience()
+        };
+        let stop_at = gate.phase.closed_at().map(|since| since + patience);
+        if stop_at.is_some_and(|at| at <= Instant::now()) {
+            return Poll::Ready(Err(End::new(
+                Reason::Draining,
+                "this listener is stopping; connect again",
+            )));
+        }
+        if self.poll_sockets(cx) {
+            return Poll::Ready(Ok(()));
+        }
+        let idle_timeout = gate.settings.limits.idle_timeout;
+        let waits_for_client = self.link.conversation.activity() != Activity::Working || self.answer_len > 0;
+        let idle_at = idle_timeout
+            .filter(|_| waits_for_client)
+            .map(|timeout| self.moved_at + timeout);
+        let rest_at = self.has_empty_buffers().then(|| self.moved_at + QUIET);
+        let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
+            return Poll::Pending;
+        };
+        std::task::ready!(self.alarm.poll(cx, deadline));
+        if Some(deadline) == idle_at {
+            return Poll::Ready(Err(End::new(
+                Reason::BadRequest,
+                "the client was silent for idle_timeout",
+            )));
+        }
+        for buffer in [
+            &mut self.link.client.inbox,
+            &mut self.link.server.inbox,
+            &mut self.outbox,
+        ] {
+            self.holder.spare().take_back(buffer);
+        }
+        self.poll_wait(cx)
+    }
+
+    /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
+    fn poll_sockets(&self, cx: &mut Context<'_>) -> bool {
+        let (client, server) = (&self.link.client.stream, self.link.server.stream());
+        let down = if self.answer_len > 0 {
+            client.poll_write_ready(cx)
+        } else {
+            server.poll_read_ready(cx)
+        };
+        down.is_ready()
+            || self.reads_client() && client.poll_read_ready(cx).is_ready()
+            || !self.outbox.is_empty() && server.poll_write_ready(cx).is_ready()
+    }
+
+    fn has_empty_buffers(&self) -> bool {
+        let buffers = [&self.link.client.inbox, &self.link.server.inbox, &self.outbox];
+        buffers
+            .iter()
+            .any(|buffer| buffer.is_empty() && buffer.capacity() > 0)
+    }
+}
+
+/// Doubles a buffer if one read has filled most of it. A long stream then needs fewer system calls.
+fn grow_after(read: usize, buffer: &mut Buf) {
+    let capacity = buffer.capacity();
+    if read > capacity / 4 * 3 && capacity * 2 <= BUF_MAX {
+        let end = buffer.end();
+        end.reserve_exact(capacity * 2 - end.len());
+    }
+}
+
+/// A session that is quiet for so long gives its buffers back.
+const QUIET: Duration = Duration::from_secs(1);

@@ -1,0 +1,76 @@
+//! Tells a long-lived session that it was overtaken, also between two of its flights.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use super::flight::{Cut, Flight, Watch};
+use super::lapse_waiters::LapseWaiter;
+
+/// Watches the fences of a flight and the ownership, also after the flight has ended. One task polls it.
+///
+/// It takes the fences' locks only after they have woken it. Otherwise all sessions of a resource would meet
+/// at one lock for each statement.
+#[derive(Debug)]
+pub struct SessionWatch {
+    fences: Watch,
+    lapse: Option<LapseWaiter>,
+    wakeup: Option<Arc<Wakeup>>,
+}
+
+/// A waker that remembers that it was used.
+#[derive(Debug)]
+struct Wakeup {
+    has_happened: AtomicBool,
+    task: Waker,
+}
+
+impl SessionWatch {
+    /// For the session that has got this flight.
+    #[must_use]
+    pub fn of(flight: &Flight<'_>) -> SessionWatch {
+        SessionWatch {
+            fences: flight.watch().uncounted(),
+            lapse: flight.lapse_waiter(),
+            wakeup: None,
+        }
+    }
+
+    /// Ready when the flight's tokens can't commit any more.
+    pub fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<Cut> {
+        // Acquire: pairs with `wake`. The flag is set before the task is woken, so no wakeup is missed.
+        if self
+            .wakeup
+            .as_ref()
+            .is_some_and(|wakeup| !wakeup.has_happened.load(Ordering::Acquire))
+        {
+            return Poll::Pending;
+        }
+        self.wakeup = None;
+        let wakeup = Arc::new(Wakeup {
+            has_happened: AtomicBool::new(false),
+            task: cx.waker().clone(),
+        });
+        let waker = Waker::from(Arc::clone(&wakeup));
+        let cx = &mut Context::from_waker(&waker);
+        if self
+            .lapse
+            .as_mut()
+            .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+        {
+            return Poll::Ready(Cut::NotOwner);
+        }
+        if self.fences.poll_shut(cx).is_ready() {
+            return Poll::Ready(self.fences.cut());
+        }
+        self.wakeup = Some(wakeup);
+        Poll::Pending
+    }
+}
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.has_happened.store(true, Ordering::Release);
+        self.task.wake_by_ref();
+    }
+}

@@ -1,0 +1,105 @@
+//! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
+//! connection before the statement has ended, so the gate would not learn when it has.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
+use parking_lot::Mutex;
+
+use super::packets::Packets;
+use crate::base::Secret;
+use crate::config::{Target, Url};
+use crate::database::{End, ServerKeys};
+use crate::observe::paced;
+use crate::upstream::Conn;
+use crate::wire::mysql::{LoginPacket, OK};
+
+/// The sessions whose statements are to be stopped by the next login that waits at the same server.
+static OVERTAKEN: Mutex<Vec<(Url, u64)>> = Mutex::new(Vec::new());
+
+/// A server, and the number that it has given to a session.
+#[derive(Debug)]
+pub struct ServerSession((Url, u64));
+
+impl ServerSession {
+    pub fn new(server: Url, id: u64) -> ServerSession {
+        ServerSession((server, id))
+    }
+
+    /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
+    pub async fn kill(&self, killer: Option<&Killer>) {
+        let (server, id) = &self.0;
+        if let Some(killer) = killer {
+            let Err(error) = killer.kill(server, *id).await else {
+                return;
+            };
+            paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
+        }
+        let mut overtaken = OVERTAKEN.lock();
+        if !overtaken.contains(&self.0) {
+            overtaken.push(self.0.clone());
+        }
+    }
+}
+
+impl Drop for ServerSession {
+    fn drop(&mut self) {
+        OVERTAKEN.lock().retain(|session| *session != self.0);
+    }
+}
+
+/// Stops the statements of overtaken sessions at the server `url`, on the idle connection of a new holder.
+pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+    let sessions: Vec<_> = OVERTAKEN
+        .lock()
+        .extract_if(.., |(other, _)| other == url)
+        .collect();
+    for (_, id) in sessions {
+        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {id}"))).await?;
+        if answer.first() != Some(&OK) {
+            paced!(warn, server = %url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
+        }
+    }
+    Ok(())
+}
+
+/// The gate's own user at the server.
+#[derive(Debug)]
+pub struct Killer {
+    user: String,
+    password: Option<Secret>,
+    tls: Option<SslOpts>,
+}
+
+impl Killer {
+    pub(super) fn new(user: String, password: Option<Secret>, server: &ServerKeys) -> Killer {
+        let host = match &server.url.target {
+            Target::Tcp { host, .. } => Some(host.clone()),
+            Target::Unix { .. } => None,
+        };
+        let tls = server.shared.tls.clone().map(|keys| {
+            let pair = keys.cert_file.zip(keys.key_file);
+            SslOpts::default()
+                .with_disable_built_in_roots(keys.ca_file.is_some())
+                .with_root_certs(keys.ca_file.into_iter().map(Into::into).collect())
+                .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
+                // The connection goes to an address, and the certificate is for this name.
+                .with_danger_tls_hostname_override(keys.server_name.or(host))
+        });
+        Killer { user, password, tls }
+    }
+
+    async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
+        let options = OptsBuilder::default()
+            .user(Some(&self.user))
+            .pass(self.password.as_ref().map(Secret::reveal))
+            .prefer_socket(false)
+            .ssl_opts(self.tls.clone());
+        let options = match &server.target {
+            Target::Tcp { host, port } => options.ip_or_hostname(host).tcp_port(*port),
+            Target::Unix { path } => options.socket(path.to_str()),
+        };
+        let mut connection = mysql_async::Conn::new(options).await?;
+        connection.query_drop(format!("KILL QUERY {id}")).await?;
+        connection.disconnect().await
+    }
+}

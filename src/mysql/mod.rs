@@ -1,0 +1,155 @@
+//! The gate for MySQL and MariaDB: the login, commands that change the user or the database, and `KILL`.
+//! `database/` does the rest.
+
+mod kill;
+mod login;
+mod packets;
+
+use self::kill::{Killer, ServerSession};
+use self::packets::Packets;
+use crate::admission::Refusal;
+use crate::base::Reason;
+use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text, in_file};
+use crate::database::{
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, ServerKeys, SessionKeys, Settings,
+};
+use crate::gate::Gate;
+use crate::rules::database::Login;
+use crate::section;
+use crate::wire::mysql::{COM_INIT_DB, HEADER, LoginPacket, MysqlConversation, OK, error};
+
+/// A session with a MySQL server.
+#[derive(Debug)]
+pub struct Mysql {
+    /// The first login. Its capabilities hold for the whole session.
+    login: LoginPacket,
+    at_server: ServerSession,
+}
+
+section! {
+    /// A listener for MySQL and MariaDB.
+    pub struct MysqlKeys = "a listener" {
+        ..listener: ListenerKeys,
+        /// The server.
+        upstream: MysqlServerKeys,
+        /// The rules, in order. The first rule that matches a login takes the session.
+        rules: List<RuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
+        ..session: SessionKeys,
+    }
+}
+
+section! {
+    /// The server.
+    pub struct MysqlServerKeys = "an upstream" {
+        ..server: ServerKeys,
+        /// A user with which fencegate stops the statements of older holders. If left out, fencegate uses the
+        /// connection of the new holder, which can stop only statements of the same user.
+        username: Optional<Text> => "gate",
+        /// The file with that user's password.
+        password_file: Optional<File> => "/run/secrets/mysql",
+    }
+}
+
+impl Dialect for Mysql {
+    const WORD: &'static str = "mysql";
+    const ABOUT: &'static str = "Clients speak the protocol of MySQL and MariaDB. Each command is fenced.";
+
+    type Keys = MysqlKeys;
+    type Options = Option<Killer>;
+    type Conversation = MysqlConversation;
+
+    fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Option<Killer>>>> {
+        let MysqlServerKeys {
+            places,
+            server,
+            username,
+            password_file,
+        } = keys.upstream;
+        let password = password_file.and_then(|path| in_file(reader, &places, "password_file", &path));
+        if username.is_none() && places.has("password_file") {
+            reader.problem(
+                places.key("password_file"),
+                format!("{} needs a username too", places.path("password_file")),
+            );
+        }
+        let killer = username.map(|user| Killer::new(user, password, &server));
+        database::check(
+            reader,
+            (&keys.listener, &server, &keys.session),
+            &keys.rules,
+            &[],
+            killer,
+        )
+    }
+
+    async fn log_in(
+        holder: &mut Holder<'_, Self>,
+        client: ClientLink,
+    ) -> Option<(Self, Link<MysqlConversation>)> {
+        login::log_in(holder, client).await
+    }
+
+    async fn handle(
+        &mut self,
+        holder: &mut Holder<'_, Self>,
+        link: &mut Link<MysqlConversation>,
+        len: usize,
+    ) -> Result<(), End> {
+        let command = link.client.inbox.filled()[HEADER..len].to_vec();
+        link.client.inbox.consume(len);
+        let mut packets = Packets::after_command();
+        holder.restart_login();
+        let handled = match command[0] {
+            COM_INIT_DB => change_database(holder, link, &mut packets, &command).await,
+            _ => self.change_user(holder, link, &mut packets, &command).await,
+        };
+        handled.inspect_err(|_| link.conversation = MysqlConversation::logging_in(packets.to_client))
+    }
+
+    async fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) {
+        // After a restart or a failover, another session may have this one's number.
+        if !is_lost {
+            self.at_server.kill(gate.settings.options.as_ref()).await;
+        }
+    }
+}
+
+impl Mysql {
+    async fn change_user(
+        &self,
+        holder: &mut Holder<'_, Self>,
+        link: &mut Link<MysqlConversation>,
+        packets: &mut Packets,
+        command: &[u8],
+    ) -> Result<(), End> {
+        let login = self.login.parse_change(command)?;
+        login::authenticate(holder, packets, (&mut link.client, &mut link.server), login).await?;
+        link.conversation = MysqlConversation::new(self.login.has_eof_packets());
+        Ok(())
+    }
+}
+
+/// Passes `COM_INIT_DB` on, if the session stays under the same fences. The command changes no data.
+async fn change_database(
+    holder: &mut Holder<'_, Mysql>,
+    link: &mut Link<MysqlConversation>,
+    packets: &mut Packets,
+    command: &[u8],
+) -> Result<(), End> {
+    let database = String::from_utf8_lossy(&command[1..]).into_owned();
+    let login = Login {
+        database,
+        ..holder.login().clone()
+    };
+    if holder.would_change(&login) {
+        let detail = "this database has another rule or resource; open a new connection to it";
+        let text = holder.refuse(&Refusal::new(Reason::NotAllowed, detail));
+        return link.client.send(&error(packets.to_client, &text)).await;
+    }
+    let answer = holder.in_time(Packets::ask(&mut link.server, command)).await?;
+    if answer.first() == Some(&OK) {
+        holder.present(login.user.as_bytes(), &command[1..], login.settings);
+        holder.admit(&link.client.stream).await?.settle();
+    }
+    packets.send_client(&mut link.client, &answer).await
+}

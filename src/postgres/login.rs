@@ -1,0 +1,159 @@
+//! From a new connection to an admitted session: TLS, the startup packet, the server's password check, and
+//! then the comparison of the token. So a client with a wrong password raises no mark.
+
+use super::Postgres;
+use super::authentication::Authentication;
+use super::cancel::{self, CancelKey};
+use crate::base::Reason;
+use crate::database::{ClientLink, End, Holder, Link, read_server, send_server};
+use crate::upstream::{Conn, Use};
+use crate::wire::Malformed;
+use crate::wire::conversation::Conversation;
+use crate::wire::postgres::{
+    FirstPacket, PostgresConversation, SSL_REQUEST, Startup, fatal, first_packet_len, message,
+};
+
+/// What a client wants before its session.
+enum Wish {
+    Tls,
+    TlsWithServer,
+    Session(Startup),
+}
+
+type Opened = (Option<CancelKey>, Conn, PostgresConversation);
+
+/// See [`crate::database::Dialect::log_in`].
+pub async fn log_in(
+    holder: &mut Holder<'_, Postgres>,
+    mut client: ClientLink,
+) -> Option<(Postgres, Link<PostgresConversation>)> {
+    let opened = loop {
+        match holder.in_time(negotiate(holder, &mut client)).await {
+            Ok(Wish::Tls) => client = holder.start_tls(client).await?,
+            Ok(Wish::TlsWithServer) => break pass_through(holder, &client).await,
+            Ok(Wish::Session(startup)) => break open(holder, &mut client, startup).await,
+            Err(end) => break Err(end),
+        }
+    };
+    match opened {
+        Ok((cancel_key, server, conversation)) => {
+            return Some((
+                Postgres { cancel_key },
+                Link {
+                    client,
+                    server,
+                    conversation,
+                },
+            ));
+        }
+        Err(End::Refused(refusal)) => {
+            client
+                .close(&fatal(refusal.reason, &holder.refuse(&refusal)))
+                .await
+        }
+        Err(End::Over) => client.close(&[]).await,
+    }
+    None
+}
+
+/// Answers first packets until the client starts TLS or its session.
+async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Result<Wish, End> {
+    let (listener, rules) = (&holder.gate().listener, &holder.gate().settings.rules);
+    let needs_tls = listener.tls.is_some() && client.stream.secured().is_none();
+    let passes_tls = listener.tls.is_none() && listener.upstream.tls.is_none() && rules.reads_only_tlvs();
+    // Since PostgreSQL 17 a client may start TLS without asking.
+    if (needs_tls || passes_tls) && client.stream.begins_with_tls().await {
+        return Ok(if needs_tls { Wish::Tls } else { Wish::TlsWithServer });
+    }
+    // GSSAPI, TLS, and then the session.
+    for _ in 0..3 {
+        let len = first_packet_len(client.read(4).await?)?;
+        let bytes = client.read(len).await?.to_vec();
+        let packet = FirstPacket::parse(&bytes)?;
+        if packet == FirstPacket::Ssl && passes_tls {
+            return Ok(Wish::TlsWithServer);
+        }
+        client.inbox.consume(len);
+        match packet {
+            FirstPacket::Ssl if needs_tls && !client.stream.is_silent(true) => {
+                return Err(Malformed("the client sent unencrypted data after it had asked for TLS").into());
+            }
+            FirstPacket::Ssl if needs_tls => return client.send(b"S").await.map(|()| Wish::Tls),
+            FirstPacket::Ssl | FirstPacket::Gss => client.send(b"N").await?,
+            FirstPacket::Cancel => {
+                cancel::forward(&bytes, &listener.upstream).await;
+                return Err(End::Over);
+            }
+            FirstPacket::Startup(_) if needs_tls => {
+                return Err(End::new(
+                    Reason::NotAllowed,
+                    "this listener needs TLS; connect with sslmode=require",
+                ));
+            }
+            FirstPacket::Startup(startup) => return Ok(Wish::Session(startup)),
+        }
+    }
+    Err(Malformed("the client keeps asking for encryption").into())
+}
+
+/// Admits a session by its PROXY header alone. The server answers its request for TLS.
+async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) -> Result<Opened, End> {
+    holder.present(b"", b"", Vec::new());
+    holder.admit(&client.stream).await?.settle();
+    Ok((None, connect(holder).await?, PostgresConversation::encrypted()))
+}
+
+async fn open(
+    holder: &mut Holder<'_, Postgres>,
+    client: &mut ClientLink,
+    mut startup: Startup,
+) -> Result<Opened, End> {
+    holder.present(startup.user(), startup.database(), startup.settings());
+    // A missing token may still come by `SET fencegate.token`.
+    if let Some(refusal) = holder
+        .look()
+        .filter(|refusal| refusal.reason != Reason::MissingToken)
+    {
+        return Err(refusal.into());
+    }
+    let mut conversation = PostgresConversation::default();
+    if holder.must_only_read() {
+        startup.set("default_transaction_read_only", "on");
+        (holder.is_read_only, conversation) = (true, PostgresConversation::read_only());
+    }
+    let mut server = holder.in_time(connect(holder)).await?;
+    let authentication = Authentication::new(holder.gate(), client, &mut server);
+    let key = holder.in_time(authentication.run(&startup)).await?;
+    let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
+    if holder.has_token()
+        && let Err(end) = holder.admit(&client.stream).await
+    {
+        // Without this, the server would log a broken connection.
+        let _best_effort = send_server(&mut server, PostgresConversation::QUIT).await;
+        server.close();
+        return Err(end);
+    }
+    client.send(&message(b'Z', b"I")).await?;
+    Ok((key, server, conversation))
+}
+
+async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
+    let mut server = holder
+        .connect(if holder.has_token() {
+            Use::FencedWrite
+        } else {
+            Use::Other
+        })
+        .await?;
+    let Some(tls) = &holder.gate().listener.upstream.tls else {
+        return Ok(server);
+    };
+    send_server(&mut server, &SSL_REQUEST).await?;
+    if read_server(&mut server, 1).await? != b"S" {
+        return Err(End::unreachable(
+            "upstream.tls is set, and the server does not offer TLS",
+        ));
+    }
+    server.inbox.consume(1);
+    server.start_tls(tls).await.map_err(End::unreachable)
+}

@@ -1,0 +1,404 @@
+//! Rules for the sessions of a database. They read only the login, never SQL.
+
+use std::ops::Deref;
+
+use super::claims::{MISSING, merge, parse};
+use super::condition::fits;
+use super::fold::{fold, folded};
+use super::request::{Scratch, Unfit};
+use super::source::only;
+use super::template::{Piece, split};
+use super::{
+    Action, AnyRule, Fenced, Former, Missing, Policy, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
+    TokenPattern, allow,
+};
+use crate::base::{Reason, TokenFormat};
+
+/// The rules of one listener.
+#[derive(Debug)]
+pub struct DatabaseRules {
+    /// The rules, in order. The first rule that matches a login takes the session.
+    pub rules: Box<[DatabaseRule]>,
+    /// What happens to sessions that no rule takes.
+    pub unmatched: Policy,
+    /// The rules of earlier configurations that gave sessions other names.
+    pub former: Former<DatabaseRules>,
+}
+
+/// One rule.
+#[derive(Debug)]
+pub struct DatabaseRule {
+    /// What the rules of all protocols have.
+    pub terms: RuleTerms,
+    /// The databases that the rule takes. A `*` stands for any characters.
+    pub database: String,
+    /// The users that the rule takes, in the same form.
+    pub user: String,
+    /// A session without a token starts as read-only, and is not fenced.
+    pub read_only_without_token: bool,
+    /// The fences: at least one, unless the rule denies.
+    pub fences: Box<[DatabaseFence]>,
+}
+
+/// One fence of a rule.
+#[derive(Clone, Debug)]
+pub struct DatabaseFence {
+    /// How the resource is named.
+    pub resource: Naming,
+    /// Where the token comes from.
+    pub token: LoginSource,
+    /// The server gets the user's name without the token.
+    pub strip: bool,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// The largest step by which a token may raise the mark; `None` for no limit.
+    pub max_step: Option<u64>,
+}
+
+/// How a resource is named.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Naming {
+    /// By a text in which `{database}` and `{user}` are filled in.
+    Template(String),
+    /// By the client.
+    Client(LoginSource),
+}
+
+/// Where a client sends a token or the name of a resource.
+#[derive(Clone, PartialEq, Debug)]
+pub struct LoginSource {
+    /// The part of the login.
+    pub field: LoginField,
+    /// Finds the text in a longer value.
+    pub pattern: Option<TokenPattern>,
+}
+
+/// A part of a login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoginField {
+    /// A startup option of PostgreSQL, or a connection attribute of MySQL.
+    Setting(String),
+    /// The user's name.
+    User,
+    /// A TLV of the PROXY header.
+    Tlv(u8),
+}
+
+/// What a client has said about its session.
+#[derive(Clone, Debug, Default)]
+pub struct Login {
+    /// The user's name.
+    pub user: String,
+    /// The database's name; empty if there is none.
+    pub database: String,
+    /// The startup options or the connection attributes.
+    pub settings: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The TLVs of the PROXY header.
+    pub tlvs: Vec<(u8, Vec<u8>)>,
+    /// A token that came later. It replaces the token of the rule's first fence.
+    pub renewed: Option<Vec<u8>>,
+}
+
+/// What a session may do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// Its tokens are compared before each statement.
+    Fenced,
+    /// It has no token, and has to be read-only.
+    ReadOnly,
+    /// No rule takes it, and it passes.
+    Unmatched,
+}
+
+impl DatabaseRules {
+    /// The rule that takes this login.
+    #[must_use]
+    pub fn rule_of(&self, login: &Login) -> Option<&DatabaseRule> {
+        self.rules.iter().find(|rule| rule.matches(login))
+    }
+
+    /// Reads the resources and tokens of a session into the scratch.
+    ///
+    /// # Errors
+    /// [`Unfit`] if the session must not run statements, unless its rule only observes.
+    pub fn judge(&self, login: &Login, from: &Sender<'_>, scratch: &mut Scratch) -> Result<Access, Unfit> {
+        scratch.clear();
+        let rule = match (self.rule_of(login), self.unmatched) {
+            (Some(rule), _) if rule.action == Action::Fence => rule,
+            (Some(_), _) => return Err(unfit(Reason::NotAllowed, "the rule denies this session")),
+            (None, Policy::Pass) => return Ok(Access::Unmatched),
+            (None, Policy::Deny) => {
+                return Err(unfit(
+                    Reason::UnmatchedWrite,
+                    "no rule matches this database and user",
+                ));
+            }
+        };
+        if rule.read_only_without_token && rule.tokens(login).all(|token| token == Sent::Nothing) {
+            return Ok(Access::ReadOnly);
+        }
+        rule.claim(login, scratch)?;
+        for earlier in self.former.iter().filter_map(|rules| rules.rule_of(login)) {
+            for fence in &earlier.fences {
+                if let Ok(name) = earlier.resource(fence, login) {
+                    scratch.add_former(&name, fence.format, None);
+                }
+            }
+        }
+        allow::check(rule.allow.as_ref(), from, scratch)?;
+        Ok(Access::Fenced)
+    }
+
+    /// Whether some rule needs a PROXY header.
+    #[must_use]
+    pub fn reads_tlvs(&self) -> bool {
+        let mut fences = self.rules.iter().flat_map(|rule| &rule.fences);
+        fences
+            .any(|fence| fence.token.is_tlv() || matches!(&fence.resource, Naming::Client(by) if by.is_tlv()))
+    }
+
+    /// Whether the PROXY header alone decides about every session.
+    #[must_use]
+    pub fn reads_only_tlvs(&self) -> bool {
+        let is_blind = |fence: &DatabaseFence| match &fence.resource {
+            Naming::Template(text) => fence.token.is_tlv() && !text.contains('{'),
+            Naming::Client(by) => fence.token.is_tlv() && by.is_tlv(),
+        };
+        self.rules.first().is_some_and(|rule| {
+            rule.takes_all() && !rule.read_only_without_token && rule.fences.iter().all(is_blind)
+        })
+    }
+}
+
+impl Rules for DatabaseRules {
+    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
+        self.rules.iter().map(|rule| &rule.terms)
+    }
+
+    fn former(&self) -> &Former<Self> {
+        &self.former
+    }
+
+    fn renames(&self, before: &Self) -> bool {
+        before
+            .rules
+            .iter()
+            .filter(|old| old.action == Action::Fence)
+            .any(|old| {
+                let last = self.rules.iter().position(|new| new.covers(old));
+                let takers = &self.rules[..last.map_or(self.rules.len(), |last| last + 1)];
+                takers.iter().any(|new| {
+                    let had_these_sessions = |earlier: &DatabaseRule| earlier.covers(new);
+                    new.action == Action::Fence
+                        && new.may_meet(old)
+                        && new.naming() != old.naming()
+                        && !before.rules[..old.index].iter().any(had_these_sessions)
+                })
+            })
+    }
+}
+
+impl Deref for DatabaseRule {
+    type Target = RuleTerms;
+
+    fn deref(&self) -> &RuleTerms {
+        &self.terms
+    }
+}
+
+impl AnyRule for DatabaseRule {
+    fn fences(&self) -> impl Iterator<Item = Fenced> {
+        self.fences
+            .iter()
+            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format))
+    }
+
+    fn covers(&self, later: &Self) -> bool {
+        let same_case = self.fold_case || !later.fold_case || self.database == "*";
+        same_case && fits(&self.database, &later.database) && fits(&self.user, &later.user)
+    }
+}
+
+impl DatabaseRule {
+    /// The user's name as the server gets it.
+    #[must_use]
+    pub fn user_for_server(&self, login: &Login) -> String {
+        self.user_without(login, |fence| fence.strip)
+    }
+
+    fn user_without(&self, login: &Login, is_removed: impl Fn(&DatabaseFence) -> bool) -> String {
+        let fences = self
+            .fences
+            .iter()
+            .filter(|fence| fence.token.field == LoginField::User && is_removed(fence));
+        let patterns = fences.filter_map(|fence| fence.token.pattern.as_ref());
+        patterns.fold(login.user.clone(), |user, pattern| pattern.remove_from(&user))
+    }
+
+    fn matches(&self, login: &Login) -> bool {
+        let plain = |name: &str| {
+            if self.fold_case {
+                folded(name).collect()
+            } else {
+                name.to_owned()
+            }
+        };
+        fits(&plain(&self.database), &plain(&login.database))
+            && fits(&self.user, &self.user_for_server(login))
+    }
+
+    fn takes_all(&self) -> bool {
+        self.database == "*" && self.user == "*"
+    }
+
+    /// False only if no login can match both rules.
+    fn may_meet(&self, other: &Self) -> bool {
+        let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
+        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
+            && meet(&self.user, &other.user)
+    }
+
+    fn naming(&self) -> (bool, Vec<&Naming>) {
+        (
+            self.fold_case,
+            self.fences.iter().map(|fence| &fence.resource).collect(),
+        )
+    }
+
+    fn tokens<'a>(&self, login: &'a Login) -> impl Iterator<Item = Sent<'a>> {
+        self.fences
+            .iter()
+            .enumerate()
+            .map(|(index, fence)| match &login.renewed {
+                Some(token) if index == 0 => Sent::One(token.into()),
+                _ => fence.token.look(login),
+            })
+    }
+
+    fn claim(&self, login: &Login, scratch: &mut Scratch) -> Result<(), Unfit> {
+        for (index, (fence, token)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
+            let start = scratch.names.len();
+            scratch.names.push_str(&self.resource(fence, login)?);
+            scratch.hold(start, index, fence.format, fence.max_step);
+            let malformed = |detail| Unfit::claim(index, Reason::MalformedToken, detail);
+            scratch.claims[index].token = match token {
+                Sent::Nothing if self.missing == Missing::Deny => {
+                    return Err(Unfit::claim(index, Reason::MissingToken, MISSING));
+                }
+                Sent::Nothing => None,
+                Sent::Odd(detail) => return Err(malformed(detail)),
+                Sent::One(text) => Some(parse(fence.format, &text).map_err(malformed)?),
+            };
+        }
+        merge(self.missing, scratch)
+    }
+
+    fn resource(&self, fence: &DatabaseFence, login: &Login) -> Result<String, Unfit> {
+        let mut name = match &fence.resource {
+            Naming::Template(text) => self.fill(text, login)?,
+            Naming::Client(source) => match source.look(login) {
+                Sent::Nothing => String::new(),
+                Sent::One(name) => String::from_utf8_lossy(&name).into_owned(),
+                Sent::Odd(_) => return Err(unfit(Reason::BadRequest, "the login names its resource twice")),
+            },
+        };
+        if name.is_empty() {
+            return Err(unfit(Reason::MissingToken, "the login names no resource"));
+        }
+        if self.fold_case {
+            fold(&mut name, 0);
+        }
+        Ok(name)
+    }
+
+    fn fill(&self, template: &str, login: &Login) -> Result<String, Unfit> {
+        let parts = pieces(template).map(|piece| match piece {
+            Piece::Text(text) => Ok(text.to_owned()),
+            // With the token in it, each holder would have a resource of its own.
+            Piece::Hole("user") => Ok(self.user_without(login, |_| true)),
+            Piece::Hole(_) if login.database.is_empty() => Err(unfit(
+                Reason::BadRequest,
+                "the rule needs a database, and the login names none",
+            )),
+            Piece::Hole(_) => Ok(login.database.clone()),
+        });
+        parts.collect()
+    }
+
+    fn shape(&self, resource: &Naming) -> Shape {
+        let Naming::Template(text) = resource else {
+            return Shape::new("{named by the client}", [ShapePart::Any]);
+        };
+        let parts = pieces(text).map(|piece| match piece {
+            Piece::Text(text) => ShapePart::Text(text.into()),
+            Piece::Hole("database") if !self.database.contains('*') => {
+                ShapePart::Text(self.database.as_str().into())
+            }
+            Piece::Hole(_) => ShapePart::Any,
+        });
+        Shape::new(text, parts)
+    }
+}
+
+impl Naming {
+    /// Reads a template.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn template(text: &str) -> Result<Naming, String> {
+        for piece in split(text)? {
+            if let Piece::Hole(name) = piece
+                && !matches!(name, "database" | "user")
+            {
+                return Err(format!(
+                    "{{{name}}} is not known here; use {{database}} or {{user}}"
+                ));
+            }
+        }
+        Ok(Naming::Template(text.to_owned()))
+    }
+}
+
+impl LoginSource {
+    fn look<'a>(&self, login: &'a Login) -> Sent<'a> {
+        let found = match &self.field {
+            LoginField::User => Sent::One(login.user.as_bytes().into()),
+            LoginField::Setting(name) => {
+                let named = login
+                    .settings
+                    .iter()
+                    .filter(|(other, _)| other.eq_ignore_ascii_case(name.as_bytes()));
+                only(named.map(|(_, value)| &value[..]))
+            }
+            LoginField::Tlv(kind) => only(
+                login
+                    .tlvs
+                    .iter()
+                    .filter(|(other, _)| other == kind)
+                    .map(|(_, value)| &value[..]),
+            ),
+        };
+        match (&self.pattern, found) {
+            (Some(pattern), Sent::One(value)) => pattern.take(value),
+            (_, found) => found,
+        }
+    }
+
+    fn is_tlv(&self) -> bool {
+        matches!(self.field, LoginField::Tlv(_))
+    }
+}
+
+fn pieces(template: &str) -> impl Iterator<Item = Piece<'_>> {
+    split(template)
+        .expect("the configuration has checked the template")
+        .into_iter()
+}
+
+fn unfit(reason: Reason, detail: &'static str) -> Unfit {
+    Unfit {
+        reason,
+        detail,
+        claim: None,
+    }
+}

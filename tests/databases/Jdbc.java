@@ -1,0 +1,26 @@
+import java.sql.DriverManager;
+import java.sql.SQLException;
+
+/** Commits a batch. Then a newer holder stops the next transaction, and the program prints the SQLSTATE. */
+public class Jdbc {
+    public static void main(String[] arguments) throws SQLException {
+        var old = DriverManager.getConnection(arguments[0] + "&options=-c%20fencegate.token=33");
+        old.setAutoCommit(false);
+        var insert = old.prepareStatement("INSERT INTO writes VALUES (?)");
+        insert.setLong(1, 1);
+        for (int row = 0; row < 600; row++) {
+            insert.addBatch();
+        }
+        insert.executeBatch();
+        old.commit();
+        insert.execute();
+        var options = "&preferQueryMode=extendedForPrepared&assumeMinServerVersion=9.0";
+        var pooled = DriverManager.getConnection(arguments[0] + options);
+        pooled.createStatement().execute("SET fencegate.token = '34'");
+        try {
+            old.commit();
+        } catch (SQLException error) {
+            System.out.println(error.getSQLState());
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! All tests share one server of each kind. Each test has its own database there, and its own gate.
+
+use std::fmt::Debug;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::client::{Client, Login, Protocol, text};
+use crate::harness::gate::{Conn, Front, Gate, PATIENCE, Pki, Setup, wait_until};
+use crate::harness::locks::{PASSWORD, Service, postgres_program, remove_at_exit};
+use crate::harness::relay::Relay;
+
+/// A database with an empty table `writes`, and a table `latch` with one row.
+pub struct Database {
+    pub name: String,
+    pub port: u16,
+    pub protocol: Protocol,
+}
+
+impl Database {
+    pub fn postgres() -> Database {
+        Database::new(Protocol::Postgres, *POSTGRES)
+    }
+
+    pub fn mysql() -> Database {
+        Database::new(Protocol::Mysql, *MARIADB)
+    }
+
+    fn new(protocol: Protocol, port: u16) -> Database {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        let db = Database { name, port, protocol };
+        db.outside().open().run(&format!("CREATE DATABASE {}", db.name));
+        db.direct()
+            .run("CREATE TABLE writes (n bigint); CREATE TABLE latch (n int); INSERT INTO latch VALUES (0)");
+        db
+    }
+
+    pub fn pick<T>(&self, postgres: T, mysql: T) -> T {
+        match self.protocol {
+            Protocol::Postgres => postgres,
+            Protocol::Mysql => mysql,
+        }
+    }
+
+    /// A gate with one rule, which has these further keys. The resource is `db`.
+    pub fn setup(&self, keys: &str) -> Setup {
+        self.setup_with(&[&format!(
+            "name: all, resource: db, token: {{ SOURCE: fencegate.token }}, {keys}"
+        )])
+    }
+
+    /// A gate with these rules. A doubt lasts longer than the test, so a needless doubt makes the test fail.
+    pub fn setup_with(&self, rules: &[&str]) -> Setup {
+        let rules: Vec<_> = rules
+            .iter()
+            .map(|rule| format!("\n      - {{ {rule} }}"))
+            .collect();
+        Setup::rules(
+            &rules
+                .concat()
+                .replace("SOURCE", self.pick("startup_option", "connection_attribute")),
+        )
+        .url("tcp://{host}:{port}")
+        .listener(self.pick("protocol: postgres", "protocol: mysql"))
+        .upstream("connect_timeout: 20s")
+        .settle_after("10m")
+        .front(Front::Http1)
+    }
+
+    pub fn gate(&self) -> Gate {
+        self.setup("").start(self.port)
+    }
+
+    pub fn relay(&self) -> Relay {
+        Relay::before(self.port, 1, 10 * PATIENCE)
+    }
+
+    pub fn login(&self, port: u16) -> Login {
+        Login {
+            protocol: self.protocol,
+            port,
+            database: self.name.clone(),
+            user: "job",
+            password: PASSWORD,
+            pairs: Vec::new(),
+            header: Vec::new(),
+            flags: 0,
+        }
+    }
+
+    #[track_caller]
+    pub fn holder(&self, gate: &Gate, token: u64) -> Client {
+        self.login(gate.port).token(token).open()
+    }
+
+    /// A session that doesn't go through the gate.
+    pub fn direct(&self) -> Client {
+        self.login(self.port).user("boss").open()
+    }
+
+    fn outside(&self) -> Login {
+        Login {
+            database: "app".into(),
+            ..self.login(self.port).user("boss")
+        }
+    }
+
+    pub fn writes(&self) -> Vec<u64> {
+        let rows = self.direct().run("SELECT n FROM writes ORDER BY n");
+        rows.iter().map(|n| n.parse().unwrap()).collect()
+    }
+
+    /// The rows of `writes` after the server has ended all sessions of the gate.
+    pub fn final_writes(&self) -> Vec<u64> {
+        self.wait_for_sessions(self.pick("usename = 'job'", "user = 'job'"), "0");
+        self.writes()
+    }
+
+    /// [`BLOCKED`] waits until the returned session is dropped.
+    pub fn lock_latch(&self) -> Client {
+        let mut client = self.direct();
+        client.run("BEGIN; UPDATE latch SET n = -1");
+        client
+    }
+
+    /// Lets the client run [`BLOCKED`], which waits until the returned session is dropped.
+    pub fn block(&self, client: &mut Client) -> Client {
+        let lock = self.lock_latch();
+        client.send(BLOCKED);
+        self.wait_until_blocked();
+        lock
+    }
+
+    pub fn wait_until_blocked(&self) {
+        self.wait_for_sessions(self.pick("wait_event_type = 'Lock'", "state = 'Updating'"), "1");
+    }
+
+    pub fn wait_for_sessions(&self, condition: &str, count: &str) {
+        let sessions = self.pick(
+            "pg_stat_activity WHERE datname",
+            "information_schema.processlist WHERE db",
+        );
+        let sql = format!(
+            "SELECT count(*) FROM {sessions} = '{}' AND {condition}",
+            self.name
+        );
+        let mut client = self.direct();
+        wait_until(&sql, || client.run(&sql) == [count]);
+    }
+
+    /// Asserts that this is the gate's error for this reason, with the documented SQLSTATE.
+    #[track_caller]
+    pub fn refuses<T: Debug>(&self, result: Result<T, String>, reason: &str) {
+        let state = match reason {
+            "draining" | "not-owner" | "upstream-unreachable" => "57P03",
+            "upstream-failed" | "upstream-timeout" => "08007",
+            "bad-request" => "08P01",
+            _ => "ZF001",
+        };
+        fails(
+            result,
+            &format!("{} fencegate: {reason}", self.pick(state, "45000")),
+        );
+    }
+
+    /// A program with the environment that libpq needs to log in with this token.
+    pub fn program(&self, program: &str, port: u16, token: u64) -> Command {
+        let mut command = Command::new("timeout");
+        command.args(["60", program]).envs([
+            ("PGHOST", "127.0.0.1"),
+            ("PGPORT", &port.to_string()),
+            ("PGDATABASE", &self.name),
+            ("PGUSER", "me"),
+            ("PGPASSWORD", PASSWORD),
+            ("PGOPTIONS", &format!("-c fencegate.token={token}")),
+            ("LC_ALL", "C"),
+        ]);
+        command
+    }
+
+    pub fn psql(&self, port: u16, token: u64, options: &str, sql: &str) -> Result<String, String> {
+        output(
+            self.program(&postgres_program("psql"), port, token)
+                .args(["-XAtq", "-d", options, "-c", sql]),
+        )
+    }
+
+    /// Runs MariaDB's client. It needs the rule [`BY_USER`].
+    pub fn mariadb(&self, port: u16, token: u64, options: &str, sql: &str) -> Result<String, String> {
+        let words = format!(
+            "--no-defaults -N -h127.0.0.1 -P{port} -ume+{token} -p{PASSWORD} {options} {} -e",
+            self.name
+        );
+        output(
+            self.program("mariadb", port, token)
+                .args(words.split_whitespace())
+                .arg(sql),
+        )
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        // An empty database of PostgreSQL takes 7 MB.
+        if self.protocol == Protocol::Postgres
+            && let Ok(mut client) = self.outside().try_open()
+        {
+            client.send(&format!("DROP DATABASE {} (FORCE)", self.name));
+        }
+    }
+}
+
+pub fn insert(n: u64) -> String {
+    format!("INSERT INTO writes VALUES ({n})")
+}
+
+/// Raises the mark of `db` as an operator, and waits until it is saved.
+#[track_caller]
+pub fn raise(gate: &Gate, token: u64) {
+    let body = format!(r#"{{"resource":"db","token":"{token}"}}"#);
+    let head = "POST /api/v1/fences/raise HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json";
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    assert_eq!(Conn::open(gate.admin).send(request).reply().status, 200);
+}
+
+/// The standard output of a program, or all its output if it fails.
+pub fn output(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).output().unwrap();
+    match output.status.success() {
+        true => Ok(text(&output.stdout).trim().into()),
+        false => Err(text(&output.stdout) + &text(&output.stderr)),
+    }
+}
+
+#[track_caller]
+pub fn fails<T: Debug>(result: Result<T, String>, part: &str) {
+    let error = result.unwrap_err();
+    assert!(error.contains(part), "{part:?} is not in: {error}");
+}
+
+pub const BLOCKED: &str = "UPDATE latch SET n = n + 1";
+pub const BY_USER: &str = r"name: all, resource: db, token: { user: true, pattern: '\+(\d+)$', strip: true }";
+pub const BY_TLV: &str = "name: all, resource: { proxy_tlv: 0xE0 }, token: { proxy_tlv: 0xE1 }";
+
+/// The servers have the certificate `server`. The folder also has a certificate `gate` and a file `password`.
+pub static PKI: LazyLock<Pki> = LazyLock::new(|| {
+    let pki = Pki::new();
+    remove_at_exit(&pki.path(""));
+    pki.issue("gate", &["localhost", "127.0.0.1"]);
+    std::fs::write(pki.path("password"), PASSWORD).unwrap();
+    pki
+});
+
+/// The user `me` logs in with SCRAM. The others use MD5, which takes less time.
+static POSTGRES: LazyLock<u16> = LazyLock::new(|| {
+    std::fs::write(PKI.path("pg_hba.conf"), "host all all all md5\n").unwrap();
+    let options = &[
+        "--fsync=off",
+        "--autovacuum=off",
+        "--max_connections=300",
+        "--max_wal_size=64MB",
+        "--password_encryption=md5",
+        "--ssl=on",
+        "--ssl_cert_file=server.pem",
+    ];
+    let files = ["server.pem", "server.key", "pg_hba.conf"].map(|name| PKI.path(name));
+    let port = Service::postgres_with(options, &files).keep();
+    let users =
+        ["job", "other", "boss"].map(|user| format!("CREATE USER {user} SUPERUSER PASSWORD '{PASSWORD}';"));
+    let url = format!("postgres://postgres:{PASSWORD}@127.0.0.1:{port}/app");
+    let sql = users.concat() + "ALTER USER me SUPERUSER";
+    output(Command::new(postgres_program("psql")).args(["-X", "-c", &sql, &url])).unwrap();
+    port
+});
+
+/// Only the user `boss` may stop the statements of other users.
+static MARIADB: LazyLock<u16> = LazyLock::new(|| {
+    let options = &[
+        "--max-allowed-packet=64M",
+        "--max-connections=300",
+        "--innodb-flush-log-at-trx-commit=0",
+        "--innodb-file-per-table=0",
+        "--debug-no-sync",
+        "--ssl-cert=server.pem",
+        "--ssl-key=server.key",
+    ];
+    let users = [
+        ("me", "`test%`"),
+        ("job", "`test%`"),
+        ("other", "`test%`"),
+        ("boss", "*"),
+    ]
+    .map(|(user, databases)| format!("GRANT ALL ON {databases}.* TO {user} IDENTIFIED BY '{PASSWORD}';\n"));
+    let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
+    Service::mariadb_with(options, &files, &users.concat()).keep()
+});

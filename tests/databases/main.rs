@@ -1,0 +1,32 @@
+//! Tests of the PostgreSQL and MySQL gates with a real PostgreSQL and a real MariaDB.
+
+#[path = "../harness/mod.rs"]
+mod harness;
+
+/// Makes two tests of each function: it gets a PostgreSQL database in one, and a MariaDB database in the other.
+macro_rules! for_both {
+    ($($claim:ident),* $(,)?) => {$(
+        mod $claim {
+            #[test]
+            fn postgres() {
+                super::$claim(&crate::database::Database::postgres());
+            }
+
+            #[test]
+            fn mysql() {
+                super::$claim(&crate::database::Database::mysql());
+            }
+        }
+    )*};
+}
+
+mod client;
+mod database;
+mod late_writes;
+mod mysql;
+mod operating;
+mod postgres;
+mod programs;
+mod random_holders;
+mod rules;
+mod tls;

@@ -1,0 +1,142 @@
+//! The operator's view: reloads, stops, metrics, events, `explain`, and mistakes in the configuration.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
+use std::process::Command;
+
+use crate::database::{Database, fails, insert, output};
+use crate::harness::gate::sessions::wait_for_metric;
+use crate::harness::gate::{Conn, program, wait_until};
+use crate::harness::pages::{blocks, page};
+
+for_both!(
+    open_session_falls_under_reloaded_rules,
+    statement_from_before_a_reload_is_stopped,
+    clean_stop_waits_for_a_statement_and_leaves_no_doubt,
+    raise_and_refusal_appear_in_metrics_and_events,
+    client_learns_that_the_server_is_unreachable,
+);
+
+fn open_session_falls_under_reloaded_rules(db: &Database) {
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let (mut tokenless, mut old) = (db.login(gate.port).open(), db.holder(&gate, 33));
+    old.run(&format!("BEGIN; {}", insert(33)));
+    gate.setup = db.setup("");
+    gate.reload();
+    db.refuses(tokenless.ask(&insert(0)), "missing-token");
+    old.run(&insert(33));
+    db.holder(&gate, 34);
+    assert!(db.final_writes().is_empty());
+    db.refuses(old.ask("COMMIT"), "stale-token");
+}
+
+fn statement_from_before_a_reload_is_stopped(db: &Database) {
+    let mut gate = db.gate();
+    let mut old = db.holder(&gate, 33);
+    let _lock = db.block(&mut old);
+    gate.setup = db.setup("missing: pass");
+    gate.reload();
+    db.holder(&gate, 34);
+    old.answer().unwrap_err();
+}
+
+fn clean_stop_waits_for_a_statement_and_leaves_no_doubt(db: &Database) {
+    let mut gate = db.gate();
+    let (mut idle, mut running) = (db.holder(&gate, 33), db.holder(&gate, 33));
+    idle.run(&insert(33));
+    let lock = db.block(&mut running);
+    gate.signal(libc::SIGTERM);
+    wait_until("a closed listener", || {
+        TcpStream::connect(("127.0.0.1", gate.port)).is_err()
+    });
+    drop(lock);
+    running.answer().unwrap();
+    assert!(gate.wait().success());
+    gate.start();
+    db.holder(&gate, 34).run(&insert(34));
+}
+
+fn raise_and_refusal_appear_in_metrics_and_events(db: &Database) {
+    let gate = db.gate();
+    let mut events = Conn::open(gate.admin);
+    events.send("GET /api/v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
+    let mut lines = BufReader::new(&events.stream)
+        .lines()
+        .take(100)
+        .map(Result::unwrap);
+    let mut next = |kind| {
+        lines
+            .find(|line| line.contains(&format!(r#""type":"{kind}""#)))
+            .unwrap()
+    };
+    next("ownership");
+    let mut holder = db.holder(&gate, 34);
+    assert!(next("raise").contains(r#""token":"34""#));
+    db.refuses(db.login(gate.port).token(33).try_open(), "stale-token");
+    assert!(next("refusal").contains(r#""resource":"db","token":"33","highest":"34""#));
+    let lock = db.block(&mut holder);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
+    drop(lock);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
+    assert_eq!(
+        ["raised", "admitted", "stale"].map(|decision| gate.decided("all", decision)),
+        [1.0; 3]
+    );
+}
+
+fn client_learns_that_the_server_is_unreachable(db: &Database) {
+    let gate = db.setup("").start(1);
+    fails(
+        db.login(gate.port).token(1).try_open(),
+        "fencegate: upstream-unreachable",
+    );
+}
+
+#[test]
+fn explain_names_the_resources_of_the_documented_configuration() {
+    let explain = |listener, database| {
+        let words = format!("explain --listener {listener} --token 34 database={database} user=app");
+        run(&documented(), &words).unwrap_or_else(|text| text)
+    };
+    for (listener, database, part) in [
+        ("ledger", "ledger", "pg/ledger"),
+        ("shop", "shop", "mysql/shop"),
+        ("shop", "ledger", "unmatched"),
+    ] {
+        let text = explain(listener, database);
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn mistakes_in_the_configuration_are_named() {
+    run(&documented(), "check").unwrap();
+    for (right, wrong, part) in [
+        ("startup_option", "connection_attribute", "protocol: mysql"),
+        ("connection_attribute", "startup_option", "protocol: postgres"),
+        ("pg/{database}", "pg/{table}", "table"),
+        ("database: shop", "databse: shop", "database"),
+        ("tcp://127.0.0.1:5432", "http://127.0.0.1:5432", "tcp://"),
+        ("30s", "0s", "settle_after"),
+        ("fencing_token }", "fencing_token, pattern: '(' }", "pattern"),
+        (
+            "fencing_token }",
+            "fencing_token }, read_only_without_token: true",
+            "read_only_without_token",
+        ),
+    ] {
+        fails(run(&documented().replace(right, wrong), "check"), part);
+    }
+}
+
+fn documented() -> String {
+    blocks(&page("docs/databases.md")).remove(0).text
+}
+
+fn run(config: &str, words: &str) -> Result<String, String> {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("gate.yaml"), config).unwrap();
+    let mut words: Vec<_> = words.split(' ').collect();
+    words.splice(1..1, ["-c", "gate.yaml"]);
+    output(Command::new(program()).args(words).current_dir(&folder))
+}
