@@ -80,6 +80,9 @@ version: 1
 # together.
 #shutdown_timeout: 75s
 
+# Lock services that fencegate watches and asks, so that only the present holder of a lock can write.
+#locks: 
+
 listeners:
     # The name of the listener in metrics and logs.
   - name: objects
@@ -115,6 +118,10 @@ listeners:
       # Statuses that a proxy in front of the backend sends by itself. After such an answer, the write may still take
       # effect.
       #in_doubt_statuses: [502, 504]
+
+      # With this key, fencegate logs in to the backend itself, and drops the credentials that clients send. fencegate
+      # reads the files again when they change.
+      #credentials: { basic: { username: gate, password_file: /run/secrets/store } }
 
       # How long it may take to connect to the backend, including the TLS handshake.
       #connect_timeout: 2s

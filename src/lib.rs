@@ -3,21 +3,22 @@
 //! The modules stand on floors. A module imports only from lower floors (`tests/architecture/` checks it).
 //!
 //! ```text
-//! 11 main.rs           the program: it only calls cli/
-//! 10 cli/              the commands: serve, check, explain, hold, fences, health, store, schema, demo
-//! 9 server/            start, reload and stop of the gates
+//! 12 main.rs           the program: it only calls cli/
+//! 11 cli/              the commands: serve, check, explain, hold, fences, health, store, schema, demo
+//! 10 server/           start, reload and stop of the gates
 //!   protocols.rs       the table of protocols, a line for each
-//! 8 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
+//! 9 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
 //!   postgres/ mysql/
 //!   admin/             the address for operators
-//! 7 database/          what the gates for PostgreSQL and MySQL share: the session after the login
-//! 6 admission/         how a request becomes a flight: the claims, the wait, the connection, the texts of refusals
+//! 8 database/          what the gates for PostgreSQL and MySQL share: the session after the login
+//! 7 admission/         how a request becomes a flight: the claims, the wait, the connection, the texts of refusals
 //!   gate/              what all gates have in common, and how a new configuration replaces one
-//! 5 upstream/          connections to the backend. Sending needs a `&Flight`
-//!   locks/             lock services: take a lock, keep it, give it back, and read its number
-//! 4 keeper/            the async shell around the fences. Nothing else changes a fence or writes to the ledger
-//! 3 ledger/            where marks are durable: in a file, in etcd or in memory
-//! 2 config/ observe/   from the text of a configuration to checked settings; logs, metrics and events
+//! 6 upstream/          connections to the backend. Sending needs a `&Flight`
+//!   watcher/           follows and asks the lock services of the configuration
+//! 5 keeper/            the async shell around the fences. Nothing else changes a fence or writes to the ledger
+//! 4 ledger/            where marks are durable: in a file, in etcd or in memory
+//! 3 config/ observe/   from the text of a configuration to checked settings; logs, metrics and events
+//! 2 locks/             lock services: take a lock, keep it, give it back, and read its number
 //! 1 fence/             pure: the state of one resource, and how it changes. The caller passes the time
 //!   rules/             pure: from a request to its rule, its resources and its tokens
 //!   owner/             pure: which instance may admit writes where several share a store
@@ -63,4 +64,5 @@ pub mod rules;
 pub mod server;
 pub mod tcp;
 pub mod upstream;
+pub mod watcher;
 pub mod wire;

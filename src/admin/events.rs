@@ -155,6 +155,7 @@ fn shown(what: &Happening) -> (&'static str, Members) {
         } => {
             let (reason, client) = match by {
                 Actor::Client(ip) => ("request", Some(ip)),
+                Actor::Watch => ("watch", None),
                 Actor::Operator => ("operator", None),
             };
             let members = vec![

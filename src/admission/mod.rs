@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 pub use self::connect::{connect, connect_early};
 pub use self::refusal::Refusal;
 use crate::base::Reason;
-use crate::keeper::{Admission, Admitted, Ask, Flight, Keeper, WaitLimit};
+use crate::keeper::{Admission, Admitted, Ask, Flight, Keeper, Refused, WaitLimit};
 use crate::net::Alarm;
 use crate::observe::Decisions;
 use crate::observe::events::Actor;
@@ -120,7 +120,10 @@ pub async fn wait<'k>(
         ))),
         Poll::Pending => alarm
             .poll(cx, deadline)
-            .map(|()| Err(Refusal::late(admission.waits_for_the_store(), asks))),
+            .map(|()| match admission.waits_for_confirmation() {
+                Some(index) => Ok(Err(Refused::Unconfirmed { index })),
+                None => Err(Refusal::late(admission.waits_for_the_store(), asks)),
+            }),
     })
     .await;
     waited?.map_err(|refused| Refusal::refused(refused, asks, keeper))

@@ -58,6 +58,20 @@ impl Refusal {
             Refused::StepTooLarge { index, highest } => {
                 Refusal::compared(Reason::StepTooLarge, asks, index, highest)
             }
+            Refused::Unknown { index } => {
+                let detail = format!(
+                    "nobody holds {} with this token",
+                    keeper.describe_lock(asks[index].name)
+                );
+                Refusal::new(Reason::UnknownToken, detail).about(asks, index)
+            }
+            Refused::Unconfirmed { index } => {
+                let detail = format!(
+                    "fencegate can't find out now who holds {}; try again",
+                    keeper.describe_lock(asks[index].name)
+                );
+                Refusal::new(Reason::StoreUnavailable, detail).about(asks, index)
+            }
             Refused::Overloaded => Refusal::new(
                 Reason::Overloaded,
                 "too many requests are already waiting (max_waiting)",

@@ -18,6 +18,8 @@ pub enum Reason {
     BadRequest,
     /// The token is higher than the mark by more than the rule's `max_step`.
     StepTooLarge,
+    /// The lock service says that the token is not the present holder's.
+    UnknownToken,
     /// No rule matches this write.
     UnmatchedWrite,
     /// This client may not present tokens here.
@@ -53,6 +55,7 @@ impl Reason {
             Reason::BadRequest => "bad-request",
             Reason::StepTooLarge => "step-too-large",
             Reason::UnmatchedWrite => "unmatched-write",
+            Reason::UnknownToken => "unknown-token",
             Reason::NotAllowed => "not-allowed",
             Reason::UpgradeRefused => "upgrade-refused",
             Reason::Draining => "draining",

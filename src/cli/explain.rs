@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::Configured;
 use super::failed::{Failed, print};
 use crate::config;
-use crate::gate::{Asked, Config, Protocol, Settings};
+use crate::gate::{Asked, Config, Lines, Protocol, Settings};
 use crate::http::Http;
 
 /// The arguments of `fencegate explain`.
@@ -47,7 +47,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     };
     let explained =
         choose(&config, arguments).and_then(|chosen| chosen.settings.explain(&chosen.listener, &asked));
-    print(&explained.map_err(|message| Failed::wrong(format!("fencegate: {message}")))?)
+    let mut lines = Lines(explained.map_err(|message| Failed::wrong(format!("fencegate: {message}")))?);
+    lines.add_locks(&config.locks);
+    print(&lines.0)
 }
 
 /// The listener that `--listener` names, or that is at the URL's address. Otherwise the first HTTP listener,

@@ -2,6 +2,7 @@
 //! configuration or the arguments are wrong. Errors go to standard error.
 
 mod admin_client;
+mod bypass;
 mod check;
 #[cfg(feature = "demo")]
 pub mod demo;
@@ -61,6 +62,8 @@ enum Verb {
     Health(health::Arguments),
     /// Run a command while it holds a lock, and give its writes the lock's number.
     Hold(hold::Arguments),
+    /// Try a harmless write directly at the store, and say whether a job could go past the gate.
+    Bypass(bypass::Arguments),
     /// Inspect, export and import the marks of the configured store while no gate runs on it.
     Store(store::Arguments),
     /// Show a late write that damages a store, and the same write refused by the gate.
@@ -98,6 +101,7 @@ pub fn run() -> ExitCode {
 fn execute(verb: Verb) -> Result<ExitCode, Failed> {
     match verb {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
+        Verb::Bypass(arguments) => return bypass::run(&arguments),
         Verb::Hold(arguments) => return Ok(hold::run(&arguments)),
         #[cfg(feature = "demo")]
         Verb::Demo(arguments) => return Ok(demo::run(&arguments)),

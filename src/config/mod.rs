@@ -9,11 +9,13 @@
 //! reads the files that a configuration names, but it never opens a socket or a store.
 
 mod across;
+mod credentials;
 mod expand;
 mod hint;
 mod key;
 mod kinds;
 mod listener;
+mod locks;
 mod problem;
 mod process;
 mod proxy;
@@ -34,11 +36,13 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
+pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
 pub use self::key::{Kind, Scalar, Section};
 pub use self::kinds::{Choice, Either, List, OneOrMore, Optional, Pairs, Placed, WithPlace, Word};
 pub use self::listener::{
     Configured, Listener, ListenerKeys, ProtocolEntry, Upstream, UpstreamKeys, settle_after,
 };
+pub use self::locks::LockService;
 pub use self::problem::{At, Problem, Problems};
 pub use self::process::{Admin, Log, LogFormat};
 pub use self::proxy::{Tlv, accept_proxy};
@@ -74,6 +78,8 @@ pub struct Config<S> {
     pub drain_delay: Duration,
     /// How long a stop waits after that for writes that are in flight or in doubt.
     pub shutdown_timeout: Duration,
+    /// The lock services that the gate watches and asks.
+    pub locks: Vec<LockService>,
     /// At least one.
     pub listeners: Vec<Configured<S>>,
     /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out.
@@ -165,7 +171,13 @@ fn read_root<S>(
     // There is only one version, so nothing depends on it.
     let () = keys.version;
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));
+    let fences: Vec<_> = listeners
+        .iter()
+        .flat_map(|one| &one.fences)
+        .map(|(_, fence)| fence)
+        .collect();
     Some(Config {
+        locks: locks::check(reader, keys.locks.as_deref().unwrap_or_default(), &fences),
         store: keys.store,
         admin: keys.admin,
         log: keys.log,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tracing::level_filters::LevelFilter;
 
-use super::kinds::{Choice, Optional};
+use super::kinds::{Choice, List, Optional};
+use super::locks::LockKeys;
 use super::reader::Reader;
 use super::secret;
 use super::shape::Form;
@@ -50,6 +51,8 @@ section! {
         /// largest settle_after plus 15s. Give systemd (TimeoutStopSec) or Kubernetes
         /// (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout together.
         shutdown_timeout: Optional<Span> => "75s",
+        /// Lock services that fencegate watches and asks, so that only the present holder of a lock can write.
+        locks: Optional<List<LockKeys>>,
     }
 }
 

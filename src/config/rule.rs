@@ -24,7 +24,8 @@ section! {
         /// The name of the rule in metrics, logs and answers.
         name: Name => "orders",
         /// The clients that may send tokens. If you set both cidr and client_cert, a client must match both.
-        /// If left out, all clients may.
+        /// If left out, all clients may. With upstream.credentials, the rule refuses all requests of other
+        /// clients, also those without a token.
         allow: Optional<AllowKeys>,
         /// What happens to a write without a token. deny refuses it. pass lets it through. pass_until_fenced
         /// lets it through until the first token was seen for the resource.

@@ -25,15 +25,17 @@ pub enum Claim {
 const SHUT: u64 = 1 << 63;
 /// Set until the resource gets its first mark.
 const BARE: u64 = 1 << 62;
-/// One step of the generation, a number of 30 bits that changes each time the door opens.
+/// Set while no known holder has the highest token. The door itself ignores it.
+const VACANT: u64 = 1 << 61;
+/// One step of the generation, a number of 29 bits that changes each time the door opens.
 const GENERATION: u64 = 1 << 32;
-const GENERATION_MASK: u64 = (BARE - 1) & !(GENERATION - 1);
+const GENERATION_MASK: u64 = (VACANT - 1) & !(GENERATION - 1);
 /// The number of committed flights: 32 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = GENERATION - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
-/// `word` is `SHUT | BARE | generation | count`. `high` and `low` are the open token. They change only while
+/// `word` is `SHUT | BARE | VACANT | generation | count`. `high` and `low` are the open token. They change only while
 /// the door is shut, and the generation changes before it opens again. So one compare-and-swap of `word`
 /// proves that the token read before it is still open.
 pub struct Door {
@@ -137,6 +139,28 @@ impl Door {
         self.word.load(Ordering::Acquire) & BARE != 0
     }
 
+    /// Whether no known holder has the highest token. Ask this after [`Door::admits`]: the flag is set before
+    /// the door opens for such a token.
+    #[inline]
+    #[must_use]
+    pub fn is_vacant(&self) -> bool {
+        self.word.load(Ordering::Acquire) & VACANT != 0
+    }
+
+    /// Changes [`Door::is_vacant`]. The caller must hold the core's lock.
+    pub fn set_vacant(&self, is_vacant: bool) {
+        if self.is_vacant() != is_vacant {
+            self.word.fetch_xor(VACANT, Ordering::AcqRel);
+        }
+    }
+
+    /// Whether a request with this claim needs nothing but the door.
+    #[inline]
+    #[must_use]
+    pub fn admits_at_once(&self, claim: Claim) -> bool {
+        self.admits(claim) && !self.is_vacant()
+    }
+
     /// Stops all further commits. The caller must hold the core's lock.
     pub(super) fn shut(&self) {
         self.word.fetch_or(SHUT, Ordering::AcqRel);
@@ -156,7 +180,7 @@ impl Door {
         self.high.store((mark.0 >> 64) as u64, Ordering::Release);
         self.low.store(mark.0 as u64, Ordering::Release);
         let next = word.wrapping_add(GENERATION) & GENERATION_MASK;
-        self.word.store(next, Ordering::Release);
+        self.word.store(next | word & VACANT, Ordering::Release);
     }
 
     fn fits(&self, word: u64, claim: Claim) -> bool {

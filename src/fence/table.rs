@@ -64,10 +64,10 @@ impl<S> Table<S> {
         self.map.get(&key).map(|entry| Arc::clone(&entry))
     }
 
-    /// Whether a claim could commit now at the fence of `key`; `None` if there is no such fence.
+    /// [`Door::admits_at_once`] of the fence of `key`; `None` if there is no such fence.
     #[must_use]
     pub fn admits(&self, key: Key, claim: Claim) -> Option<bool> {
-        self.map.get(&key).map(|entry| entry.door.admits(claim))
+        self.map.get(&key).map(|entry| entry.door.admits_at_once(claim))
     }
 
     /// The fence of `key`. If there is none, adds one without a mark.

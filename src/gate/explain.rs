@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use crate::config::Listener;
+use crate::config::{Listener, LockService};
 use crate::rules::{Missing, Mode, RuleTerms, Scratch, Unfit};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
@@ -49,6 +49,32 @@ impl Lines {
     /// Adds what happens to a session that its rule has judged.
     pub fn add_session_decision(&mut self, rule: &RuleTerms, judged: Result<(), Unfit>) {
         self.add("decision", &decide(rule, judged));
+    }
+
+    /// Adds the locks that guard the resources among the findings.
+    pub fn add_locks(&mut self, services: &[LockService]) {
+        let findings = self.0.clone();
+        for resource in findings
+            .lines()
+            .filter_map(|line| line.strip_prefix("resource  "))
+        {
+            for service in services {
+                let Some(lock) = service.describe_lock(resource) else {
+                    continue;
+                };
+                let confirm = if service.confirm {
+                    "; only its holder's token can raise the mark"
+                } else {
+                    ""
+                };
+                let watch = if service.watch {
+                    "; the mark rises when its holder is gone"
+                } else {
+                    ""
+                };
+                self.add("lock", &format!("{lock}{confirm}{watch}"));
+            }
+        }
     }
 
     /// Adds a finding.

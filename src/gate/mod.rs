@@ -30,6 +30,7 @@ pub use self::phase::Phase;
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
 use crate::keeper::{CurrentKeeper, WaitLimit};
+use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
 use crate::rules::{Mode, Rules, take_over};
 use crate::upstream::{self, Amiss, Pool, Slots};
@@ -82,6 +83,11 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
 
     /// How many requests may wait at once for older writes.
     fn max_waiting(settings: &Self::Settings) -> usize;
+
+    /// The files of `upstream.credentials`, if the listener has that key.
+    fn credentials(_settings: &Self::Settings) -> Option<Arc<dyn Watched>> {
+        None
+    }
 
     /// Says for people what the gate would do with a request.
     ///
@@ -292,6 +298,9 @@ pub trait Settings: Debug + Send + Sync {
     /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
     fn renames(&self, before: &dyn Settings) -> bool;
 
+    /// See [`Protocol::credentials`].
+    fn credentials(&self) -> Option<Arc<dyn Watched>>;
+
     /// The protocol's own type of settings.
     fn as_any(&self) -> &dyn Any;
 }
@@ -348,6 +357,10 @@ impl<P: Protocol> Settings for TypedSettings<P> {
     fn renames(&self, before: &dyn Settings) -> bool {
         let before = before.as_any().downcast_ref::<P::Settings>();
         before.is_some_and(|before| P::rules(&self.0).renames(P::rules(before)))
+    }
+
+    fn credentials(&self) -> Option<Arc<dyn Watched>> {
+        P::credentials(&self.0)
     }
 
     fn as_any(&self) -> &dyn Any {

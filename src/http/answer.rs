@@ -128,7 +128,9 @@ impl Answer {
                 400
             }
             Reason::StepTooLarge => 422,
-            Reason::UnmatchedWrite | Reason::NotAllowed | Reason::UpgradeRefused => 403,
+            Reason::UnmatchedWrite | Reason::UnknownToken | Reason::NotAllowed | Reason::UpgradeRefused => {
+                403
+            }
             Reason::Draining | Reason::StoreUnavailable | Reason::NotOwner | Reason::Overloaded => 503,
             Reason::UpstreamUnreachable | Reason::UpstreamFailed => 502,
             Reason::UpstreamTimeout => 504,
@@ -211,6 +213,7 @@ fn title(reason: Reason) -> &'static str {
         Reason::BadRequest => "The request is not acceptable",
         Reason::StepTooLarge => "The token is too far ahead",
         Reason::UnmatchedWrite => "No rule allows this write",
+        Reason::UnknownToken => "The token does not belong to the holder of the lock",
         Reason::NotAllowed => "Not allowed",
         Reason::UpgradeRefused => "Upgrades are not accepted",
         Reason::Draining => "Older writes have not settled yet",

@@ -8,6 +8,7 @@
 
 mod answer;
 mod client;
+mod credentials;
 mod exchange;
 mod explain;
 mod h1;
@@ -27,8 +28,9 @@ pub use self::client::Peer;
 use self::client::Workspace;
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Settings, Upgrades};
 use crate::base::{Idle, Spare};
-use crate::config::{Configured, Listener, Reader};
+use crate::config::{Configured, Credentials, Listener, Reader};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
+use crate::net::Watched;
 use crate::rules::RuleSet;
 use crate::upstream::Pool;
 
@@ -62,6 +64,10 @@ impl Protocol for Http {
 
     fn max_waiting(settings: &Settings) -> usize {
         settings.keys.limits.max_waiting
+    }
+
+    fn credentials(settings: &Settings) -> Option<Arc<dyn Watched>> {
+        settings.credentials().map(Credentials::watched)
     }
 
     fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {

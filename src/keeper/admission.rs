@@ -1,134 +1,20 @@
 //! How a request gets a [`Flight`]: at once if its tokens are open, else after a wait at its fences.
 
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::active::{self, SleeperId, Sleeps};
+use super::ask::{Ask, Refused};
+use super::confirmation::Confirmation;
 use super::fence_ref::{FenceRef, FenceRefs, leave};
 use super::flight::Flight;
 use super::lapse_waiters::LapseWaiter;
 use super::{Chores, Fence, Keeper};
-use crate::base::{Token, TokenFormat};
 use crate::fence::{self, Arrival, Claim, Effects, Key, Party, Step};
 use crate::observe::events::Actor;
-use crate::observe::{Decision, Decisions};
-use crate::rules::Missing;
-
-/// What a request presents for one resource.
-#[derive(Clone, Copy, Debug)]
-pub struct Ask<'a> {
-    /// The resource's name.
-    pub name: &'a str,
-    /// The token, if the request has one.
-    pub claim: Claim,
-    /// How the resource's tokens are written.
-    pub format: TokenFormat,
-    /// By how much the token may raise the fence at most, if that is limited.
-    pub max_step: Option<u64>,
-}
-
-impl<'a> Ask<'a> {
-    /// For the resource `name`, whose tokens are written in `format`. `missing` is what the rule does if
-    /// there is no token.
-    #[must_use]
-    pub fn new(
-        name: &'a str,
-        token: Option<Token>,
-        missing: Missing,
-        format: TokenFormat,
-        max_step: Option<u64>,
-    ) -> Ask<'a> {
-        let until_fenced = missing == Missing::PassUntilFenced;
-        Ask {
-            name,
-            claim: token.map_or(Claim::Without { until_fenced }, Claim::Token),
-            format,
-            max_step,
-        }
-    }
-
-    /// Counts a request with these asks that is let through. `raised` means that it was the first with its
-    /// token.
-    pub fn count(asks: &[Ask<'_>], raised: bool, decisions: &Decisions) {
-        let bare = asks.iter().filter(|ask| ask.is_bare()).count();
-        decisions.count(match (raised, bare < asks.len()) {
-            (true, _) => Decision::Raised,
-            (false, true) => Decision::Admitted,
-            (false, false) => Decision::Passed,
-        });
-        if bare > 0 {
-            decisions.count_unfenced();
-        }
-    }
-
-    /// Counts a request with these asks that goes through because its rule only observes. `seen` comes from
-    /// [`Keeper::observe`].
-    pub fn count_observed(asks: &[Ask<'_>], seen: Result<Decision, Refused>, decisions: &Decisions) {
-        decisions.count(match seen {
-            Ok(decision) => decision,
-            Err(Refused::Stale { .. }) => Decision::Stale,
-            Err(Refused::Missing { .. }) => Decision::Missing,
-            Err(Refused::StepTooLarge { .. }) => Decision::Malformed,
-            Err(Refused::Overloaded | Refused::Unstored | Refused::NotOwner) => Decision::Unavailable,
-        });
-        if asks.iter().any(Ask::is_bare) {
-            decisions.count_unfenced();
-        }
-    }
-
-    /// Whether the request has no token for this resource. Only a write can have such an ask.
-    fn is_bare(&self) -> bool {
-        matches!(self.claim, Claim::Without { .. })
-    }
-
-    /// Why this ask, which is number `index` of its request, is refused if `highest` is the highest token
-    /// seen.
-    pub(super) fn refusal(&self, index: usize, highest: Token) -> Option<Refused> {
-        match self.claim {
-            Claim::Token(token) if token < highest => Some(Refused::Stale { index, highest }),
-            Claim::Token(token) => {
-                let is_too_large = |max: u64| token.0 - highest.0 > u128::from(max);
-                self.max_step
-                    .is_some_and(is_too_large)
-                    .then_some(Refused::StepTooLarge { index, highest })
-            }
-            Claim::Without { until_fenced } => until_fenced.then_some(Refused::Missing { index }),
-        }
-    }
-}
-
-/// Why a request was not admitted. `index` says which of its asks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refused {
-    /// A higher token was seen.
-    Stale {
-        /// Which of the asks.
-        index: usize,
-        /// The highest token seen.
-        highest: Token,
-    },
-    /// The resource is fenced now, and the request has no token.
-    Missing {
-        /// Which of the asks.
-        index: usize,
-    },
-    /// The token is too far above the highest seen. Nothing was raised.
-    StepTooLarge {
-        /// Which of the asks.
-        index: usize,
-        /// The highest token seen.
-        highest: Token,
-    },
-    /// Too many requests wait already. Nothing was raised.
-    Overloaded,
-    /// The ledger could not make the mark durable. The keeper tries again by itself.
-    Unstored,
-    /// This instance does not own the fences. Nothing was raised, or the raise ended with the tenure.
-    NotOwner,
-}
 
 /// An admitted request.
 #[derive(Debug)]
@@ -164,7 +50,7 @@ impl Keeper {
         }
         let fence_refs: Option<FenceRefs> = asks
             .iter()
-            .map(|ask| self.fence_ref(ask).filter(FenceRef::is_open))
+            .map(|ask| self.fence_ref(ask).filter(FenceRef::is_open_at_once))
             .collect();
         Some(Flight::new(self, fence_refs?, write))
     }
@@ -189,7 +75,9 @@ impl Keeper {
             Some(fence_ref) => fence_ref.clone(),
             None => self.fence_ref(ask)?,
         };
-        fence_ref.is_open().then(|| Flight::of_one(self, fence_ref))
+        fence_ref
+            .is_open_at_once()
+            .then(|| Flight::of_one(self, fence_ref))
     }
 
     /// A reference to the fence of an ask, open or not. `None` if the fence doesn't exist yet, and a token
@@ -266,6 +154,7 @@ impl Keeper {
             waits,
             wait_limit,
             permit: None,
+            confirmation: Confirmation::new(self.issuers().filter(|_| by != Actor::Operator), asks),
             raised: false,
             write,
             by,
@@ -284,6 +173,7 @@ pub struct Admission<'k, 'a> {
     wait_limit: &'a WaitLimit,
     /// This request's place in `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
+    confirmation: Confirmation,
     raised: bool,
     write: bool,
     by: Actor,
@@ -310,10 +200,18 @@ impl<'k> Admission<'k, '_> {
             .permit
             .take()
             .or_else(|| self.wait_limit.0.try_acquire().ok());
-        let (arrival, chores) = self.arrive(cx.waker());
+        let (arrival, chores) = loop {
+            ready!(self.confirmation.poll(cx))?;
+            match self.arrive(cx.waker()) {
+                Ok(arrived) => break arrived,
+                Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
+                Err(unconfirmed) => self.confirmation.ask(self.asks, &unconfirmed),
+            }
+        };
         for (wait, chores) in self.waits.iter().zip(chores) {
             if chores.raised {
                 self.keeper.remember_raise(wait.key, self.by);
+                self.keeper.note_raise(self.asks[wait.index].name);
             }
             self.keeper.carry_out(&wait.fence, chores);
         }
@@ -360,6 +258,12 @@ impl<'k> Admission<'k, '_> {
                 .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
     }
 
+    /// The ask for which the request waits for a lock service, if it does.
+    #[must_use]
+    pub fn waits_for_confirmation(&self) -> Option<usize> {
+        self.confirmation.waits_for()
+    }
+
     /// Whether the request waits for the ledger, and not for older flights.
     #[must_use]
     pub fn waits_for_the_store(&self) -> bool {
@@ -375,26 +279,43 @@ impl<'k> Admission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
-    fn arrive(&mut self, waker: &Waker) -> (Arrival, SmallVec<[Chores; 1]>) {
+    /// The error has the asks that must be confirmed first: then nothing has changed.
+    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Vec<usize>> {
         let now = self.keeper.clock.now();
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
             let ask = &self.asks[wait.index];
             let mut slot = wait.fence.active.lock();
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
-            locked.push((slot, &wait.fence.door, ask, &mut wait.sleeper));
+            locked.push((slot, &wait.fence.door, wait.index, &mut wait.sleeper));
         }
+        let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, _)| *index).collect();
         let mut parties: SmallVec<[Party<'_>; 1]> = locked
             .iter_mut()
-            .map(|(slot, door, ask, _)| Party {
+            .map(|(slot, door, index, _)| Party {
                 core: &mut slot.as_deref_mut().expect("opened above").core,
                 door,
-                claim: ask.claim,
-                max_step: ask.max_step,
+                claim: self.asks[*index].claim,
+                max_step: self.asks[*index].max_step,
                 effects: Effects::default(),
             })
             .collect();
+        let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
+        if !unconfirmed.is_empty() {
+            drop(parties);
+            locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
+            return Err(unconfirmed);
+        }
         let arrival = fence::arrive(&mut parties, self.permit.is_some(), now, self.keeper.hold);
+        if matches!(
+            arrival,
+            Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
+        ) {
+            let held = parties
+                .iter()
+                .filter(|party| matches!(party.claim, Claim::Token(_)));
+            held.for_each(|party| party.door.set_vacant(false));
+        }
         let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
         let mut chores = SmallVec::new();
         for (at, (slot, _, _, sleeper)) in locked.iter_mut().enumerate() {
@@ -419,7 +340,7 @@ impl<'k> Admission<'k, '_> {
             }
             active::rest(slot);
         }
-        (arrival, chores)
+        Ok((arrival, chores))
     }
 
     /// Frees the place in `wait_limit` and the places in the fences' lists of sleepers.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::Keeper;
+use super::{Issuers, Keeper};
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
@@ -25,8 +25,15 @@ impl CurrentKeeper {
         self.0.load_full()
     }
 
+    /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
+    /// [`CurrentKeeper::replace`].
+    pub fn set_issuers(&self, issuers: Option<Arc<dyn Issuers>>) {
+        *self.get().issuers.lock() = issuers;
+    }
+
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
+        *keeper.issuers.lock() = self.get().issuers();
         self.0.swap(keeper).retire();
     }
 }

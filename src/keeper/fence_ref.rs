@@ -44,6 +44,12 @@ impl FenceRef {
         self.fence.door.admits(self.claim())
     }
 
+    /// Whether the request may take the fast path.
+    #[inline]
+    pub fn is_open_at_once(&self) -> bool {
+        self.fence.door.admits_at_once(self.claim())
+    }
+
     /// What the request has presented.
     #[inline]
     pub fn claim(&self) -> Claim {

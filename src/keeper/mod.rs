@@ -8,9 +8,12 @@
 
 mod active;
 mod admission;
+mod ask;
+mod confirmation;
 mod current;
 mod fence_ref;
 mod flight;
+mod issuers;
 mod lapse_waiters;
 mod observed;
 mod operator;
@@ -28,9 +31,11 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use self::active::ActiveFence;
-pub use self::admission::{Admission, Admitted, Ask, Refused, WaitLimit};
+pub use self::admission::{Admission, Admitted, WaitLimit};
+pub use self::ask::{Ask, Refused};
 pub use self::current::CurrentKeeper;
 pub use self::flight::{Cut, Flight, Lost, Watch};
+pub use self::issuers::{Issuers, LockNews};
 pub use self::lapse_waiters::LapseWaiter;
 use self::lapse_waiters::LapseWaiters;
 pub use self::observed::OBSERVED_MAX;
@@ -72,6 +77,8 @@ pub struct Keeper {
     observed: Mutex<Recent<Token>>,
     /// The latest raises, for the refusals of older holders.
     last_raises: Mutex<Recent<LastRaise>>,
+    /// The lock services of the configuration, if it has any.
+    issuers: Mutex<Option<Arc<dyn Issuers>>>,
     timer: Timer,
     /// Raises that the ledger has refused, and has not taken since.
     unstored: AtomicUsize,
@@ -113,6 +120,7 @@ impl Keeper {
             doubts: Mutex::new(Vec::new()),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
             last_raises: Mutex::new(Recent::new(LAST_RAISES_MAX)),
+            issuers: Mutex::default(),
             timer: Timer::new(clock),
             unstored: AtomicUsize::new(0),
         });

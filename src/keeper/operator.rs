@@ -173,8 +173,16 @@ impl Keeper {
             Err(Refused::Stale { highest, .. }) => Err(OperatorError::Stale { highest }),
             Err(Refused::Unstored) => Err(OperatorError::Unstored),
             Err(Refused::NotOwner) => Err(OperatorError::NotOwner),
-            Err(Refused::Missing { .. } | Refused::StepTooLarge { .. } | Refused::Overloaded) => {
-                unreachable!("an operator presents a token, may leap, and has a place to wait")
+            Err(
+                Refused::Missing { .. }
+                | Refused::StepTooLarge { .. }
+                | Refused::Unknown { .. }
+                | Refused::Unconfirmed { .. }
+                | Refused::Overloaded,
+            ) => {
+                unreachable!(
+                    "an operator presents a token, may leap, needs no confirmation, and has a place to wait"
+                )
             }
         }
     }
@@ -210,9 +218,11 @@ impl Keeper {
             active.reset = Some(PendingReset { audit, done });
             let now = self.clock.now();
             active.since.get_or_insert(now);
+            fence.door.set_vacant(false);
             let effects = active.core.reset(&fence.door, order.token, now, self.hold);
             (before, active.chores(effects))
         };
+        self.note_raise(&order.resource);
         self.carry_out(&fence, chores);
         tokio::select! {
             done = durable => match done {

@@ -4,6 +4,7 @@
 //! The client reads the pair after it took the lock, and uses it only if the key still belongs to its
 //! session. So the pair can't be a successor's: the key would belong to the successor's session.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,12 +16,13 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
+use super::observer::{Changes, LockState, Observer, QUIET_MAX};
 use super::servers::{PATIENCE, within};
 use super::url::{Form, Url, name_and_port};
-use super::{LockClient, Number, Service, Taken, Trouble, owner, variable};
-use crate::base::Moment;
+use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, variable};
 use crate::base::clock::boot_now;
 use crate::base::percent::encoded;
+use crate::base::{Moment, TokenFormat};
 use crate::net::{ClientFiles, ClientTls, Stream, ask};
 
 pub(super) const SERVICE: Service = Service {
@@ -30,6 +32,14 @@ pub(super) const SERVICE: Service = Service {
     example: "consul://HOST:PORT/KEY",
     password: "CONSUL_HTTP_TOKEN, or the file that CONSUL_HTTP_TOKEN_FILE names",
     open: |url, ttl, _| Ok(Box::new(ConsulLock::new(url, ttl)?)),
+    observe: |url| {
+        Ok(Box::new(ConsulObserver {
+            consul: ConsulLock::new(url, OBSERVER_TTL)?,
+            index: 0,
+            held: HashSet::new(),
+        }))
+    },
+    format: TokenFormat::Pair,
     open_barrier: None,
 };
 
@@ -83,12 +93,12 @@ impl ConsulLock {
                 .map_err(|error| format!("CONSUL_HTTP_TOKEN_FILE: {path}: {error}"))?;
             token = Some(text.trim().to_owned());
         }
-        let key: Vec<String> = url.name.split('/').map(encoded).collect();
+
         Ok(ConsulLock {
             host: host.clone(),
             tls,
             token,
-            key: format!("/v1/kv/{}", key.join("/")),
+            key: path_of(&url.name),
             ttl,
             session: None,
         })
@@ -141,14 +151,11 @@ impl ConsulLock {
     async fn read(&self) -> Result<Entry, Trouble> {
         let path = format!("{}?consistent", self.key);
         let answer = self.ask("GET", &path, String::new(), Duration::ZERO).await?;
-        let index = answer.headers().get("X-Consul-Index");
         let value: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
-        let entry = &value[0];
-        let pair = format!("{}.{}", entry["CreateIndex"], entry["LockIndex"]);
         Ok(Entry {
-            session: entry["Session"].as_str().unwrap_or_default().to_owned(),
-            number: Number::read(&pair),
-            index: index.and_then(|index| index.to_str().ok()?.parse().ok()),
+            session: value[0]["Session"].as_str().unwrap_or_default().to_owned(),
+            number: number_of(&value[0]),
+            index: index_of(&answer),
         })
     }
 
@@ -251,7 +258,124 @@ impl LockClient for ConsulLock {
     }
 }
 
+/// Follows all keys below a prefix with one blocking query.
+struct ConsulObserver {
+    consul: ConsulLock,
+    /// The index of the last list; 0 before the first.
+    index: u64,
+    /// The locks that were held in the last list.
+    held: HashSet<String>,
+}
+
+impl Observer for ConsulObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let path = locks.first().map_or("/v1/status/leader".to_owned(), |lock| {
+                path_of(lock) + "?consistent"
+            });
+            let answer = self
+                .consul
+                .ask("GET", &path, String::new(), Duration::ZERO)
+                .await?;
+            if locks.is_empty() {
+                return Ok(Vec::new());
+            }
+            Ok(vec![
+                states(&answer)?
+                    .pop()
+                    .map_or(LockState::Free(None), |(_, state)| state),
+            ])
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        1
+    }
+
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+        Box::pin(async move {
+            // Each answer has all keys, so a busy prefix must not be asked without a pause.
+            sleep(PATIENCE / 20).await;
+            // After an error it starts at 0, because Consul may have been restored from a backup.
+            let known = std::mem::take(&mut self.index);
+            let path = format!(
+                "{}?recurse&consistent&index={}&wait={}s",
+                path_of(prefix),
+                known,
+                5 * QUIET_MAX.as_secs()
+            );
+            let answer = self
+                .consul
+                .ask("GET", &path, String::new(), 6 * QUIET_MAX)
+                .await?;
+            let mut states = states(&answer)?;
+            // The list also lacks the keys that the gate may not read. A question for one key fails then.
+            let listed: HashSet<&String> = states.iter().map(|(lock, _)| lock).collect();
+            let missing: Vec<String> = self
+                .held
+                .iter()
+                .filter(|lock| !listed.contains(lock))
+                .cloned()
+                .collect();
+            for lock in missing {
+                let state = self.read(std::slice::from_ref(&lock)).await?[0];
+                states.push((lock, state));
+            }
+            let held = states
+                .iter()
+                .filter(|(_, state)| matches!(state, LockState::Held(_)));
+            self.held = held.map(|(lock, _)| lock.clone()).collect();
+            self.index = index_of(&answer).filter(|index| *index >= known).unwrap_or(0);
+            Ok(Changes::Some(states))
+        })
+    }
+}
+
+/// The locks in an answer. An answer that is not Consul's must not pass for an empty list.
+fn states(answer: &Response<Bytes>) -> Result<Vec<(String, LockState)>, Trouble> {
+    let entries: Vec<Value> = match (
+        index_of(answer),
+        answer.status(),
+        serde_json::from_slice(answer.body()),
+    ) {
+        (Some(_), StatusCode::NOT_FOUND, _) => Vec::new(),
+        (Some(_), _, Ok(entries)) => entries,
+        _ => return Err(Trouble::Away("the answer is not a list of Consul's keys".into())),
+    };
+    let states = entries.iter().filter_map(|entry| {
+        let is_held = entry["Session"]
+            .as_str()
+            .is_some_and(|session| !session.is_empty());
+        Some((
+            entry["Key"].as_str()?.to_owned(),
+            LockState::of(number_of(entry), is_held),
+        ))
+    });
+    Ok(states.collect())
+}
+
+fn number_of(entry: &Value) -> Option<Number> {
+    Number::read(&format!("{}.{}", entry["CreateIndex"], entry["LockIndex"]))
+}
+
+fn index_of(answer: &Response<Bytes>) -> Option<u64> {
+    answer
+        .headers()
+        .get("X-Consul-Index")?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+}
+
+fn path_of(key: &str) -> String {
+    format!(
+        "/v1/kv/{}",
+        key.split('/').map(encoded).collect::<Vec<_>>().join("/")
+    )
+}
+
 /// The ttls that Consul accepts.
 const TTL_MIN: Duration = Duration::from_secs(10);
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const ANSWER_BYTES_MAX: usize = 64 << 20;

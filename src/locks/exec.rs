@@ -11,7 +11,8 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::{LockClient, Number, Taken, Trouble};
+use super::observer::{LockState, Observer};
+use super::{Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 
@@ -61,10 +62,11 @@ impl Leadership {
     }
 
     /// The number, or `None` if this machine does not lead.
-    async fn ask(&self) -> Result<Option<Number>, Trouble> {
+    async fn ask(&self, lock: Option<&str>) -> Result<Option<Number>, Trouble> {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", &self.command])
+            .envs(lock.map(|lock| ("FENCEGATE_LOCK", lock)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
@@ -118,7 +120,7 @@ impl LockClient for Leadership {
     async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
         loop {
             let asked_at = boot_now();
-            self.number = self.ask().await?;
+            self.number = self.ask(None).await?;
             match self.number {
                 Some(number) => return Ok(Some(Taken { number, asked_at })),
                 None if wait => sleep(self.ttl / 10).await,
@@ -129,7 +131,7 @@ impl LockClient for Leadership {
 
     async fn keep(&mut self) -> Result<Moment, Trouble> {
         let asked_at = boot_now();
-        match self.ask().await? {
+        match self.ask(None).await? {
             None => Err(Trouble::Lost("this machine is no longer the leader".into())),
             now if now == self.number => Ok(asked_at),
             Some(now) => Err(Trouble::Lost(format!("another term has begun: {now}"))),
@@ -141,7 +143,27 @@ impl LockClient for Leadership {
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        self.ask().await
+        self.ask(None).await
+    }
+}
+
+/// A command that fails proves nothing: the leader may only be out of the gate's reach.
+impl Observer for Leadership {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let Some(lock) = locks.first() else {
+                return Ok(Vec::new());
+            };
+            Ok(vec![
+                self.ask(Some(lock))
+                    .await?
+                    .map_or(LockState::Unclear, LockState::Held),
+            ])
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        1
     }
 }
 

@@ -4,7 +4,7 @@
 //! The number comes out of the transaction that takes the lock, and is never read again: a holder that reads
 //! it later may get the number of its successor.
 //!
-//! A new service is one file with a [`LockClient`] and a [`Service`], and one line in [`SERVICES`].
+//! A new service is one file with a [`LockClient`], an [`Observer`] and a [`Service`], and one line in [`SERVICES`].
 
 mod barrier;
 mod consul;
@@ -12,10 +12,12 @@ mod etcd;
 mod exec;
 mod lease;
 mod mysql;
+mod observer;
 mod password;
 mod postgres;
 mod redis;
 mod servers;
+mod store_url;
 mod url;
 mod zookeeper;
 
@@ -24,12 +26,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 pub use self::exec::asked;
 pub use self::lease::{Lease, Next};
+pub use self::observer::{Changes, LockState, Observer};
+pub use self::postgres::Server as PostgresServer;
+pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};
-use crate::base::{Moment, Token, TokenFormat};
+use crate::base::{Moment, Secret, Token, TokenFormat};
 
 /// One lock at some service.
 ///
@@ -57,19 +60,6 @@ pub trait Lock {
 
     /// The number of the present holder. `None` if the lock is free, or if its holder has no number.
     fn holder(&mut self) -> Doing<'_, Option<Number>>;
-
-    /// Waits until the holder's number differs from `known`, and returns it.
-    fn changed(&mut self, known: Option<Number>) -> Doing<'_, Option<Number>> {
-        Box::pin(async move {
-            loop {
-                let holder = self.holder().await?;
-                if holder != known {
-                    return Ok(holder);
-                }
-                sleep(ASK_AGAIN).await;
-            }
-        })
-    }
 }
 
 /// A call to a service.
@@ -147,6 +137,12 @@ pub struct Number {
 }
 
 impl Number {
+    /// The number as a token of a rule with this format. `None` if the two can't be compared.
+    #[must_use]
+    pub fn as_token(self, format: TokenFormat) -> Option<Token> {
+        self.format.same_kind(format).then_some(self.token)
+    }
+
     fn of(number: u64) -> Number {
         Number {
             token: Token(number.into()),
@@ -203,12 +199,17 @@ struct Service {
     /// The better place for a password, which other users of the machine can't read.
     password: &'static str,
     open: Open,
+    observe: Observe,
+    /// How its numbers are written.
+    format: TokenFormat,
     open_barrier: Option<OpenBarrier>,
 }
 
 /// Opens a lock with a lease of this length. It adds warnings that the user should see.
 type Open = fn(&Url<'_>, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, String>;
 
+/// Makes a client that only reads.
+type Observe = fn(&Url<'_>) -> Result<Box<dyn Observer>, String>;
 /// Opens a barrier for this number of parties.
 type OpenBarrier = fn(&Url<'_>, usize, Duration) -> Result<Box<dyn Lock>, String>;
 
@@ -253,6 +254,19 @@ pub fn open_barrier(
 }
 
 fn read(text: &str) -> Result<(&'static Service, Url<'_>, Vec<String>), String> {
+    let service = service_of(text)?;
+    let url = Url::read(text, service.port, service.form)?;
+    let mut warnings = Vec::new();
+    if url.password().is_some() {
+        warnings.push(format!(
+            "other users of this machine can read the password in the lock's URL; put it into {} instead",
+            service.password
+        ));
+    }
+    Ok((service, url, warnings))
+}
+
+fn service_of(text: &str) -> Result<&'static Service, String> {
     let scheme = text.split("://").next().unwrap_or_default();
     let service = SERVICES
         .into_iter()
@@ -265,24 +279,77 @@ fn read(text: &str) -> Result<(&'static Service, Url<'_>, Vec<String>), String> 
             examples.join(", ")
         ));
     };
-    let url = Url::read(text, service.port, service.form)?;
-    let mut warnings = Vec::new();
-    if url.password().is_some() {
-        warnings.push(format!(
-            "other users of this machine can read the password in the lock's URL; put it into {} instead",
-            service.password
-        ));
-    }
-    Ok((service, url, warnings))
+    Ok(service)
 }
 
+/// The URL of a lock service, without the name of a lock. It is shown without its password or its command.
+#[derive(Clone, PartialEq)]
+pub struct ServiceUrl {
+    text: String,
+    /// Replaces the password in the URL and in the environment.
+    pub password: Option<Secret>,
+    /// How the service's numbers are written; `None` if that depends on a command.
+    pub format: Option<TokenFormat>,
+}
+
+impl ServiceUrl {
+    /// Reads a URL. Nothing is connected.
+    ///
+    /// # Errors
+    /// What is wrong with the URL, and what would be right.
+    pub fn parse(text: &str) -> Result<ServiceUrl, String> {
+        let format = service_of(text).ok().map(|service| service.format);
+        let url = ServiceUrl {
+            text: text.to_owned(),
+            password: None,
+            format,
+        };
+        url.observer().map(|_| url)
+    }
+
+    /// A new client. It connects when it is first asked.
+    ///
+    /// # Errors
+    /// A file that the client needs can't be used.
+    pub fn observer(&self) -> Result<Box<dyn Observer>, String> {
+        if let Some(command) = self.text.strip_prefix("exec:") {
+            return Ok(Box::new(exec::Leadership::new(command, OBSERVER_TTL)?));
+        }
+        let service = service_of(&self.text)?;
+        (service.observe)(&Url::of_service(
+            &self.text,
+            service.port,
+            service.form,
+            self.password.clone(),
+        )?)
+    }
+}
+
+impl fmt::Display for ServiceUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.text.split_once("://").filter(|_| self.format.is_some()) {
+            Some((scheme, rest)) => write!(f, "{scheme}://{}", rest.rsplit('@').next().unwrap_or_default()),
+            None => f.write_str("exec:(redacted)"),
+        }
+    }
+}
+
+impl fmt::Debug for ServiceUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// An observer has no lease, but its sessions end after so long a silence.
+const OBSERVER_TTL: Duration = Duration::from_secs(15);
+
 /// The value of a variable that is set to some text.
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// 32 hex digits that no other holder has.
-fn random_id() -> String {
+pub(crate) fn random_id() -> String {
     let random = RandomState::new();
     format!(
         "{:016x}{:016x}",

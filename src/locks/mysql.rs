@@ -11,11 +11,12 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Opts, OptsBuilder, SslOpts};
 
-use super::servers::Servers;
+use super::observer::{LockState, Observer, replica};
+use super::servers::{PATIENCE, Servers, within};
 use super::url::{Form, Url, name_and_port};
-use super::{LockClient, Number, Service, Taken, Trouble, password, variable};
-use crate::base::Moment;
+use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, password, variable};
 use crate::base::clock::boot_now;
+use crate::base::{Moment, TokenFormat};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["mysql", "mariadb"],
@@ -24,6 +25,8 @@ pub(super) const SERVICE: Service = Service {
     example: "mysql://USER@HOST/DATABASE?lock=NAME",
     password: "MYSQL_PWD or ~/.my.cnf",
     open: |url, ttl, warnings| Ok(Box::new(MysqlLock::new(url, ttl, warnings)?)),
+    observe: |url| Ok(Box::new(MysqlLock::new(url, OBSERVER_TTL, &mut Vec::new())?)),
+    format: TokenFormat::Integer,
     open_barrier: None,
 };
 
@@ -170,6 +173,64 @@ impl LockClient for MysqlLock {
     }
 }
 
+impl Observer for MysqlLock {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let mut connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => self.connect().await?,
+            };
+            let states = within(PATIENCE, states(&mut connection, locks))
+                .await
+                .inspect_err(|_| self.servers.skip())?;
+            self.connection = Some(connection);
+            Ok(states)
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        200
+    }
+}
+
+/// The first server of a URL.
+pub(super) fn server(url: &Url<'_>, warnings: &mut Vec<String>) -> Result<Opts, String> {
+    Ok(MysqlLock::new(url, OBSERVER_TTL, warnings)?
+        .servers
+        .into_present())
+}
+
+async fn states(connection: &mut Conn, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+    if connection
+        .query_first("SELECT @@read_only IN ('0', 'OFF')")
+        .await?
+        != Some(true)
+    {
+        return Err(replica());
+    }
+    let mut states = vec![LockState::Free(None); locks.len()];
+    if locks.is_empty() {
+        return Ok(states);
+    }
+    let each: Vec<String> = (0..locks.len())
+        .map(|at| format!("SELECT {at}, {STATE}"))
+        .collect();
+    let rows: Vec<(usize, u64, bool)> = match connection
+        .exec(
+            each.join(" UNION ALL "),
+            locks.iter().flat_map(|lock| [lock, lock]).collect::<Vec<_>>(),
+        )
+        .await
+    {
+        Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => Vec::new(),
+        rows => rows?,
+    };
+    for (at, last, is_held) in rows {
+        states[at] = LockState::of(Some(Number::of(last)), is_held);
+    }
+    Ok(states)
+}
+
 /// Counts this connection as a holder, and returns its number.
 async fn count(connection: &mut Conn, name: &str) -> Result<u64, Error> {
     connection.exec_drop(FIRST, (name,)).await?;
@@ -218,3 +279,6 @@ const COUNT: &str = "UPDATE fencegate_locks SET connection = CONNECTION_ID(), \
 /// The last number, if the connection that it was given to still holds the lock.
 const HOLDER: &str =
     "SELECT epoch FROM fencegate_locks WHERE name = LOWER(?) AND connection = IS_USED_LOCK(?)";
+
+/// The last number, and whether the connection that it was given to still holds the lock.
+const STATE: &str = "epoch, connection <=> IS_USED_LOCK(?) FROM fencegate_locks WHERE name = LOWER(?)";

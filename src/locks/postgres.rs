@@ -18,11 +18,12 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Config, Error, NoTls};
 
-use super::servers::{PATIENCE, Servers};
+use super::observer::{LockState, Observer, replica};
+use super::servers::{PATIENCE, Servers, within};
 use super::url::{Form, Url, name_and_port};
-use super::{LockClient, Number, Service, Taken, Trouble, password, variable};
+use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, password, variable};
 use crate::base::clock::boot_now;
-use crate::base::{Buf, Moment};
+use crate::base::{Buf, Moment, TokenFormat};
 use crate::net::{ClientFiles, ClientTls, Duplex, Stream};
 
 pub(super) const SERVICE: Service = Service {
@@ -32,6 +33,8 @@ pub(super) const SERVICE: Service = Service {
     example: "postgres://USER@HOST/DATABASE?lock=NAME",
     password: "PGPASSWORD or ~/.pgpass",
     open: |url, ttl, warnings| Ok(Box::new(PostgresLock::new(url, ttl, warnings)?)),
+    observe: |url| Ok(Box::new(PostgresLock::new(url, OBSERVER_TTL, &mut Vec::new())?)),
+    format: TokenFormat::Integer,
     open_barrier: None,
 };
 
@@ -42,8 +45,9 @@ struct PostgresLock {
     session: Option<Session>,
 }
 
-struct Server {
-    config: Config,
+/// How a client connects to one server and logs in.
+pub struct Server {
+    pub(crate) config: Config,
     tls: Option<ClientTls>,
 }
 
@@ -204,9 +208,38 @@ impl LockClient for PostgresLock {
     }
 }
 
+impl Observer for PostgresLock {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let session = match self.session.take() {
+                Some(session) => session,
+                None => self.connect().await?,
+            };
+            let states = within(PATIENCE, session.states(locks))
+                .await
+                .inspect_err(|_| self.servers.skip())?;
+            self.session = Some(session);
+            Ok(states)
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        2000
+    }
+}
+
+/// The first server of a URL, without the session options of a lock.
+pub(super) fn server(url: &Url<'_>, warnings: &mut Vec<String>) -> Result<Server, String> {
+    let mut server = PostgresLock::new(url, OBSERVER_TTL, warnings)?
+        .servers
+        .into_present();
+    server.config.options("").application_name("fencegate bypass");
+    Ok(server)
+}
+
 impl Server {
     /// A connection that speaks PostgreSQL's protocol, inside TLS if that is wanted.
-    async fn connect(&self, host: &str) -> io::Result<Duplex> {
+    pub(crate) async fn connect(&self, host: &str) -> io::Result<Duplex> {
         let mut socket = TcpStream::connect(host).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
@@ -214,7 +247,10 @@ impl Server {
         };
         socket.write_all(&TLS_REQUEST).await?;
         if socket.read_u8().await? != b'S' {
-            return Err(io::Error::other("the server offers no TLS"));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "the server offers no TLS",
+            ));
         }
         Ok(Duplex::new(tls.connect(socket).await?, Buf::default()))
     }
@@ -242,6 +278,33 @@ impl Server {
 }
 
 impl Session {
+    async fn states(&self, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+        if self
+            .client
+            .query_typed_one("SELECT pg_is_in_recovery()", &[])
+            .await?
+            .get(0)
+        {
+            return Err(replica());
+        }
+        let keys: Vec<Option<i64>> = locks.iter().map(|lock| lock.parse().ok()).collect();
+        let rows = match self
+            .client
+            .query_typed(STATES, &[(&locks, Type::TEXT_ARRAY), (&keys, Type::INT8_ARRAY)])
+            .await
+        {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
+                return Ok(vec![LockState::Free(None); locks.len()]);
+            }
+            rows => rows?,
+        };
+        let number = |last: i64| Number::of(last.unsigned_abs());
+        Ok(rows
+            .iter()
+            .map(|row| LockState::of(row.get::<_, Option<i64>>(0).map(number), row.get(1)))
+            .collect())
+    }
+
     async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
         self.waits = wait;
         let take = if wait { WAIT } else { TRY };
@@ -344,3 +407,10 @@ const COUNT: &str = "INSERT INTO fencegate_locks AS last (lock, epoch, pid)
 const HOLDER: &str = "SELECT epoch FROM fencegate_locks JOIN pg_locks USING (pid)
     WHERE lock = $1 AND locktype = 'advisory' AND granted AND objsubid = 1
     AND (classid::bigint << 32 | objid::bigint) = $1";
+
+/// For each lock its last number, and whether the session that it was given to still holds the lock.
+const STATES: &str =
+    "SELECT epoch, ((lock, pid) IN (SELECT classid::bigint << 32 | objid::bigint, pid FROM pg_locks
+        WHERE locktype = 'advisory' AND granted AND objsubid = 1)) IS TRUE
+    FROM unnest($1, $2) WITH ORDINALITY AS asked (name, key, place)
+    LEFT JOIN fencegate_locks ON lock = coalesce(key, hashtextextended(name, 0)) ORDER BY place";

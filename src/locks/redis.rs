@@ -12,17 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::redis::aio::MultiplexedConnection;
-use ::redis::{Client, ErrorKind, RedisError, cmd};
+use ::redis::{Client, Cmd, ErrorKind, FromRedisValue, RedisError, cmd};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::observer::{LockState, Observer, replica};
 use super::servers::PATIENCE;
 use super::url::{Form, Url};
-use super::{LockClient, Number, Service, Taken, Trouble, random_id, variable};
-use crate::base::Moment;
+use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, random_id, variable};
 use crate::base::clock::boot_now;
 use crate::base::percent::encoded;
+use crate::base::{Moment, TokenFormat};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["redis"],
@@ -31,6 +32,8 @@ pub(super) const SERVICE: Service = Service {
     example: "redis://HOST:PORT/NAME",
     password: "REDISCLI_AUTH",
     open: |url, ttl, _| Ok(Box::new(RedisLock::new(url, ttl)?)),
+    observe: |url| Ok(Box::new(RedisLock::new(url, OBSERVER_TTL)?)),
+    format: TokenFormat::Integer,
     open_barrier: None,
 };
 
@@ -100,8 +103,8 @@ impl RedisLock {
         Ok(RedisLock {
             keys: Keys {
                 lock: url.name.clone(),
-                // In a cluster both keys have to stand on one node.
-                number: format!("{{{}}}:fencing-token", url.name),
+
+                number: number_key(&url.name),
                 id: random_id(),
                 several: usize::from(servers.len() > 1),
             },
@@ -219,37 +222,117 @@ impl LockClient for RedisLock {
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let votes = self.vote(HOLDER, "").await;
-        if !self.outcome(&votes)? {
-            return Ok(None);
-        }
-        let held = votes.yes.iter().filter(|answer| {
-            let same = votes.yes.iter().filter(|other| other.get(1) == answer.get(1));
-            same.count() >= self.majority()
-        });
-        let number = held.filter_map(|answer| answer[0].parse().ok()).max();
-        Ok(number.map(Number::of))
+        let locks = [self.keys.lock.clone()];
+        Ok(match self.read(&locks).await?[0] {
+            LockState::Held(number) => Some(number),
+            LockState::Free(_) | LockState::Unclear => None,
+        })
     }
+}
+
+impl Observer for RedisLock {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let keys: Arc<[String]> = locks
+                .iter()
+                .flat_map(|lock| [lock.clone(), number_key(lock)])
+                .collect();
+            let asked = self
+                .servers
+                .iter()
+                .map(|server| Arc::clone(server).values(Arc::clone(&keys)));
+            let (answers, troubles): (Vec<_>, Vec<_>) = asked
+                .collect::<JoinSet<_>>()
+                .join_all()
+                .await
+                .into_iter()
+                .partition(Result::is_ok);
+            if answers.len() < self.majority() {
+                troubles.into_iter().try_for_each(|trouble| trouble.map(drop))?;
+            }
+            let state = |at: usize| {
+                let seen = answers
+                    .iter()
+                    .flatten()
+                    .filter_map(|values| match values.get(2 * at..)? {
+                        [id, number, ..] => Some((
+                            id.as_deref(),
+                            number
+                                .as_ref()
+                                .and_then(|number| str::from_utf8(number).ok()?.parse().ok()),
+                        )),
+                        _ => None,
+                    });
+                agreed(seen.collect(), self.majority())
+            };
+            Ok((0..locks.len()).map(state).collect())
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        1000
+    }
+}
+
+/// The state on which most servers agree. `seen` has each server's holder and highest number.
+///
+/// The number is the highest one that most servers have reached. A holder writes its number to most servers,
+/// and only a server that answered too late to count can have a higher one.
+fn agreed(mut seen: Vec<(Option<&[u8]>, Option<u64>)>, majority: usize) -> LockState {
+    seen.sort_unstable();
+    let Some(most) = seen
+        .chunk_by(|a, b| a.0 == b.0)
+        .find(|same| same.len() >= majority)
+    else {
+        return LockState::Unclear;
+    };
+    let (id, number) = most[most.len() - majority];
+    LockState::of(number.map(Number::of), id.is_some())
+}
+
+/// The braces keep both keys of a lock on one node of a cluster.
+fn number_key(lock: &str) -> String {
+    format!("{{{lock}}}:fencing-token")
 }
 
 impl Server {
     async fn run(&self, script: &str, keys: &Keys, argument: &str) -> Result<Vec<String>, Trouble> {
+        self.ask(cmd("EVAL").arg((
+            script,
+            2,
+            &keys.lock,
+            &keys.number,
+            &keys.id,
+            argument,
+            keys.several,
+        )))
+        .await
+    }
+
+    /// The values of these keys at one moment.
+    async fn values(self: Arc<Self>, keys: Arc<[String]>) -> Result<Vec<Option<Vec<u8>>>, Trouble> {
+        if self
+            .ask::<String>(cmd("INFO").arg("replication"))
+            .await?
+            .contains("role:slave")
+        {
+            return Err(replica());
+        }
+        if keys.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.ask(cmd("MGET").arg(&*keys)).await
+        }
+    }
+
+    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Trouble> {
         let known = self.connection.lock().take();
         let asking = async {
             let mut connection = match known {
                 Some(connection) => connection,
                 None => self.client.get_multiplexed_async_connection().await?,
             };
-            let answer = cmd("EVAL")
-                .arg(script)
-                .arg(2)
-                .arg(&keys.lock)
-                .arg(&keys.number)
-                .arg(&keys.id)
-                .arg(argument)
-                .arg(keys.several)
-                .query_async(&mut connection)
-                .await?;
+            let answer = command.query_async(&mut connection).await?;
             *self.connection.lock() = Some(connection);
             Ok(answer)
         };
@@ -293,11 +376,6 @@ if redis.call('GET', KEYS[1]) ~= ARGV[1] then return {'0'} end
 redis.call('DEL', KEYS[1])
 return {'1'}";
 
-const HOLDER: &str = "
-local id = redis.call('GET', KEYS[1])
-if not id then return {'0'} end
-return {redis.call('GET', KEYS[2]) or '0', id}";
-
 fn trouble(host: &str, error: &RedisError) -> Trouble {
     match error.kind() {
         ErrorKind::AuthenticationFailed | ErrorKind::InvalidClientConfig => {
@@ -309,3 +387,23 @@ fn trouble(host: &str, error: &RedisError) -> Trouble {
 
 /// The pause between two tries, while another client has the lock.
 const PAUSE: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: Option<&[u8]> = Some(b"a");
+
+    #[test]
+    fn a_server_that_answered_late_does_not_change_the_holders_number() {
+        let seen = vec![(A, Some(101)), (A, Some(105)), (A, Some(100))];
+        assert_eq!(agreed(seen, 2), LockState::Held(Number::of(101)));
+    }
+
+    #[test]
+    fn a_lock_is_free_only_if_most_servers_say_so() {
+        assert_eq!(agreed(vec![(A, Some(7)), (None, Some(7))], 2), LockState::Unclear);
+        let seen = vec![(A, Some(9)), (None, Some(8)), (None, Some(7))];
+        assert_eq!(agreed(seen, 2), LockState::Free(Some(Number::of(7))));
+    }
+}

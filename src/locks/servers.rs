@@ -56,6 +56,11 @@ impl<S> Servers<S> {
         (address, server)
     }
 
+    /// The server that would be asked first.
+    pub(super) fn into_present(mut self) -> S {
+        self.all.swap_remove(self.at).1
+    }
+
     /// The next question goes to another server first.
     pub(super) fn skip(&mut self) {
         self.at = (self.at + 1) % self.all.len();

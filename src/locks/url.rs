@@ -12,7 +12,7 @@ pub(super) struct Url<'u> {
     password: Option<Secret>,
     /// Each with its port.
     pub(super) hosts: Vec<String>,
-    /// The lock's name, decoded; never empty.
+    /// The lock's name, decoded; empty in the URL of a service.
     pub(super) name: String,
     /// The name of the database; empty if the URL names none.
     pub(super) database: String,
@@ -32,8 +32,38 @@ pub(super) enum Form {
 impl<'u> Url<'u> {
     /// Reads a URL whose hosts have this port unless they name one. No error shows a password.
     pub(super) fn read(text: &'u str, port: u16, form: Form) -> Result<Url<'u>, String> {
-        let wrong = "a lock must be a URL, as etcd://10.0.0.1:2379/nightly";
-        let (scheme, rest) = text.split_once("://").ok_or(wrong)?;
+        let url = Url::parse(text, port, form)?;
+        let scheme = url.scheme;
+        if url.name.is_empty() {
+            return Err(match form {
+                Form::Name => format!("{WRONG}: this one lacks the lock's name"),
+                Form::Database => {
+                    format!("the URL lacks the lock's name, as {scheme}://me@db/app?lock=nightly")
+                }
+            });
+        }
+        Ok(url)
+    }
+
+    /// Reads the URL of a service, which names no lock. `password` replaces the one in the URL.
+    pub(super) fn of_service(
+        text: &'u str,
+        port: u16,
+        form: Form,
+        password: Option<Secret>,
+    ) -> Result<Url<'u>, String> {
+        let url = Url::parse(text, port, form)?;
+        if !url.name.is_empty() {
+            return Err("this URL must not name a lock; the key `lock` does that".into());
+        }
+        Ok(Url {
+            password: password.or(url.password),
+            ..url
+        })
+    }
+
+    pub(super) fn parse(text: &'u str, port: u16, form: Form) -> Result<Url<'u>, String> {
+        let (scheme, rest) = text.split_once("://").ok_or(WRONG)?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -43,7 +73,7 @@ impl<'u> Url<'u> {
             return Err("a password in a lock's URL can only have visible characters".into());
         }
         if hosts.split(',').any(str::is_empty) {
-            return Err(format!("{wrong}: this one lacks its host"));
+            return Err(format!("{WRONG}: this one lacks its host"));
         }
         let (database, mut options) = match form {
             Form::Name => (String::new(), vec![("lock".to_owned(), decoded(path)?)]),
@@ -55,20 +85,12 @@ impl<'u> Url<'u> {
         let at = options
             .iter()
             .position(|(key, name)| key == "lock" && !name.is_empty());
-        let Some(at) = at else {
-            return Err(match form {
-                Form::Name => format!("{wrong}: this one lacks the lock's name"),
-                Form::Database => {
-                    format!("the URL lacks the lock's name, as {scheme}://me@db/app?lock=nightly")
-                }
-            });
-        };
         Ok(Url {
             scheme,
             user: Some(user).filter(|user| !user.is_empty()),
             password: secret,
             hosts: hosts.split(',').map(|host| with_port(host, port)).collect(),
-            name: options.swap_remove(at).1,
+            name: at.map(|at| options.swap_remove(at).1).unwrap_or_default(),
             database,
             options,
         })
@@ -132,6 +154,8 @@ fn decoded(text: &str) -> Result<String, String> {
         .ok_or("a % in a lock's URL must be followed by two hex digits, as %2F")?;
     String::from_utf8(bytes).map_err(|_| "a lock's name must be UTF-8 text".to_owned())
 }
+
+const WRONG: &str = "a lock must be a URL, as etcd://10.0.0.1:2379/nightly";
 
 #[cfg(test)]
 mod tests {

@@ -8,14 +8,17 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use zookeeper_client::{Acls, Client, CreateMode, Error};
+use zookeeper_client::{Acls, AddWatchMode, Client, CreateMode, Error, EventType, PersistentWatcher};
 
 use super::barrier::{Barrier, Meeting, Round, Seen};
+use super::observer::{Changes, LockState, Observer, QUIET_MAX};
 use super::servers::{PATIENCE, within};
 use super::url::{Form, Url};
-use super::{ASK_AGAIN, LockClient, Number, Service, Taken, Trouble, owner, random_id, variable};
-use crate::base::Moment;
+use super::{
+    ASK_AGAIN, Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id, variable,
+};
 use crate::base::clock::boot_now;
+use crate::base::{Moment, TokenFormat};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["zookeeper"],
@@ -24,6 +27,13 @@ pub(super) const SERVICE: Service = Service {
     example: "zookeeper://HOST:PORT/PATH",
     password: "ZOOKEEPER_AUTH, as name:password",
     open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(url, ttl))),
+    observe: |url| {
+        Ok(Box::new(ZookeeperObserver {
+            zookeeper: ZookeeperLock::new(url, OBSERVER_TTL / 5),
+            watch: None,
+        }))
+    },
+    format: TokenFormat::Integer,
     open_barrier: Some(|url, parties, ttl| {
         let mut places = ZookeeperLock::new(url, ttl);
         // Apart from barriers of the same name for another number of parties.
@@ -224,19 +234,89 @@ impl LockClient for ZookeeperLock {
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
         let client = self.client().await?;
-        loop {
-            let queue = match self.queue(&client).await {
-                Err(Trouble::Lost(_)) => return Ok(None),
-                queue => queue?,
-            };
-            let Some(first) = queue.first() else {
-                return Ok(None);
-            };
-            // The node may have vanished since then.
-            if let Some(stat) = ask(client.check_stat(&format!("{}/{first}", self.path))).await? {
-                return Ok(Some(Number::of(stat.czxid.unsigned_abs())));
-            }
+        ask(holder_of(&client, &self.path)).await
+    }
+}
+
+/// The number of the first node of a queue.
+async fn holder_of(client: &Client, path: &str) -> Result<Option<Number>, Error> {
+    loop {
+        let queue = match client.list_children(path).await {
+            Err(Error::NoNode | Error::BadArguments(_)) => Vec::new(),
+            nodes => in_order(nodes?),
+        };
+        let Some(first) = queue.first() else {
+            return Ok(None);
+        };
+        // The node may have vanished since then.
+        if let Some(stat) = client.check_stat(&format!("{path}/{first}")).await? {
+            return Ok(Some(Number::of(stat.czxid.unsigned_abs())));
         }
+    }
+}
+
+/// Follows all locks below a node with one recursive watch, which needs ZooKeeper 3.6.
+struct ZookeeperObserver {
+    zookeeper: ZookeeperLock,
+    /// `None` if changes may have been missed.
+    watch: Option<PersistentWatcher>,
+}
+
+impl Observer for ZookeeperObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let (watch, client) = (self.watch.take(), self.zookeeper.client().await?);
+            // Without this, a follower could answer from an older state.
+            ask(client.sync("/")).await?;
+            let mut states = Vec::new();
+            for lock in locks {
+                states.push(LockState::of(
+                    ask(holder_of(&client, &format!("/{}", lock.trim_matches('/')))).await?,
+                    true,
+                ));
+            }
+            self.watch = watch;
+            Ok(states)
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        100
+    }
+
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+        Box::pin(async move {
+            let Some(watch) = &mut self.watch else {
+                let parent = prefix
+                    .trim_start_matches('/')
+                    .rsplit_once('/')
+                    .map_or("", |(parent, _)| parent);
+                let client = self.zookeeper.client().await?;
+                self.watch =
+                    Some(ask(client.watch(&format!("/{parent}"), AddWatchMode::PersistentRecursive)).await?);
+                return Ok(Changes::Unknown);
+            };
+            let (mut locks, mut patience) = (Vec::new(), QUIET_MAX);
+            while locks.len() < 1000
+                && let Ok(event) = timeout(patience, watch.changed()).await
+            {
+                if event.event_type == EventType::Session {
+                    self.watch = None;
+                    return Err(Trouble::Away(
+                        "the connection to ZooKeeper was interrupted".into(),
+                    ));
+                }
+                let path = &event.path[usize::from(!prefix.starts_with('/'))..];
+                locks.extend(
+                    path.rsplit_once('/')
+                        .filter(|(lock, node)| lock.starts_with(prefix) && node.contains("lock-"))
+                        .map(|(lock, _)| lock.to_owned()),
+                );
+                patience = Duration::ZERO;
+            }
+            let states = self.read(&locks).await?;
+            Ok(Changes::Some(locks.into_iter().zip(states).collect()))
+        })
     }
 }
 

@@ -27,7 +27,9 @@ pub use self::ask::ask;
 pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
-pub use self::tls::{ClientFiles, ClientTls, Refreshed, ServerFiles, ServerTls, Unfit, Watched};
+pub use self::tls::{
+    ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
+};
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, ClientCert};
 

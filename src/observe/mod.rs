@@ -5,6 +5,7 @@
 
 pub mod events;
 mod histogram;
+mod lock_services;
 pub mod log;
 mod owner;
 mod pace;
@@ -22,6 +23,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 pub use self::events::Events;
 pub use self::histogram::Histogram;
+pub use self::lock_services::LockHealth;
 pub use self::owner::{OwnerMetrics, Turn};
 pub use self::pace::Pace;
 pub(crate) use self::pace::paced;
@@ -62,6 +64,7 @@ impl Decision {
             | Reason::AmbiguousPath
             | Reason::MethodOverride
             | Reason::BadRequest
+            | Reason::UnknownToken
             | Reason::StepTooLarge => Some(Decision::Malformed),
             Reason::UnmatchedWrite | Reason::NotAllowed | Reason::UpgradeRefused => Some(Decision::Unmatched),
             Reason::Draining | Reason::StoreUnavailable | Reason::NotOwner | Reason::Overloaded => {
@@ -151,6 +154,8 @@ pub struct Metrics {
     pub tls: TlsMetrics,
     /// The metrics of ownership.
     pub owner: OwnerMetrics,
+    /// Whether the lock services answer.
+    pub locks: LockHealth,
     /// The single events, for clients that listen.
     pub events: Events,
     refusals: Mutex<Refusals>,
@@ -234,6 +239,7 @@ impl Metrics {
             ),
             tls: TlsMetrics::register(&mut registry),
             owner: OwnerMetrics::register(&mut registry),
+            locks: LockHealth::register(&mut registry),
             events: Events::default(),
             refusals: Mutex::default(),
             registry: Mutex::new(registry),

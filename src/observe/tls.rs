@@ -1,4 +1,5 @@
 //! The metrics of TLS: failed handshakes, the expiry of certificates, and files that can't be used.
+//! The files of `upstream.credentials` are read again in the same way, so their metric is here too.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -39,6 +40,7 @@ pub struct TlsMetrics {
     handshake_failures: Family<Labels<1>, Counter>,
     reload_failures: Family<Labels<2>, Counter>,
     reload_successful: Family<Labels<2>, Gauge>,
+    credentials_successful: Family<Labels<1>, Gauge>,
     expiry: Family<Labels<2>, Gauge>,
 }
 
@@ -69,6 +71,11 @@ impl TlsMetrics {
                 "tls_last_reload_successful",
                 "1 if the current TLS files are in use, 0 if an earlier version is still in use",
             ),
+            credentials_successful: register(
+                registry,
+                "credentials_last_reload_successful",
+                "1 if the current files of upstream.credentials are in use, 0 if an earlier version is still in use",
+            ),
             expiry: register_seconds(
                 registry,
                 "tls_certificate_expiry_timestamp",
@@ -82,6 +89,13 @@ impl TlsMetrics {
     pub fn handshake_failures(&self, listener: &str) -> Counter {
         let label = ("listener", listener.to_owned());
         self.handshake_failures.get_or_create(&[label]).clone()
+    }
+
+    /// Whether the current files of a listener's credentials are in use.
+    #[must_use]
+    pub fn credentials_in_use(&self, listener: &str) -> Gauge {
+        let label = ("listener", listener.to_owned());
+        self.credentials_successful.get_or_create(&[label]).clone()
     }
 
     /// The metrics of one side's files, which are in use.

@@ -13,9 +13,9 @@ use tokio::sync::Mutex;
 
 use super::keys::Keys;
 use super::tables;
-use super::{Credentials, Settings};
+use super::{Settings, User};
 use crate::base::Buf;
-use crate::config::Listener;
+use crate::config::{Credentials, Listener};
 use crate::keeper::Flight;
 use crate::rules::redis::Table;
 use crate::upstream::{Amiss, Conn, NoConn, Pool, Slots, Use};
@@ -25,7 +25,9 @@ use crate::wire::resp::{Replies, Value, write_command};
 #[derive(Debug)]
 pub struct Control {
     pool: Pool,
-    credentials: Option<Credentials>,
+    /// A user only for this connection. Without one, the connection uses `credentials`.
+    user: Option<Arc<User>>,
+    credentials: Option<Credentials<User>>,
     patience: Duration,
     /// Taken out while a question is under way: see [`Control::in_time`].
     connection: Mutex<Option<OpenConnection>>,
@@ -107,7 +109,8 @@ impl Control {
             // It doesn't share the slots of the clients, because it must not wait until a client's connection
             // ends.
             pool: Pool::new(listener, Slots::new(1)),
-            credentials: settings.credentials.clone(),
+            user: settings.control_user.clone().map(Arc::new),
+            credentials: settings.credentials().cloned(),
             patience,
             connection: Mutex::new(None),
         }
@@ -212,15 +215,9 @@ impl Control {
 
     async fn open(&self) -> Result<OpenConnection, ControlError> {
         let mut conn = self.pool.connect(Use::Other, self.patience).await?;
-        if let Some(Credentials { username, password }) = &self.credentials {
-            // Servers before version 6 know no users.
-            let mut question: Vec<&[u8]> = vec![b"AUTH"];
-            question.extend(username.as_deref().map(str::as_bytes));
-            question.push(password.reveal().as_bytes());
-            let answer = exchange(&mut conn, &question).await?;
-            if let Value::Error(_) = answer {
-                return Err(refused("AUTH", &answer));
-            }
+        let shared = || self.credentials.as_ref().map(Credentials::current);
+        if let Some(user) = self.user.clone().or_else(shared) {
+            log_in(&mut conn, &user).await?;
         }
         let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
         let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
@@ -231,6 +228,23 @@ impl Control {
             read_at: Instant::now(),
         })
     }
+}
+
+/// Logs in on a new connection.
+///
+/// # Errors
+/// [`ControlError`].
+pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
+    let Value::Error(text) = exchange(conn, &user.auth()).await? else {
+        return Ok(());
+    };
+    // Only the error's code is kept, because a server that doesn't know AUTH repeats its arguments.
+    let code = text.iter().copied().take_while(u8::is_ascii_uppercase);
+    Err(ControlError::Refused {
+        what: "AUTH",
+        text: code.take(20).map(char::from).collect(),
+        advice: "; check the gate's username and password_file",
+    })
 }
 
 /// Whether the server behind an older connection answers on it.

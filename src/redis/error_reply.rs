@@ -84,6 +84,7 @@ fn words(reason: Reason) -> &'static str {
         Reason::MalformedToken => "malformed token",
         Reason::StepTooLarge => "step too large",
         Reason::UnmatchedWrite => "unmatched write",
+        Reason::UnknownToken => "unknown token",
         Reason::NotAllowed => "not allowed",
         Reason::Draining => "draining",
         Reason::StoreUnavailable => "store unavailable",

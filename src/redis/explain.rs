@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::classify::Kind;
 use super::control::ControlError;
+use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
 use super::{Settings, control_for_people};
 use crate::config::Listener;
@@ -28,7 +29,9 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             .map_err(|NoToken| format!("{token:?} is not a token that a rule of this listener reads"))?;
         identity.apply(&change);
     }
-    if let Some(decision) = super::command::explain(&words) {
+    let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
+    let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
+    if let Some(decision) = refusal.as_deref().or(super::command::explain(&words)) {
         let mut lines = Lines::about(listener);
         lines.add("decision", decision);
         return Ok(lines.0);

@@ -8,6 +8,7 @@
 mod classify;
 mod command;
 mod control;
+mod credentials;
 mod error_reply;
 mod explain;
 mod keys;
@@ -23,13 +24,15 @@ use smallvec::SmallVec;
 use tokio::net::TcpStream;
 
 use self::control::Control;
+pub use self::credentials::User;
 use self::error_reply::ErrorReply;
 use self::session::{Connection, Session};
-pub use self::settings::{Credentials, RedisKeys, Settings};
+pub use self::settings::{RedisKeys, Settings};
 use crate::base::{ClientCert, Idle};
-use crate::config::{Configured, Listener, Reader};
+use crate::config::{Configured, Credentials, Listener, Reader};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
 use crate::keeper::Keeper;
+use crate::net::Watched;
 use crate::observe::{Decision, events};
 use crate::rules::Sender;
 use crate::rules::redis::{Claimed, Notes, RedisRules};
@@ -59,6 +62,10 @@ impl Protocol for Redis {
 
     fn max_waiting(settings: &Settings) -> usize {
         settings.keys.limits.max_waiting
+    }
+
+    fn credentials(settings: &Settings) -> Option<Arc<dyn Watched>> {
+        settings.credentials().map(Credentials::watched)
     }
 
     fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -94,7 +101,10 @@ impl Protocol for Redis {
         let mut connection = Connection::new(stream);
         loop {
             let serving = current_gate.get();
-            let session = Session::new((&current_gate, &serving), &keeper, (&peer, &idle), connection);
+            let mut session = Session::new((&current_gate, &serving), &keeper, (&peer, &idle), connection);
+            if !serving.gate.settings.keeps_login_of(&gate.settings) {
+                session.end();
+            }
             match session.run().await {
                 Some(goes_on) => connection = goes_on,
                 None => return,

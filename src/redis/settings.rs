@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::base::Secret;
+use super::credentials::{CredentialKeys, User};
 use crate::config::{
-    Choice, Configured, Count, File, Flag, Form, FormatKeys, List, ListenerKeys, Optional, Placed, Positive,
-    ReadRule, Reader, TcpUrl, TermKeys, Text, TokenExpression, True, UnmatchedKeys, UpstreamKeys,
-    build_rules, fences_of, in_file, settle_after,
+    Choice, Configured, Count, Credentials, File, Flag, Form, FormatKeys, List, ListenerKeys, Optional,
+    Placed, Positive, ReadRule, Reader, TcpUrl, TermKeys, Text, TokenExpression, True, UnmatchedKeys,
+    UpstreamKeys, build_rules, fences_of, in_file, settle_after,
 };
 use crate::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
 use crate::rules::{Action, Former, Reads, RuleTerms};
@@ -18,18 +18,25 @@ pub struct Settings {
     /// The keys, as they are read.
     pub keys: RedisKeys,
     /// The user of the gate's own connection, on which it asks the server about commands.
-    pub credentials: Option<Credentials>,
+    pub control_user: Option<User>,
     /// The rules, and what happens to commands that no rule matches.
     pub rules: Arc<RedisRules>,
 }
 
-/// A user of the server.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Credentials {
-    /// The name; without one it is the default user.
-    pub username: Option<String>,
-    /// The password.
-    pub password: Secret,
+impl Settings {
+    /// The credentials with which the gate logs in for its clients.
+    pub(super) fn credentials(&self) -> Option<&Credentials<User>> {
+        self.keys.upstream.credentials.as_ref()
+    }
+
+    /// Whether a connection that was opened under `earlier` has the user and the server that it would get now.
+    pub(super) fn keeps_login_of(&self, earlier: &Settings) -> bool {
+        let login = |settings: &Settings| {
+            let user = settings.credentials()?.current();
+            Some((user.username.clone(), settings.keys.upstream.url.clone()))
+        };
+        login(self) == login(earlier)
+    }
 }
 
 section! {
@@ -57,10 +64,14 @@ section! {
         response_timeout: Positive = "60s",
         /// How long a write whose reply was lost may still take effect. If left out, response_timeout.
         settle_after: Optional<Positive> => "5s",
-        /// The user of the gate's own connection, on which it asks the server about commands.
+        /// The user of the gate's own connection, on which it asks the server about commands. If left out, the
+        /// user in credentials.
         username: Optional<Text> => "gate",
         /// The file with that user's password.
         password_file: Optional<File> => "/run/secrets/redis",
+        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// send. fencegate reads the files again when they change.
+        credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
         ..shared: UpstreamKeys,
     }
 }
@@ -228,12 +239,18 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         backend.settle_after,
         backend.response_timeout,
     );
-    let credentials = credentials(reader, backend)?;
+    let control_user = control_user(reader, backend)?;
     let listener = keys
         .listener
         .listener(reader, &[], &backend.shared, &backend.url, settle_after)?;
     let read = keys.rules.as_deref().unwrap_or_default();
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    if let Some(credentials) = &backend.credentials {
+        credentials.check_clients(reader, &keys.listener, &backend.places);
+        rules
+            .iter_mut()
+            .for_each(|rule| rule.terms.lends_credentials = true);
+    }
     let all = rules.iter_mut().flat_map(|rule| &mut rule.fences);
     all.enumerate().for_each(|(slot, fence)| fence.slot = slot);
     Some(Configured {
@@ -241,7 +258,7 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         rules: rules.len(),
         fences,
         settings: Settings {
-            credentials,
+            control_user,
             rules: Arc::new(RedisRules {
                 rules: rules.into(),
                 unmatched: keys.unmatched,
@@ -254,9 +271,9 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
 
 /// The outer `None` means that a problem was reported, the inner one that none are set.
 #[allow(clippy::option_option)]
-fn credentials(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<Credentials>> {
+fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<User>> {
     match (&keys.username, &keys.password_file) {
-        (username, Some(path)) => Some(Some(Credentials {
+        (username, Some(path)) => Some(Some(User {
             username: username.clone(),
             password: in_file(reader, &keys.places, "password_file", path)?,
         })),

@@ -1,5 +1,5 @@
 //! Which clients may present tokens under a rule: by address, by verified certificate, or by both. Clients
-//! without a token are not checked.
+//! without a token are checked only if the gate has credentials for the backend.
 
 use ipnet::IpNet;
 
@@ -31,6 +31,8 @@ enum Name {
     Dns,
     Uri,
 }
+
+pub(super) const EXCLUDED: &str = "the rule's allow does not include this client";
 
 /// Checks whether this client may present the tokens in the scratch, if there are any.
 pub(super) fn check(allow: Option<&Allow>, from: &Sender<'_>, scratch: &Scratch) -> Result<(), Unfit> {

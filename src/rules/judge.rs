@@ -6,6 +6,7 @@
 
 use httparse::Header;
 
+use super::allow::EXCLUDED;
 use super::path::{self, Segments, Tail};
 use super::request::{Asked, Request, Scratch, Tried, split_target};
 use super::source::Sent;
@@ -56,6 +57,7 @@ impl Denial<'_> {
     pub fn binds(&self) -> bool {
         match self.reason {
             Reason::AmbiguousPath | Reason::MethodOverride => true,
+            Reason::NotAllowed if self.detail == EXCLUDED => true,
             _ => self.unsure || self.rule.is_none_or(|r| r.mode == Mode::Enforce),
         }
     }
@@ -103,6 +105,10 @@ impl RuleSet {
             return self.judge_ambiguous(&asked, &special, path, detail);
         }
         let found = self.find(&asked, &scratch.segments)?;
+        // Before the other checks, because a rule that only observes lets their refusals through.
+        if found.is_some_and(|rule| rule.excludes(&request.from)) {
+            return Err(deny(Reason::NotAllowed, EXCLUDED, found));
+        }
         let bound = write || found.is_some() || self.has_token(request);
         refuse_override(&special, found, bound)?;
         if special.connection && bound && self.loses_a_field(request.fields, found) {

@@ -14,6 +14,7 @@ pub mod database;
 mod destination;
 mod fold;
 mod former;
+mod guard;
 mod host;
 mod judge;
 mod kinds;
@@ -38,6 +39,7 @@ use std::time::Duration;
 pub use allow::{Allow, CertPattern};
 pub use condition::{Conditions, HostPattern, ValuePattern};
 pub use former::{Former, take_over};
+pub use guard::LockNames;
 pub use judge::{Denial, Judgement};
 pub use kinds::{Fenced, Kinds, Misfits};
 pub use pattern::Pattern;
@@ -132,6 +134,9 @@ pub struct RuleTerms {
     pub action: Action,
     /// Which clients may present tokens; `None` for all.
     pub allow: Option<Allow>,
+    /// The gate logs in for its clients, so the backend refuses none of them. Then `allow` also holds for
+    /// requests without a token, and if the rule only observes.
+    pub lends_credentials: bool,
     /// What happens to writes without a token.
     pub missing: Missing,
     /// Whether the rule refuses requests, or only counts what it would refuse.
@@ -145,6 +150,11 @@ pub struct RuleTerms {
 }
 
 impl RuleTerms {
+    /// Whether the rule refuses all requests of this client.
+    fn excludes(&self, from: &Sender<'_>) -> bool {
+        self.lends_credentials && self.allow.as_ref().is_some_and(|allow| !allow.fits(from))
+    }
+
     fn fenced(&self, shape: Shape, format: TokenFormat) -> Fenced {
         Fenced {
             rule: Arc::clone(&self.name),

@@ -1,8 +1,10 @@
-//! Looks at the files of TLS about once a second. New connections use changed files, if these are valid.
-//! Invalid files are logged and counted, and the old ones stay in use.
+//! Looks at the files of TLS and of `upstream.credentials` about once a second. Changed files are used if
+//! they are valid. Invalid files are logged and counted, and the old ones stay in use.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use prometheus_client::metrics::gauge::Gauge;
 
 use crate::gate::Config;
 use crate::net::{Refreshed, Watched};
@@ -14,7 +16,17 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// All files of a configuration.
 #[derive(Debug)]
-pub struct Certificates(Vec<One>);
+pub struct Certificates {
+    tls: Vec<One>,
+    credentials: Vec<CredentialFiles>,
+}
+
+#[derive(Debug)]
+struct CredentialFiles {
+    listener: Arc<str>,
+    watched: Arc<dyn Watched>,
+    in_use: Gauge,
+}
 
 #[derive(Debug)]
 struct One {
@@ -49,26 +61,60 @@ impl Certificates {
                 add(&listener.name, Side::Backend, Arc::clone(tls) as _);
             }
         }
-        Certificates(all)
+        let credentials = config.listeners.iter().filter_map(|one| {
+            let (listener, watched) = (Arc::clone(&one.listener.name), one.settings.credentials()?);
+            let in_use = metrics.tls.credentials_in_use(&listener);
+            in_use.set(1);
+            Some(CredentialFiles {
+                listener,
+                watched,
+                in_use,
+            })
+        });
+        Certificates {
+            tls: all,
+            credentials: credentials.collect(),
+        }
     }
 
     /// Looks at them until the task is aborted.
     pub async fn watch(mut self) {
-        if self.0.is_empty() {
+        if self.tls.is_empty() && self.credentials.is_empty() {
             return;
         }
         loop {
             tokio::time::sleep(PERIOD).await;
             let looked = tokio::task::spawn_blocking(move || {
-                self.0.iter().for_each(One::look);
+                self.tls.iter().for_each(One::look);
+                self.credentials.iter().for_each(CredentialFiles::look);
                 self
             });
             match looked.await {
                 Ok(looked) => self = looked,
                 Err(error) => {
-                    tracing::error!(%error, "the certificates are no longer checked for changes: restart fencegate after a change");
+                    tracing::error!(%error, "the certificates and credentials are no longer checked for changes: restart fencegate after a change");
                     return;
                 }
+            }
+        }
+    }
+}
+
+impl CredentialFiles {
+    fn look(&self) {
+        let listener = &*self.listener;
+        match self.watched.refresh() {
+            Refreshed::Same => {}
+            Refreshed::Taken => {
+                self.in_use.set(1);
+                tracing::info!(
+                    listener,
+                    "the credentials have changed: the gate uses the new ones"
+                );
+            }
+            Refreshed::Refused(unfit) => {
+                self.in_use.set(0);
+                tracing::error!(listener, file = unfit.key, problem = %unfit, "the credentials have changed and can't be used: the earlier ones stay in use");
             }
         }
     }

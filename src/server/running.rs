@@ -26,6 +26,7 @@ use crate::net::limit_splice_pipes;
 use crate::observe::Metrics;
 use crate::observe::log::Lines;
 use crate::upstream::limit_connections;
+use crate::watcher::Watcher;
 
 /// How many files may be open, if the system doesn't tell its limit.
 const FILES_MIN: u64 = 1024;
@@ -37,6 +38,7 @@ pub struct Running {
     log: Lines,
     cores: Cores,
     listeners: Listeners,
+    watcher: Watcher,
     config: Config,
     source: Source,
     settle_after: SettleAfter,
@@ -88,6 +90,9 @@ impl Running {
                 address: bind,
                 source,
             })?;
+        // Before the listeners open, so that no request raises a mark unconfirmed.
+        let watcher = Watcher::new(&config.locks, &current_keeper, &metrics)?;
+        watcher.start();
         let mut listeners = Listeners::new(
             Arc::clone(&current_keeper),
             Arc::clone(&metrics),
@@ -141,6 +146,7 @@ impl Running {
             log,
             cores,
             listeners,
+            watcher,
             config,
             source,
             settle_after,
@@ -210,10 +216,20 @@ impl Running {
             config.settle_after_max(),
         )
         .await?;
+        let watcher = (config.locks != self.config.locks)
+            .then(|| Watcher::new(&config.locks, &self.current_keeper, &self.metrics));
+        let watcher = watcher
+            .transpose()
+            .map_err(|error| NotReloaded(error.to_string()))?;
         let old_names = self
             .listeners
             .replace(&config.listeners, config.shutdown_timeout, forget_old_names)
             .map_err(|failure| NotReloaded(failure.to_string()))?;
+        if let Some(watcher) = watcher {
+            watcher.start();
+            self.watcher = watcher;
+            self.metrics.locks.clear();
+        }
         self.log.set_level(config.log.level);
         self.certificates.abort();
         self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());

@@ -3,11 +3,13 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod bypass;
 mod dav;
 mod dav_race;
 #[cfg(feature = "demo")]
 mod documentation;
 #[cfg(feature = "demo")]
 mod first_steps;
+mod lock_down;
 #[cfg(feature = "demo")]
 mod s3;

@@ -9,6 +9,7 @@ use std::sync::mpsc::channel;
 
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python, run};
 use crate::harness::gate::{Conn, Gate, PATIENCE, RawBackend, Setup, read_request};
+use crate::harness::secrets::Secrets;
 use tempfile::TempDir;
 
 /// A bucket is one resource. Requests for the bucket itself, such as a bulk delete, belong to it, too.
@@ -351,4 +352,52 @@ fn rclone_tries_everything_three_times_and_a_503_some_more() {
         rclone(&folder, gate.port, &words).failed();
     });
     assert_eq!(sent, [3.0, 3.0, 6.0], "{}", gate.log());
+}
+
+// ---- the gate's own keys
+
+/// A store that doesn't know the clients' keys, behind a gate that has the right ones.
+fn start_with_own_keys() -> (S3, Gate, TempDir, Secrets) {
+    let (store, secrets) = (S3::with_keys("gate", "hush"), Secrets::folder());
+    let (id, secret) = (secrets.put("id", "gate"), secrets.put("secret", "hush"));
+    let key = format!("credentials: {{ s3: {{ access_key_file: {id}, secret_key_file: {secret} }} }}");
+    // s3cmd sends no added header with the parts of an upload.
+    let rules = BUCKET.replace("token:", "missing: pass\n        token:");
+    let gate = Setup::rules(&rules)
+        .listener("errors: s3")
+        .upstream(&key)
+        .start(store.port);
+    (store, gate, tempfile::tempdir().unwrap(), secrets)
+}
+
+#[test]
+fn boto3_sees_the_same_with_the_gates_credentials() {
+    let (direct, (_store, gate, folder, _secrets)) = (S3::start(), start_with_own_keys());
+    let results = |port| {
+        boto3("boto3_session.py", folder.path(), port, &["34", "before-send"])
+            .is_fine()
+            .out
+            .clone()
+    };
+    assert_eq!(results(direct.port), results(gate.port));
+}
+
+#[test]
+fn uploads_in_parts_work_only_with_the_gates_credentials() {
+    let (store, gate, folder, _secrets) = start_with_own_keys();
+    let big = vec![b'x'; 6 * 1024 * 1024];
+    fs::write(folder.path().join("big"), &big).unwrap();
+    let upload = [
+        "--add-header=Fencing-Token:34",
+        "--multipart-chunk-size-mb=5",
+        "put",
+        "big",
+        "s3://orders/s3cmd",
+    ];
+    s3cmd(&folder, store.port, &upload).failed();
+    s3cmd(&folder, gate.port, &upload).is_fine();
+    rclone(&folder, gate.port, &[HOLDER, "copyto", "big", ":s3:orders/a b+ü"]).is_fine();
+    for key in ["s3cmd", "a b+ü"] {
+        assert!(fs::read(store.file(key)).unwrap() == big, "{key}");
+    }
 }

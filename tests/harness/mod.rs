@@ -12,3 +12,4 @@ pub mod pages;
 pub mod processes;
 pub mod redis;
 pub mod relay;
+pub mod secrets;

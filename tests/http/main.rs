@@ -6,6 +6,7 @@ mod harness;
 mod bodies;
 mod claims;
 mod crashes;
+mod credentials;
 mod field_reports;
 mod flights;
 mod h2;

@@ -116,11 +116,7 @@ fn a_redis_server_that_wants_another_password_is_told() {
     let file = format!("password_file: \"{}\"", password.display());
     assert_warned(
         &setup(RULES).upstream(&file).start(server.port),
-        &[
-            "AUTH",
-            "WRONGPASS",
-            "give upstream a username and a password_file",
-        ],
+        &["AUTH", "WRONGPASS", "check the gate's username and password_file"],
     );
     std::fs::write(&password, "sesame\n").unwrap();
     assert_found(&with_debug_log(setup(RULES).upstream(&file)).start(server.port));

@@ -8,3 +8,4 @@ mod documentation;
 mod hold;
 mod random_leases;
 mod services;
+mod watch_and_confirm;

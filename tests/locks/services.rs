@@ -15,9 +15,9 @@ use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
 
 /// The arguments with which `hold` takes a lock.
-struct Lock {
-    url: String,
-    ttl: &'static str,
+pub struct Lock {
+    pub url: String,
+    pub ttl: &'static str,
 }
 
 impl Lock {
@@ -38,7 +38,7 @@ impl Lock {
     }
 
     /// Runs a script under the lock. Returns the exit code and all output.
-    fn run(&self, options: &[&str], script: &str) -> (i32, String) {
+    pub fn run(&self, options: &[&str], script: &str) -> (i32, String) {
         let output = self.hold(options, script).output().unwrap();
         let printed = [output.stdout, output.stderr].concat();
         (output.status.code().unwrap(), String::from_utf8(printed).unwrap())
@@ -63,15 +63,15 @@ impl Lock {
 }
 
 /// A `hold` whose job runs until the file `words.go` exists. The job ignores SIGTERM.
-struct Holder {
+pub struct Holder {
     hold: Child,
     folder: tempfile::TempDir,
     /// The job's number, and the ids of its two processes.
-    words: Vec<String>,
+    pub words: Vec<String>,
 }
 
 impl Holder {
-    fn start(lock: &Lock) -> Holder {
+    pub fn start(lock: &Lock) -> Holder {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("words");
         let script = format!(
@@ -93,7 +93,7 @@ impl Holder {
     }
 
     /// Lets the job end, and returns the exit code of `hold`.
-    fn finish(mut self) -> i32 {
+    pub fn finish(mut self) -> i32 {
         fs::write(self.folder.path().join("words.go"), "").unwrap();
         self.hold.wait().unwrap().code().unwrap()
     }
@@ -445,9 +445,9 @@ fn a_new_holder_is_noticed() {
         let (mut watched, _) = fencegate::locks::open(&url, Duration::from_secs(10)).unwrap();
         assert_eq!(runtime.block_on(watched.holder()), Ok(None), "{url}");
         let holder = Holder::start(&lock);
-        let seen = runtime.block_on(watched.changed(None)).unwrap();
+        let seen = runtime.block_on(watched.holder()).unwrap();
         assert_eq!(seen.unwrap().to_string(), holder.words[0]);
         assert_eq!(holder.finish(), 0);
-        assert_eq!(runtime.block_on(watched.changed(seen)), Ok(None), "{url}");
+        assert_eq!(runtime.block_on(watched.holder()), Ok(None), "{url}");
     }
 }

@@ -3,6 +3,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod credentials;
 mod edges;
 mod late_writes;
 mod plain;

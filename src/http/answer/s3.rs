@@ -52,9 +52,11 @@ fn code(answer: &Answer) -> &'static str {
         // The client would take the code of a failed condition for the store's own answer.
         Reason::StaleToken if answer.conditional => "AccessDenied",
         Reason::StaleToken => "PreconditionFailed",
-        Reason::MissingToken | Reason::UnmatchedWrite | Reason::NotAllowed | Reason::UpgradeRefused => {
-            "AccessDenied"
-        }
+        Reason::MissingToken
+        | Reason::UnmatchedWrite
+        | Reason::UnknownToken
+        | Reason::NotAllowed
+        | Reason::UpgradeRefused => "AccessDenied",
         Reason::MalformedToken | Reason::AmbiguousPath | Reason::MethodOverride | Reason::StepTooLarge => {
             "InvalidRequest"
         }

@@ -21,6 +21,7 @@ use super::side::{ClientSide, Next};
 use super::{Core, Errors, Gate, Settings};
 use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason, Spare};
+use crate::config::EXCLUDED_CLIENT;
 use crate::net::Alarm;
 use crate::rules::{self, Judgement, Rule, Scratch, why};
 use crate::upstream::{Conn, Use};
@@ -116,6 +117,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
                     Err(answer) => return self.refuse_plan(&plan, answer).await,
                 },
             };
+            if let Some(credentials) = self.gate.settings.credentials()
+                && let Err(answer) = credentials.current().authorize(&mut self.space.outbox)
+            {
+                drop((flight, conn));
+                return self.refuse_plan(&plan, answer).await;
+            }
             let Workspace {
                 alarm,
                 outbox,
@@ -167,6 +174,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let raw = self.side.head();
         let head = parse_request(raw, &mut storage).map_err(|error| RefusedRequest::unread(error.into()))?;
         let mut facts = Facts::of(&head, raw.len(), &settings.rules);
+        // With credentials, the backend never sees the client's login.
+        facts.connection_auth &= settings.credentials().is_none();
         let claimed = claim::method(&head);
         if let Ok(Some(method)) = claimed {
             (facts.claims, facts.write) = (true, !settings.rules.is_safe(method));
@@ -195,6 +204,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 cert: self.peer.cert.as_deref(),
             },
         };
+        if settings
+            .credentials()
+            .is_some_and(|credentials| !credentials.allow(&request.from))
+        {
+            return Err(refuse(Answer::new(Reason::NotAllowed, EXCLUDED_CLIENT), None));
+        }
         let judgement = settings.rules.judge(&request, scratch);
         let rule = match &judgement {
             Judgement::Pass { rule, .. } => *rule,
@@ -231,6 +246,10 @@ impl<'a, S: ClientSide> Client<'a, S> {
             facts.upgrade,
         );
         drop(head);
+        if let Some(credentials) = settings.credentials() {
+            let checked = credentials.current().check(outbox);
+            checked.map_err(|answer| refuse(answer, rule))?;
+        }
         // Before anything is raised or sent, because a malformed request must do neither.
         let opened = self.side.open(&facts, outbox, gate);
         opened.map_err(|answer| refuse(answer, rule))?;

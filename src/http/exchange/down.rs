@@ -37,6 +37,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Progress::Body { reader, .. }
                 if !self.client_gone
                     && conn.inbox.is_empty()
+                    && self.mask.is_none()
                     && let Some(left @ 1..) = reader.remaining()
                     && let Some(reply) = self.side.straight() =>
             {
@@ -91,7 +92,11 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 Progress::Body { reader, .. } => match reader.next(conn.inbox.filled()) {
                     Ok(Piece::Data { skip, len }) => {
                         if !self.client_gone {
-                            self.side.put(&conn.inbox.filled()[skip..skip + len]);
+                            let piece = &conn.inbox.filled()[skip..skip + len];
+                            match &mut self.mask {
+                                Some(mask) => self.side.put(&mask.apply(piece)),
+                                None => self.side.put(piece),
+                            }
                         }
                         conn.inbox.consume(skip + len);
                     }
@@ -121,8 +126,13 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let facts = self.about.facts;
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
-        let head =
+        let mut head =
             parse_response(head, method, &mut storage).map_err(|_| "the backend's answer is malformed")?;
+        if let Some(credentials) = self.gate.settings.credentials() {
+            // With the cookie of the gate's session, a client could use the backend directly.
+            head.drop_fields("set-cookie");
+            self.mask = credentials.current().mask(head.status);
+        }
         self.answer = if head.is_interim() {
             // A client that doesn't read misses some of them. Otherwise they would pile up here.
             let is_wanted =

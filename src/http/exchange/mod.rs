@@ -14,6 +14,7 @@ mod wait;
 use std::time::Instant;
 
 use super::answer::Answer;
+use super::credentials::Mask;
 use super::request::Facts;
 use super::side::{ClientSide, Next};
 use super::{Core, Gate};
@@ -73,6 +74,8 @@ pub struct Exchange<'a, 'k, S> {
     /// `None` once it is dropped or back in the pool.
     conn: Option<Conn>,
     answer: Progress,
+    /// Hides the gate's credentials in the answer's body.
+    mask: Option<Box<Mask>>,
     /// Wakes this task when a fence of the flight shuts.
     watch: Option<Watch>,
     /// Wakes this task when this instance is no longer the owner.
@@ -160,6 +163,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             flight: Some(flight),
             conn: Some(conn),
             answer: Progress::Head { searched: 0 },
+            mask: None,
             watch: None,
             lapse: None,
             commits_at_first_byte: facts.write && (facts.is_partial || gate.commits_at_first_byte()),

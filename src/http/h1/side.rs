@@ -81,7 +81,7 @@ impl ClientSide for Http1Side {
         let settings = &gate.settings;
         let upload = Upload::new(facts.framing, settings.keys.limits.max_header_bytes);
         let upload = self.upload.insert(upload);
-        upload.feed(&mut self.inbox, outbox, &settings.rules)?;
+        upload.feed(&mut self.inbox, outbox, settings)?;
         if self.inbox.capacity() > 2 * BUF_MIN {
             self.spare.take_back(&mut self.inbox);
         }
@@ -93,14 +93,14 @@ impl ClientSide for Http1Side {
     }
 
     fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer> {
-        let rules = &gate.settings.rules;
+        let settings = &gate.settings;
         let Some(upload) = self.upload.as_mut().filter(|upload| !upload.is_done()) else {
             return Ok(Pulled::Blocked);
         };
         let before = outbox.len();
         if !self.inbox.is_empty() {
             // The outbox was full when these bytes came. The client may be waiting for an answer to them.
-            upload.feed(&mut self.inbox, outbox, rules)?;
+            upload.feed(&mut self.inbox, outbox, settings)?;
             if upload.is_done() || outbox.len() > before {
                 return Ok(Pulled::Moved);
             }
@@ -115,7 +115,7 @@ impl ClientSide for Http1Side {
         };
         match read {
             Ok(1..) if is_straight => upload.took_straight(&outbox.filled()[before..]),
-            Ok(1..) => upload.feed(&mut self.inbox, outbox, rules)?,
+            Ok(1..) => upload.feed(&mut self.inbox, outbox, settings)?,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Pulled::Blocked),
             Ok(0) | Err(_) => return Ok(Pulled::Gone),
         }

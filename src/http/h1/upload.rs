@@ -4,7 +4,7 @@
 use super::super::answer::Answer;
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, Reason};
-use crate::rules::RuleSet;
+use crate::http::Settings;
 use crate::wire::http1::{
     BodyError, BodyReader, Framing, Piece, trailer_fields, write_chunk, write_last_chunk,
 };
@@ -49,13 +49,13 @@ impl Upload {
     ///
     /// # Errors
     /// The body is malformed, or has a token in its trailers.
-    pub fn feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, rules: &RuleSet) -> Result<(), Answer> {
-        let fed = self.try_feed(inbox, outbox, rules);
+    pub fn feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
+        let fed = self.try_feed(inbox, outbox, settings);
         self.is_malformed |= fed.is_err();
         fed
     }
 
-    fn try_feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, rules: &RuleSet) -> Result<(), Answer> {
+    fn try_feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
         while !self.body.is_done() && outbox.len() < BUF_MAX {
             let out = outbox.end();
             match self.body.next(inbox.filled()).map_err(malformed)? {
@@ -73,9 +73,7 @@ impl Upload {
                 }
                 Piece::End { consumed, trailers } => {
                     let trailers = &inbox.filled()[trailers];
-                    if trailer_fields(trailers).any(|(name, _)| rules.reads_header(name)) {
-                        return Err(Answer::in_trailers());
-                    }
+                    trailer_fields(trailers).try_for_each(|(name, _)| settings.check_trailer(name))?;
                     write_last_chunk(out, trailers);
                     inbox.consume(consumed);
                 }

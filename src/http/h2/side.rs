@@ -245,11 +245,8 @@ impl ClientSide for Http2Side {
         let trailers = trailers.take().unwrap_or_default();
         self.upload = Upload::Whole;
         // Checked before the last byte leaves, because the write can still be refused.
-        if trailers
-            .keys()
-            .any(|name| gate.settings.rules.reads_header(name.as_str()))
-        {
-            return Err(Answer::in_trailers());
+        for name in trailers.keys() {
+            gate.settings.check_trailer(name.as_str())?;
         }
         self.feed(outbox);
         // In HTTP/1.1 only chunks can have trailers. Behind a body with a length they are dropped.

@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 pub use self::rule::RuleKeys;
 use self::words::{Method, Status};
+use super::answer::Answer;
+use super::credentials::{CredentialKeys, Login, is_credential_field};
 use crate::config::{
-    Choice, Configured, Count, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional, Positive, Reader,
-    UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
+    Choice, Configured, Count, Credentials, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional, Positive,
+    Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
 };
 use crate::rules::{Former, Mode, Paths, Rule, RuleSet};
 use crate::{section, words};
@@ -21,6 +23,27 @@ pub struct Settings {
     pub keys: HttpKeys,
     /// The rules, the safe methods, and what happens to requests that no rule matches.
     pub rules: Arc<RuleSet>,
+}
+
+impl Settings {
+    /// The credentials with which the gate logs in for its clients.
+    pub(super) fn credentials(&self) -> Option<&Credentials<Login>> {
+        self.keys.upstream.credentials.as_ref()
+    }
+
+    /// Refuses a field that must not stand behind a request's body.
+    pub(super) fn check_trailer(&self, name: &str) -> Result<(), Answer> {
+        if self.rules.reads_header(name) {
+            return Err(Answer::in_trailers());
+        }
+        if self.credentials().is_some() && is_credential_field(name) {
+            return Err(Answer::bad_request(
+                400,
+                "a trailer holds credentials; leave it out",
+            ));
+        }
+        Ok(())
+    }
 }
 
 section! {
@@ -69,6 +92,9 @@ section! {
         /// Statuses that a proxy in front of the backend sends by itself. After such an answer, the write may
         /// still take effect.
         in_doubt_statuses: List<Status> = "[502, 504]",
+        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// send. fencegate reads the files again when they change.
+        credentials: Optional<CredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
         ..shared: UpstreamKeys,
     }
 }
@@ -139,7 +165,13 @@ pub fn check(reader: &mut Reader, keys: HttpKeys) -> Option<Configured<Settings>
         .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
     check_safe_methods(reader, &keys);
     let read = keys.rules.as_deref().unwrap_or_default();
-    let (rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    if let Some(credentials) = &backend.credentials {
+        credentials.check_clients(reader, &keys.listener, &backend.places);
+        rules
+            .iter_mut()
+            .for_each(|rule| rule.terms.lends_credentials = true);
+    }
     warn_of_rules(reader, &keys, &rules);
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
     Some(Configured {

@@ -6,6 +6,7 @@
 //! grow, and the queue is in their order, so a later holder has a higher number.
 
 mod barrier;
+mod observer;
 
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ use tokio::time::{sleep, timeout};
 use super::barrier::Barrier;
 use super::servers::{PATIENCE, Servers};
 use super::url::{Form, Url};
-use super::{LockClient, Number, Service, Taken, Trouble, owner, random_id, variable};
-use crate::base::Moment;
+use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id, variable};
 use crate::base::clock::boot_now;
+use crate::base::{Moment, TokenFormat};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["etcd", "etcds"],
@@ -30,6 +31,13 @@ pub(super) const SERVICE: Service = Service {
     example: "etcd://HOST:PORT/NAME",
     password: "ETCDCTL_USER, as name:password",
     open: |url, ttl, _| Ok(Box::new(EtcdLock::new(url, ttl)?)),
+    observe: |url| {
+        Ok(Box::new(observer::EtcdObserver::new(EtcdLock::new(
+            url,
+            OBSERVER_TTL,
+        )?)))
+    },
+    format: TokenFormat::Integer,
     open_barrier: Some(|url, parties, ttl| {
         let mut places = EtcdLock::new(url, ttl)?;
         // Apart from barriers of the same name for another number of parties.
@@ -270,13 +278,18 @@ impl LockClient for EtcdLock {
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let oldest = GetOptions::new()
-            .with_prefix()
-            .with_sort(SortTarget::Create, SortOrder::Ascend)
-            .with_limit(1);
-        let (_, [first]) = self.read([TxnOp::get(&*self.prefix, Some(oldest))]).await?;
+        let (_, [first]) = self.read([oldest(&self.prefix)]).await?;
         Ok(created(&first).map(|number| Number::of(number.unsigned_abs())))
     }
+}
+
+/// Reads the holder's key of the queue below `prefix`.
+fn oldest(prefix: &str) -> TxnOp {
+    let oldest = GetOptions::new()
+        .with_prefix()
+        .with_sort(SortTarget::Create, SortOrder::Ascend)
+        .with_limit(1);
+    TxnOp::get(prefix, Some(oldest))
 }
 
 /// The `create_revision` of the first key.

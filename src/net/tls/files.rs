@@ -60,7 +60,8 @@ impl Contents {
         }
     }
 
-    fn bytes(&self, key: &'static str) -> Result<&[u8], Unfit> {
+    /// The bytes in the file of `key`.
+    pub fn bytes(&self, key: &'static str) -> Result<&[u8], Unfit> {
         match self.get(key) {
             Some((_, Ok(bytes))) => Ok(bytes),
             Some((_, Err(error))) => Err(self.unfit(key, format!("the file can't be read: {error}"))),

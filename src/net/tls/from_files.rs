@@ -1,5 +1,5 @@
-//! A configuration of rustls that is made from files. It is replaced as a whole when the files have changed
-//! and fit.
+//! A value that is made from files: a configuration of rustls, or a backend's credentials. It is replaced as
+//! a whole when the files have changed and fit.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,6 +17,7 @@ pub struct FromFiles<C> {
     make: Box<Make<C>>,
     now: RwLock<(Arc<C>, Option<i64>)>,
     seen: Mutex<Seen>,
+    only_when_steady: bool,
 }
 
 /// A configuration, and when its certificate expires.
@@ -44,12 +45,23 @@ impl<C> FromFiles<C> {
         Ok(FromFiles {
             files,
             make: Box::new(make),
+            only_when_steady: false,
             now: RwLock::new((Arc::new(config), not_after)),
             seen: Mutex::new(Seen {
                 judged: contents.print(),
                 suspect: None,
             }),
         })
+    }
+
+    /// New contents are taken only if they are the same at two looks. This is for files whose content doesn't
+    /// show whether they are complete and belong together.
+    #[must_use]
+    pub fn only_when_steady(self) -> Self {
+        FromFiles {
+            only_when_steady: true,
+            ..self
+        }
     }
 
     pub fn get(&self) -> Arc<C> {
@@ -66,6 +78,9 @@ impl<C: Send + Sync> Watched for FromFiles<C> {
         let print = contents.print();
         if print == seen.judged {
             seen.suspect = None;
+            return Refreshed::Same;
+        }
+        if self.only_when_steady && seen.suspect.replace(print) != Some(print) {
             return Refreshed::Same;
         }
         let refreshed = match (self.make)(&contents) {

@@ -17,8 +17,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
-use self::files::{Contents, authorities, system_authorities};
-use self::from_files::{FromFiles, Made};
+pub use self::files::Contents;
+use self::files::{authorities, system_authorities};
+pub use self::from_files::FromFiles;
+use self::from_files::Made;
 pub use self::names::names;
 use super::{Session, Stream};
 

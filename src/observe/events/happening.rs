@@ -168,12 +168,15 @@ pub enum Actor {
     Client(IpAddr),
     /// An operator, at the admin address.
     Operator,
+    /// The gate itself, because a lock service said that the holder is gone.
+    Watch,
 }
 
 impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Actor::Client(ip) => ip.fmt(f),
+            Actor::Watch => f.write_str("watch"),
             Actor::Operator => f.write_str("operator"),
         }
     }

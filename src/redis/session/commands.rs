@@ -10,6 +10,7 @@ use crate::base::Reason;
 use crate::keeper::Flight;
 use crate::observe::paced;
 use crate::redis::command::ConnectionCommand;
+use crate::redis::credentials::{TOUCHES_SECRETS, touches_secrets};
 use crate::redis::error_reply::ErrorReply;
 use crate::rules::redis::Notes;
 use crate::wire::resp::{write_command, write_error};
@@ -18,6 +19,8 @@ use crate::wire::resp::{write_command, write_error};
 pub(super) enum Decision<'a> {
     /// Send it to the server.
     Send(ReplyKind, Flight<'a>, Resources),
+    /// Send this request in its place. It touches no data.
+    Replace(ReplyKind, Vec<u8>),
     /// Give this answer.
     Answer(Vec<u8>),
     /// Nothing: it has no reply.
@@ -136,7 +139,16 @@ impl<'a> Session<'a> {
                 "ERR only QUIT and RESET are allowed after MONITOR".into(),
             ));
         }
+        let has_credentials = self.gate.settings.credentials().is_some();
+        if has_credentials && touches_secrets(words, is_whole) {
+            return Err(ErrorReply::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
+        }
         match command {
+            Some(login @ (ConnectionCommand::Auth(_) | ConnectionCommand::Hello { .. }))
+                if is_whole && has_credentials =>
+            {
+                self.decide_login(login, words).await
+            }
             Some(command) if is_whole => self.decide_connection_command(command).await,
             None if !words.is_empty() => self.decide_by_keys(words, count).await,
             Some(_) | None => Err(NotSent::NeedsMore),
@@ -161,6 +173,13 @@ impl<'a> Session<'a> {
     fn carry_out(&mut self, decision: Decision<'a>, command: &ReceivedCommand) -> Fate {
         let (kind, flight, resources) = match decision {
             Decision::Send(kind, flight, resources) => (kind, flight, resources),
+            Decision::Replace(kind, request) => {
+                let muted = self.profile.mutes(&kind);
+                if let Some(reply) = self.send(kind, Flight::unfenced(), |out| out.extend(request)) {
+                    reply.muted = muted;
+                }
+                return Fate::Sent;
+            }
             Decision::Answer(answer) => {
                 self.answer(answer);
                 return Fate::Answered;

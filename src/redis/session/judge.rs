@@ -215,8 +215,9 @@ impl<'a> Session<'a> {
         };
         let connecting = admission::connect_early(&self.core.pool, wanted);
         let conn = self.meanwhile(connecting).await?;
-        self.server
-            .connect(conn.map_err(|refusal| error_reply(refusal, &[]))?);
+        let mut conn = conn.map_err(|refusal| error_reply(refusal, &[]))?;
+        self.log_in(&mut conn).await?;
+        self.server.connect(conn);
         // The table is read at once, so that the first write does not have to wait for it. If this fails,
         // each command that needs the table asks again.
         match self.table().await {

@@ -12,6 +12,7 @@ mod connection;
 mod cut;
 mod fast_path;
 mod judge;
+mod login;
 mod pending;
 mod replies;
 mod resource;
@@ -128,9 +129,15 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Takes no more commands. The client still gets the replies that wait for it.
+    pub fn end(&mut self) {
+        self.is_ending = true;
+    }
+
     /// Serves the connection until it ends, and closes both sides. Returns the connection if it has to go on
     /// under a new configuration.
     pub async fn run(mut self) -> Option<Connection> {
+        self.check_client();
         let Err(end) = self.serve().await;
         self.count_admitted();
         if end == End::Replaced {
@@ -192,10 +199,13 @@ impl<'a> Session<'a> {
     }
 
     /// Whether there is a new configuration for this connection. If the listener has another server now, the
-    /// old configuration stays, because the connection stays with its server.
+    /// old configuration stays, because the connection stays with its server. But a connection with the gate's
+    /// credentials must not outlive the configuration that allowed them.
     fn is_replaced(&self) -> bool {
         self.current_gate.has_changed(self.serving)
-            && self.current_gate.get().gate.listener.upstream.url == self.gate.listener.upstream.url
+            && !self.is_ending
+            && (self.gate.settings.credentials().is_some()
+                || self.current_gate.get().gate.listener.upstream.url == self.gate.listener.upstream.url)
     }
 
     /// Moves requests to the server, and replies to the client. It takes no new commands.

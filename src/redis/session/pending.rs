@@ -66,6 +66,8 @@ pub enum ReplyKind {
     ClientId,
     /// The same, to a `PING` that finds out whether the client is authenticated.
     AuthProbe,
+    /// The same, to the gate's `AUTH` after a `RESET`.
+    Login,
     Multi,
     Exec,
     Discard,
@@ -128,7 +130,7 @@ impl PendingReply<'_> {
     /// Whether the client gets the server's reply.
     pub fn is_for_client(&self, is_error: bool) -> bool {
         let hidden = match self.kind {
-            ReplyKind::Ignored | ReplyKind::ClientId | ReplyKind::AuthProbe => true,
+            ReplyKind::Ignored | ReplyKind::ClientId | ReplyKind::AuthProbe | ReplyKind::Login => true,
             ReplyKind::ShardSubscriptions { confirmed, failed } => confirmed || failed || !is_error,
             // The gate tells the client why its command was ended.
             ReplyKind::Blocking { unblocking } => unblocking.is_some() && is_error,

@@ -107,6 +107,16 @@ impl<'a> Session<'a> {
             ReplyKind::Reset if fine => {
                 self.profile.reset();
                 self.server.state.reset();
+                self.log_in_again();
+            }
+            ReplyKind::Login if !fine => {
+                let listener = &*self.gate.listener.name;
+                paced!(
+                    warn,
+                    listener,
+                    "the backend refuses upstream.credentials after RESET; the connection ends"
+                );
+                self.is_ending = true;
             }
             ReplyKind::Monitor if fine => self.server.state.is_monitor = true,
             ReplyKind::Naming(naming) if fine => {

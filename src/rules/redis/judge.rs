@@ -6,7 +6,7 @@ use super::keys::Captured;
 use super::notes::{Claimed, Notes, RESOURCES_MAX, StoredClaim, TOO_MANY_RESOURCES};
 use super::{RedisFence, RedisRule, RedisRules};
 use crate::base::{Reason, TokenFormat};
-use crate::rules::allow::NOT_ALLOWED;
+use crate::rules::allow::{EXCLUDED, NOT_ALLOWED};
 use crate::rules::claims::{MISSING, TWO_TOKENS, malformed};
 use crate::rules::{Action, Missing, Mode, Policy, Reads, Sender};
 
@@ -200,6 +200,14 @@ impl RedisRules {
     /// Claims the resources that `rule` names for a key, and checks their tokens.
     fn claim(&self, rule: &RedisRule, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> Result<(), Denial> {
         notes.rule = notes.rule.or(Some(rule.index));
+        if rule.excludes(&act.from) {
+            return Err(Denial {
+                reason: Reason::NotAllowed,
+                detail: EXCLUDED,
+                rule: Some(rule.index),
+                claim: None,
+            });
+        }
         if rule.action == Action::Deny {
             return rule.refuse(Reason::NotAllowed, "the rule denies it", None, notes);
         }

@@ -33,6 +33,16 @@ impl ResponseHead<'_, '_> {
         self.status < 200 && self.status != 101
     }
 
+    /// Lets all fields of this name end at this hop.
+    pub fn drop_fields(&mut self, name: &str) {
+        let named = (0u16..)
+            .zip(self.fields)
+            .filter(|(_, field)| field.name.eq_ignore_ascii_case(name));
+        self.found.dropped.extend(named.map(|(at, _)| at));
+        self.found.dropped.sort_unstable();
+        self.found.dropped.dedup();
+    }
+
     /// The fields that do not end at this hop, in their order.
     pub fn kept_fields(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let fields = self.fields.iter().enumerate();

@@ -48,6 +48,7 @@ fn sqlstate(reason: Reason) -> &'static str {
         | Reason::MalformedToken
         | Reason::StepTooLarge
         | Reason::UnmatchedWrite
+        | Reason::UnknownToken
         | Reason::NotAllowed => "ZF001",
         // cannot_connect_now: a client that knows several hosts tries the next one.
         Reason::Draining

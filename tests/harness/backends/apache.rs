@@ -26,6 +26,11 @@ pub struct Apache {
 
 impl Apache {
     pub fn start() -> Apache {
+        Apache::with("")
+    }
+
+    /// Starts Apache with more lines at the end of its configuration.
+    pub fn with(lines: &str) -> Apache {
         installed(SERVER);
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
@@ -37,7 +42,7 @@ impl Apache {
             fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
         }
         let config = folder.path().join("httpd.conf");
-        fs::write(&config, configuration(folder.path(), port)).unwrap();
+        fs::write(&config, configuration(folder.path(), port) + lines).unwrap();
         let child = Command::new(SERVER)
             .args(["-D", "FOREGROUND", "-f"])
             .arg(&config)
@@ -160,6 +165,7 @@ ServerName localhost
 Listen 127.0.0.1:{port}
 LoadModule mpm_event_module {MODULES}/mod_mpm_event.so
 LoadModule authz_core_module {MODULES}/mod_authz_core.so
+LoadModule authz_host_module {MODULES}/mod_authz_host.so
 LoadModule dav_module {MODULES}/mod_dav.so
 LoadModule dav_fs_module {MODULES}/mod_dav_fs.so
 {user}StartServers 1

@@ -25,12 +25,17 @@ pub struct Nginx {
 
 impl Nginx {
     pub fn start() -> Nginx {
+        Nginx::with("")
+    }
+
+    /// Starts nginx with more lines in its `server` block.
+    pub fn with(lines: &str) -> Nginx {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         fs::create_dir(folder.path().join("www")).unwrap();
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let config = folder.path().join("nginx.conf");
-        fs::write(&config, configuration(folder.path(), port)).unwrap();
+        fs::write(&config, configuration(folder.path(), port, lines)).unwrap();
         let child = Command::new(installed(SERVER))
             .arg("-c")
             .arg(&config)
@@ -61,7 +66,7 @@ impl Drop for Nginx {
     }
 }
 
-fn configuration(folder: &Path, port: u16) -> String {
+fn configuration(folder: &Path, port: u16, lines: &str) -> String {
     let folder = folder.display();
     format!(
         "load_module {};
@@ -85,6 +90,7 @@ http {{
     dav_methods PUT DELETE MKCOL COPY MOVE;
     dav_ext_methods PROPFIND OPTIONS LOCK UNLOCK;
     dav_ext_lock zone=locks;
+    {lines}
   }}
 }}
 ",

@@ -22,6 +22,11 @@ pub struct S3 {
 
 impl S3 {
     pub fn start() -> S3 {
+        S3::with_keys(ACCESS_KEY, SECRET_KEY)
+    }
+
+    pub fn with_keys(access_key: &str, secret_key: &str) -> S3 {
+        let auth = SimpleAuth::from_single(access_key, secret_key);
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("orders")).unwrap();
         let path = folder.path().to_owned();
@@ -34,7 +39,7 @@ impl S3 {
             runtime.block_on(async {
                 let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
                 sender.send(listener.local_addr().unwrap().port()).unwrap();
-                serve(listener, path).await;
+                serve(listener, path, auth).await;
             });
         });
         let port = received.recv().unwrap();
@@ -51,9 +56,9 @@ impl S3 {
     }
 }
 
-async fn serve(listener: TcpListener, folder: PathBuf) {
+async fn serve(listener: TcpListener, folder: PathBuf, auth: SimpleAuth) {
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
-    builder.set_auth(SimpleAuth::from_single(ACCESS_KEY, SECRET_KEY));
+    builder.set_auth(auth);
     let service = builder.build();
     loop {
         let (stream, _) = listener.accept().await.unwrap();

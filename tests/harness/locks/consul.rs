@@ -201,6 +201,16 @@ fn reply(state: &State, method: &str, target: &str, body: &[u8]) -> (&'static st
             }
             data.acquire(&key.join("/"), session).to_string()
         }
+        ("GET", ["", "v1", "status", "leader"]) => json!("127.0.0.1:8300").to_string(),
+        // A blocking query may return before anything has changed, and this one always does.
+        ("GET", ["", "v1", "kv", prefix @ ..]) if query.contains("recurse") => {
+            let keys = data.keys.keys().filter(|key| key.starts_with(&prefix.join("/")));
+            let entries: Vec<Value> = keys.filter_map(|key| Some(data.show(key)?[0].take())).collect();
+            return match entries.is_empty() {
+                true => ("404 Not Found", data.index.max(1), String::new()),
+                false => ("200 OK", data.index, json!(entries).to_string()),
+            };
+        }
         ("GET", ["", "v1", "kv", key @ ..]) => {
             let key = key.join("/");
             let after: u64 = option("index").map_or(0, |index| index.parse().unwrap());

@@ -1,0 +1,195 @@
+//! `fencegate bypass`: tries a harmless write directly at the store, as a job with the store's address would.
+//! It never changes data that exists. Only a clear refusal counts as closed.
+
+mod aws;
+mod http;
+mod mysql;
+mod postgres;
+mod redis;
+
+use std::io::{self, ErrorKind};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use super::failed::{Failed, print};
+use super::text::plain;
+use crate::locks::{StoreUrl, random_id, variable};
+
+#[derive(clap::Args)]
+#[command(after_help = "Exit codes: 0 closed, 1 open or can't tell, 2 wrong arguments or the URL of a gate.")]
+pub(super) struct Arguments {
+    /// The store's own address: http(s)://HOST/FOLDER (for S3: /BUCKET), redis://HOST,
+    /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE or tcp://HOST:PORT.
+    #[arg(long, value_name = "URL")]
+    store: String,
+    /// The beginning of the job's Redis keys or file names, as `orders:`.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// The job has no password and no keys. A store that asks for them then counts as closed.
+    #[arg(long)]
+    anonymous: bool,
+}
+
+/// The result of an attempt, with its reason. Of two results, the greater one counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Verdict {
+    Closed(String),
+    Unknown(String),
+    Open(String),
+    /// A gate has answered, so the attempt says nothing about the store.
+    Gate,
+}
+
+/// What the attempts of all protocols need.
+struct Probe<'u> {
+    url: StoreUrl<'u>,
+    /// A name that no file, key or table has.
+    name: String,
+    prefix: &'u str,
+    anonymous: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Http,
+    Redis,
+    Postgres,
+    Mysql,
+    Tcp,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+    let wrong = |what: String| Failed::wrong(format!("--store: {}", plain(&what)));
+    let (protocol, port) = protocol(&arguments.store).map_err(wrong)?;
+    let probe = Probe {
+        url: StoreUrl::read(&arguments.store, port).map_err(wrong)?,
+        name: format!("fencegate_bypass_{}", random_id()),
+        prefix: arguments.prefix.as_deref().unwrap_or_default(),
+        anonymous: arguments.anonymous,
+    };
+    if probe.url.password().is_some() {
+        warn(
+            "other users of this machine can read the password in the URL; put it into the environment instead",
+        );
+    }
+    let url = &probe.url;
+    let (word, why, code) = match super::runtime()?
+        .block_on(probe.attempt(protocol))
+        .map_err(wrong)?
+    {
+        Verdict::Closed(why) => ("closed", why, 0),
+        Verdict::Unknown(why) => ("can't tell", why, super::FAILED),
+        Verdict::Open(why) => ("open", why, super::FAILED),
+        Verdict::Gate => {
+            return Err(wrong(format!(
+                "{url} is a gate; name the store behind it, which is in `upstream.url`"
+            )));
+        }
+    };
+    print(&plain(&format!("{word}: {url}: {why}")))?;
+    Ok(ExitCode::from(code))
+}
+
+/// The protocol of a URL, and its usual port.
+fn protocol(url: &str) -> Result<(Protocol, u16), String> {
+    Ok(match url.split("://").next().unwrap_or_default() {
+        "http" => (Protocol::Http, 80),
+        "https" => (Protocol::Http, 443),
+        "redis" => (Protocol::Redis, 6379),
+        "postgres" | "postgresql" => (Protocol::Postgres, 5432),
+        "mysql" | "mariadb" => (Protocol::Mysql, 3306),
+        "tcp" => (Protocol::Tcp, 0),
+        "s3" => {
+            return Err(
+                "name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders".into(),
+            );
+        }
+        _ => {
+            return Err(
+                "the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://".into(),
+            );
+        }
+    })
+}
+
+impl Probe<'_> {
+    /// An error means that the URL is wrong.
+    async fn attempt(&self, protocol: Protocol) -> Result<Verdict, String> {
+        // MySQL blocks a host that often connects without a login, so its attempt looks at the network later.
+        if !matches!(protocol, Protocol::Mysql)
+            && let Some(verdict) = self.unreachable().await
+        {
+            return Ok(verdict);
+        }
+        Ok(match protocol {
+            Protocol::Http => http::attempt(self).await.unwrap_or_else(Verdict::from),
+            Protocol::Redis => redis::attempt(self).await.unwrap_or_else(Verdict::from),
+            Protocol::Postgres => postgres::attempt(self).await?,
+            Protocol::Mysql => mysql::attempt(self).await?,
+            Protocol::Tcp => {
+                Verdict::Open("the port accepts connections from this host. Nothing was sent".into())
+            }
+        })
+    }
+
+    /// The verdict if none of the store's addresses accepts a connection.
+    async fn unreachable(&self) -> Option<Verdict> {
+        let addresses = match lookup_host(self.url.address()).await {
+            Ok(addresses) => addresses,
+            Err(error) => return Some(error.into()),
+        };
+        let mut verdict = None;
+        for address in addresses {
+            let error = in_time(TcpStream::connect(address)).await.flatten().err()?;
+            verdict = verdict.max(Some(match error.kind() {
+                ErrorKind::ConnectionRefused
+                | ErrorKind::TimedOut
+                | ErrorKind::HostUnreachable
+                | ErrorKind::NetworkUnreachable
+                | ErrorKind::PermissionDenied => Verdict::Closed(format!(
+                    "this host can't connect: {error}. A wrong port or a stopped store looks the same"
+                )),
+                _ => error.into(),
+            }));
+        }
+        verdict
+    }
+
+    /// The password in the URL, or else in this variable.
+    fn password(&self, name: &str) -> Option<String> {
+        self.url.password().or_else(|| variable(name))
+    }
+
+    /// The store wants credentials, and none were found. The job may have some all the same.
+    fn lacks_credentials(&self, places: &str) -> Verdict {
+        match self.anonymous {
+            true => Verdict::Closed("the store refuses clients without credentials".into()),
+            false => Verdict::Unknown(format!(
+                "the store wants credentials. Put those of the job into {places}, or add --anonymous if the job has none"
+            )),
+        }
+    }
+}
+
+impl From<io::Error> for Verdict {
+    fn from(error: io::Error) -> Verdict {
+        Verdict::Unknown(error.to_string())
+    }
+}
+
+async fn in_time<T>(step: impl Future<Output = T>) -> io::Result<T> {
+    let late = |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {PATIENCE:?}"));
+    timeout(PATIENCE, step).await.map_err(late)
+}
+
+fn warn(text: &str) {
+    eprintln!("warning: {}", plain(text));
+}
+
+/// How long one step may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How the database errors of a gate begin.
+const GATE_ERROR: &str = "fencegate: ";

@@ -1,0 +1,179 @@
+//! The attempt at an HTTP, WebDAV or S3 store: a new, empty file, which is removed again. It is tried without
+//! credentials first, and the refusal shows whether the store is S3. No redirect is followed.
+
+use std::io;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Request, Response};
+use tokio::net::TcpStream;
+
+use super::{Probe, Verdict, aws, in_time};
+use crate::base::percent::encoded;
+use crate::locks::variable;
+use crate::net::{ClientFiles, ClientTls, Stream, ask};
+
+enum Login {
+    Anonymous,
+    /// The value of the Authorization field.
+    Field(String),
+    S3(aws::Keys),
+}
+
+/// The file that the attempt writes.
+struct File<'p> {
+    probe: &'p Probe<'p>,
+    path: String,
+    login: Login,
+}
+
+pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
+    let mut file = File::new(probe);
+    // Every gate refuses this malformed claim, whatever its rules are. For a store it is a normal HEAD.
+    let answer = file.ask("HEAD", &file.path, &[("fencegate-claim", "?")]).await?;
+    if field(&answer, "fencegate-reason").is_some() {
+        return Ok(Verdict::Gate);
+    }
+    let mut answer = file.put().await?;
+    if answer.status().is_client_error() {
+        match (login(probe, &answer), answer.status().as_u16()) {
+            (Some(login), _) => {
+                file.login = login;
+                answer = file.put().await?;
+            }
+            (None, 401 | 403) if s3_code(&answer).is_some() => {
+                return Ok(probe.lacks_credentials("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+            }
+            (None, 401) => return Ok(probe.lacks_credentials(PASSWORD)),
+            (None, _) => {}
+        }
+    }
+    Ok(file.judge(&answer).await)
+}
+
+/// The job's credentials for the store that has sent this refusal.
+fn login(probe: &Probe<'_>, refusal: &Response<Bytes>) -> Option<Login> {
+    if s3_code(refusal).is_some() {
+        return aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
+    }
+    let password = probe.password(PASSWORD)?;
+    Some(Login::Field(match probe.url.user() {
+        Some(user) => format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
+        None => format!("Bearer {password}"),
+    }))
+}
+
+impl<'p> File<'p> {
+    fn new(probe: &'p Probe<'p>) -> File<'p> {
+        let path = format!("{}/{}{}", probe.url.path(), probe.prefix, probe.name);
+        let segments = path.split('/').filter(|segment| !segment.is_empty());
+        let path = segments
+            .flat_map(|segment| ["/".into(), encoded(segment)])
+            .collect();
+        File {
+            probe,
+            path,
+            login: Login::Anonymous,
+        }
+    }
+
+    async fn put(&self) -> io::Result<Response<Bytes>> {
+        let answer = self
+            .ask(
+                "PUT",
+                &self.path,
+                &[("if-none-match", "*"), ("content-length", "0")],
+            )
+            .await;
+        answer.map_err(|error| io::Error::other(format!("{error}. Remove {} if it exists", self.path)))
+    }
+
+    /// The verdict for the answer to the PUT. A file that was written is removed.
+    async fn judge(&self, answer: &Response<Bytes>) -> Verdict {
+        let (status, code, url) = (answer.status(), s3_code(answer), &self.probe.url);
+        let how = match self.login {
+            Login::Anonymous => "without credentials",
+            Login::Field(_) | Login::S3(_) => "with the job's credentials",
+        };
+        let detail = code.map(|code| format!(" ({code})")).unwrap_or_default();
+        let text = format!("the store answers a PUT {how} with {status}{detail}");
+        match (status.as_u16(), code) {
+            (200..=299, _) if self.remove(answer).await => {
+                Verdict::Open(format!("{text}. The file was removed again"))
+            }
+            (200..=299, _) => Verdict::Open(format!(
+                "{text}. Remove {} by hand: the DELETE has failed",
+                self.path
+            )),
+            (_, Some(_)) if url.path().is_empty() && !url.host().contains(".s3.") => {
+                Verdict::Unknown(format!("{text}. Name the bucket in the URL's path"))
+            }
+            (401 | 403, None | Some("AccessDenied" | "InvalidAccessKeyId" | "AllAccessDisabled")) => {
+                Verdict::Closed(text)
+            }
+            (404 | 409, _) => Verdict::Unknown(format!("{text}. Name a folder or a bucket that exists")),
+            _ => Verdict::Unknown(text),
+        }
+    }
+
+    /// In a bucket with versions, a DELETE without the version would only hide the file.
+    async fn remove(&self, created: &Response<Bytes>) -> bool {
+        let version = field(created, "x-amz-version-id").map(|id| format!("?versionId={}", encoded(id)));
+        let target = format!("{}{}", self.path, version.unwrap_or_default());
+        self.ask("DELETE", &target, &[])
+            .await
+            .is_ok_and(|answer| answer.status().is_success())
+    }
+
+    async fn ask(&self, method: &str, target: &str, fields: &[(&str, &str)]) -> io::Result<Response<Bytes>> {
+        let host = self.probe.url.host();
+        let login = match &self.login {
+            Login::Anonymous => Vec::new(),
+            Login::Field(value) => vec![("authorization", value.clone())],
+            Login::S3(keys) => keys.fields(method, host, target)?,
+        };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header("host", host)
+            .header("user-agent", "fencegate-bypass");
+        for (name, value) in login
+            .iter()
+            .map(|(name, value)| (*name, value.as_str()))
+            .chain(fields.iter().copied())
+        {
+            request = request.header(name, value);
+        }
+        let request = request.body(Full::default()).map_err(io::Error::other)?;
+        in_time(async { ask(self.connect().await?, request, ANSWER_BYTES_MAX).await }).await?
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let url = &self.probe.url;
+        let socket = TcpStream::connect(url.address()).await?;
+        if url.scheme() == "http" {
+            return Ok(Stream::tcp(socket));
+        }
+        let files = ClientFiles {
+            ca: variable("SSL_CERT_FILE").map(Into::into),
+            ..ClientFiles::default()
+        };
+        let tls =
+            ClientTls::load(files, url.server_name()).map_err(|error| io::Error::other(error.to_string()))?;
+        tls.connect(socket).await
+    }
+}
+
+/// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
+fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
+    let (_, rest) = std::str::from_utf8(answer.body()).ok()?.split_once("<Code>")?;
+    Some(rest.split_once("</Code>")?.0).filter(|code| code.len() <= 64)
+}
+
+fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    answer.headers().get(name)?.to_str().ok()
+}
+
+const PASSWORD: &str = "FENCEGATE_STORE_PASSWORD";
+const ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -1,0 +1,131 @@
+//! The attempt at MySQL and MariaDB: it drops a table that doesn't exist. A new table could not be rolled
+//! back. If that is refused, the user's grants say whether it may change existing tables.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, DriverError, Error, Opts};
+use regex::Regex;
+
+use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
+
+/// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
+    let mut warnings = Vec::new();
+    let plain = probe.url.mysql(false, &mut warnings)?;
+    let secure = probe.url.mysql(true, &mut Vec::new())?;
+    warnings.iter().for_each(|warning| warn(warning));
+    let without_tls = match write(probe, &plain).await {
+        Ok(verdict) => return Ok(verdict),
+        Err(Error::Io(error)) => {
+            return Ok(probe
+                .unreachable()
+                .await
+                .unwrap_or(Verdict::Unknown(error.to_string())));
+        }
+        Err(error) => judge(probe, &plain, &error),
+    };
+    Ok(without_tls.max(match write(probe, &secure).await {
+        Ok(verdict) => verdict,
+        // An empty reason is the least, so the first verdict stays.
+        Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => Verdict::Closed(String::new()),
+        Err(Error::Io(error)) => Verdict::Unknown(format!(
+            "TLS fails: {error}. Name the server's authority with ?ssl-ca=FILE"
+        )),
+        Err(error) => judge(probe, &secure, &error),
+    }))
+}
+
+async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
+    let mut connection = in_time(Conn::new(login.clone())).await??;
+    let verdict = match in_time(connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name))).await?
+    {
+        Ok(()) => Verdict::Open(
+            "the server took DROP TABLE for a table that doesn't exist. Nothing was changed".into(),
+        ),
+        Err(Error::Server(error)) if error.code == COMMAND_DENIED => {
+            let grants: Vec<String> = in_time(connection.query("SHOW GRANTS")).await??;
+            let found = grants
+                .iter()
+                .filter_map(|grant| judge_grant(grant, probe.url.path()));
+            found.max().unwrap_or(Verdict::Closed(
+                "the user can log in, but may only read this database".into(),
+            ))
+        }
+        Err(error) => return Err(error),
+    };
+    // A failed goodbye doesn't change the verdict.
+    drop(in_time(connection.disconnect()).await);
+    Ok(verdict)
+}
+
+fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
+    let Error::Server(error) = error else {
+        return Verdict::Unknown(error.to_string());
+    };
+    let text = &error.message;
+    match error.code {
+        _ if text.contains(GATE_ERROR) => Verdict::Gate,
+        HOST_DENIED | TLS_REQUIRED => Verdict::Closed(text.clone()),
+        LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => {
+            probe.lacks_credentials("MYSQL_PWD or ~/.my.cnf")
+        }
+        LOGIN_DENIED | PLUGIN_DENIED => Verdict::Closed(format!("{text}. A wrong password looks the same")),
+        _ => Verdict::Unknown(format!("the server says: {text}")),
+    }
+}
+
+/// `None` if this line of `SHOW GRANTS` allows no write in the database. The end of a line is never shown,
+/// because it may have the hash of a password.
+fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
+    let (grant, _user) = line.strip_prefix("GRANT ")?.split_once(" TO ")?;
+    let unclear = Verdict::Unknown(format!(
+        "the user can log in and has the grant {grant}, which may allow writes"
+    ));
+    let columns = Regex::new(r" \([^)]*\)").expect("the pattern is valid");
+    let without_columns = columns.replace_all(grant, "");
+    let Some((rights, scope)) = without_columns.split_once(" ON ") else {
+        // A role.
+        return Some(unclear);
+    };
+    let rights: Vec<&str> = rights
+        .split(',')
+        .map(str::trim)
+        .filter(|right| !READS.contains(right))
+        .collect();
+    if rights.is_empty() || !covers(scope, database) {
+        return None;
+    }
+    Some(match rights.iter().find(|right| WRITES.contains(right)) {
+        Some(right) => Verdict::Open(format!(
+            "the user can log in and has {right} on {scope}. Nothing was written"
+        )),
+        None => unclear,
+    })
+}
+
+/// Whether the scope of a grant may include the database. In its name, `%` and `_` are wildcards.
+fn covers(scope: &str, database: &str) -> bool {
+    let Some(name) = scope.strip_prefix('`').and_then(|rest| rest.split('`').next()) else {
+        return true;
+    };
+    let pattern = regex::escape(&name.replace('\\', ""))
+        .replace('%', ".*")
+        .replace('_', ".");
+    Regex::new(&format!("(?i)^{pattern}$")).map_or(true, |pattern| pattern.is_match(database))
+}
+
+const READS: [&str; 5] = ["USAGE", "SELECT", "SHOW VIEW", "SHOW DATABASES", "PROCESS"];
+const WRITES: [&str; 7] = [
+    "ALL PRIVILEGES",
+    "INSERT",
+    "UPDATE",
+    "DELETE",
+    "CREATE",
+    "ALTER",
+    "DROP",
+];
+
+const LOGIN_DENIED: u16 = 1045;
+const HOST_DENIED: u16 = 1130;
+const COMMAND_DENIED: u16 = 1142;
+const PLUGIN_DENIED: u16 = 1698;
+const TLS_REQUIRED: u16 = 3159;

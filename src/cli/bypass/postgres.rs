@@ -1,0 +1,111 @@
+//! The attempt at PostgreSQL: a new table in a transaction that is never committed. If that is refused, the
+//! catalog says whether the user may change existing tables. No statement touches them, so no trigger runs.
+
+use tokio::task::JoinSet;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Error, NoTls};
+
+use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
+use crate::locks::PostgresServer;
+use crate::net::Duplex;
+
+/// Tries with TLS and without, because `pg_hba.conf` can have different lines for the two.
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
+    let mut warnings = Vec::new();
+    let plain = probe.url.postgres(false, &mut warnings)?;
+    let secure = probe.url.postgres(true, &mut Vec::new())?;
+    warnings.iter().for_each(|warning| warn(warning));
+    let host = probe.url.address();
+    let with_tls = match in_time(secure.connect(host)).await.flatten() {
+        Ok(stream) => Some(session(probe, &secure, stream).await),
+        Err(error) if error.kind() == std::io::ErrorKind::Unsupported => None,
+        Err(error) => Some(Verdict::Unknown(format!(
+            "TLS fails: {error}. Name the server's authority with ?sslrootcert=FILE"
+        ))),
+    };
+    let without_tls = match in_time(plain.connect(host)).await.flatten() {
+        Ok(stream) => session(probe, &plain, stream).await,
+        Err(error) => error.into(),
+    };
+    Ok(with_tls.into_iter().fold(without_tls, Verdict::max))
+}
+
+async fn session(probe: &Probe<'_>, server: &PostgresServer, stream: Duplex) -> Verdict {
+    let work = async {
+        let (client, connection) = server.config.connect_raw(stream, NoTls).await?;
+        // The connection ends with this block, and the server rolls back what is open.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async { drop(connection.await) });
+        write(&client, &probe.name).await
+    };
+    in_time(work)
+        .await
+        .map_or_else(Verdict::from, |done| done.unwrap_or_else(|error| judge(&error)))
+}
+
+async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
+    // A gate refuses this token, even if it lets sessions without a token pass. The server takes any text.
+    client.batch_execute("SET fencegate.token = 'none'").await?;
+    match client
+        .batch_execute(&format!("BEGIN READ WRITE; CREATE TABLE {table} (); ROLLBACK"))
+        .await
+    {
+        Ok(()) => {
+            return Ok(Verdict::Open(
+                "PostgreSQL created a table. It was rolled back".into(),
+            ));
+        }
+        Err(error) if error.code().is_some_and(|code| MAY_NOT_CREATE.contains(code)) => {
+            client.batch_execute("ROLLBACK").await?
+        }
+        Err(error) => return Err(error),
+    }
+    let first = async |query: &str| {
+        Ok::<_, Error>(
+            client
+                .query_typed_opt(query, &[])
+                .await?
+                .map(|row| row.get::<_, String>(0)),
+        )
+    };
+    if let Some(table) = first(WRITABLE).await? {
+        return Ok(Verdict::Open(format!(
+            "the user can log in and may change {table}. Nothing was written"
+        )));
+    }
+    Ok(match first(DEFINER).await? {
+        Some(function) => Verdict::Unknown(format!(
+            "the user may call {function}, which runs with the rights of its owner"
+        )),
+        None => Verdict::Closed("the user can log in, but may change no table of this database".into()),
+    })
+}
+
+/// A wrong password is no proof: the job has the right one, because it needs it at the gate too.
+fn judge(error: &Error) -> Verdict {
+    let Some(error) = error.as_db_error() else {
+        let cause = std::error::Error::source(error).map(|cause| format!(": {cause}"));
+        return Verdict::Unknown(format!("{error}{}", cause.unwrap_or_default()));
+    };
+    let text = error.message();
+    if text.starts_with(GATE_ERROR) {
+        Verdict::Gate
+    } else if *error.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION && text.contains("pg_hba.conf") {
+        Verdict::Closed(text.into())
+    } else {
+        Verdict::Unknown(format!("PostgreSQL says: {text}"))
+    }
+}
+
+const MAY_NOT_CREATE: [SqlState; 2] = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME];
+
+/// A table, view or sequence that the user may change, also after `SET ROLE`. Everybody may update
+/// `pg_settings`, which only changes the own session.
+const WRITABLE: &str = "SELECT c.oid::regclass::text FROM pg_class c, pg_roles r
+    WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
+    AND c.oid <> 'pg_catalog.pg_settings'::regclass AND c.relpersistence <> 't'
+    AND (c.relowner = r.oid OR has_table_privilege(r.oid, c.oid, 'DELETE, TRUNCATE')
+        OR has_any_column_privilege(r.oid, c.oid, 'INSERT, UPDATE')) LIMIT 1";
+/// A function that could write in the user's place.
+const DEFINER: &str = "SELECT p.oid::regproc::text FROM pg_proc p, pg_roles r
+    WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND p.prosecdef AND has_function_privilege(r.oid, p.oid, 'EXECUTE') LIMIT 1";

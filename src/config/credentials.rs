@@ -1,0 +1,118 @@
+//! `upstream.credentials`: the secrets with which the gate logs in to its backend, and the clients that may
+//! use them. Each protocol declares its own keys. A request never reads a file: the server does that.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::listener::ListenerKeys;
+use super::reader::{Places, Reader};
+use crate::base::Secret;
+use crate::net::{Contents, FromFiles, Unfit, Watched};
+use crate::rules::{Allow, Sender};
+
+/// The gate's credentials for one backend. `L` is what a protocol needs for a login.
+#[derive(Clone)]
+pub struct Credentials<L> {
+    files: Arc<FromFiles<L>>,
+    allow: Option<Allow>,
+}
+
+/// What the files of the credentials held at one moment.
+pub struct SecretFiles<'a>(&'a Contents);
+
+/// Why a client is refused that [`Credentials::allow`] doesn't accept.
+pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
+
+/// The largest secret. Session tokens can have several thousand bytes.
+const SECRET_BYTES_MAX: usize = 16 * 1024;
+
+impl<L: Send + Sync + 'static> Credentials<L> {
+    /// Reads the files, whose keys stand in the map of `places`. `None` means that a problem was reported.
+    pub fn load(
+        reader: &mut Reader,
+        places: &Places,
+        files: impl IntoIterator<Item = (&'static str, Option<PathBuf>)>,
+        allow: Option<Allow>,
+        make: impl Fn(&SecretFiles<'_>) -> Result<L, Unfit> + Send + Sync + 'static,
+    ) -> Option<Self> {
+        match FromFiles::new(files, move |contents| Ok((make(&SecretFiles(contents))?, None))) {
+            Ok(files) => Some(Credentials {
+                files: Arc::new(files.only_when_steady()),
+                allow,
+            }),
+            Err(Unfit { key, what }) => {
+                reader.problem(places.value(key), format!("{}: {what}", places.path(key)));
+                None
+            }
+        }
+    }
+
+    /// The login that is in use now.
+    #[must_use]
+    pub fn current(&self) -> Arc<L> {
+        self.files.get()
+    }
+
+    /// Whether this client may use the credentials.
+    #[must_use]
+    pub fn allow(&self, client: &Sender<'_>) -> bool {
+        self.allow.as_ref().is_none_or(|allow| allow.fits(client))
+    }
+
+    /// The files, for the task that reads them again.
+    #[must_use]
+    pub fn watched(&self) -> Arc<dyn Watched> {
+        Arc::clone(&self.files) as _
+    }
+
+    /// Reports a listener that would lend the credentials to the whole network.
+    pub fn check_clients(&self, reader: &mut Reader, listener: &ListenerKeys, upstream: &Places) {
+        let (at, path) = (upstream.key("credentials"), upstream.path("credentials"));
+        let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
+        let message = match &self.allow {
+            _ if verifies => return,
+            Some(allow) if allow.client_cert.is_some() => format!(
+                "{path}.allow.client_cert needs the listener's tls.client_ca_file: without it no client's certificate is verified"
+            ),
+            None if !listener.bind.ip().to_canonical().is_loopback() => format!(
+                "{path}: every client that reaches {} could use the store with these credentials; name the clients in credentials.allow, or ask for their certificates with tls.client_ca_file",
+                listener.bind
+            ),
+            Some(_) | None => return,
+        };
+        reader.problem(at, message);
+    }
+}
+
+/// Shows the paths, and never what is in the files.
+impl<L> fmt::Debug for Credentials<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Credentials")
+            .field(&self.files)
+            .field(&self.allow)
+            .finish()
+    }
+}
+
+impl SecretFiles<'_> {
+    /// The secret in the file that this key names.
+    ///
+    /// # Errors
+    /// What is wrong with the file. It never shows the content.
+    pub fn secret(&self, key: &'static str) -> Result<Secret, Unfit> {
+        let secret = Secret::of_file(self.0.bytes(key)?);
+        secret.filter(|secret| secret.bytes() <= SECRET_BYTES_MAX).ok_or_else(|| {
+            let what = format!("the file must hold one line of 1 to {SECRET_BYTES_MAX} visible ASCII characters, without spaces");
+            self.0.unfit(key, what)
+        })
+    }
+
+    /// The same for a key that may be left out.
+    ///
+    /// # Errors
+    /// What is wrong with the file.
+    pub fn optional(&self, key: &'static str) -> Result<Option<Secret>, Unfit> {
+        self.0.get(key).map(|_| self.secret(key)).transpose()
+    }
+}

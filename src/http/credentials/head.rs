@@ -1,0 +1,124 @@
+//! The head of a request for the backend, without the credentials that its client has sent.
+
+use std::borrow::Cow;
+
+use crate::base::percent;
+use crate::wire::http1::{find_head_end, trailer_fields};
+
+/// A head in parts that can be changed.
+pub struct Head<'a> {
+    pub method: &'a str,
+    pub path: Cow<'a, str>,
+    /// The parts of the query, as the client wrote them.
+    parameters: Vec<&'a str>,
+    pub fields: Vec<(&'a str, Cow<'a, [u8]>)>,
+}
+
+impl<'a> Head<'a> {
+    /// Reads a head that the gate itself has written. Also returns the bytes behind it.
+    pub fn read(request: &'a [u8]) -> (Head<'a>, &'a [u8]) {
+        const CHECKED: &str = "the gate has written this head from a request that it has parsed";
+        let (head, body) = request.split_at(find_head_end(request, 0).expect(CHECKED));
+        let (line, lines) = head.split_at(memchr::memchr(b'\n', head).expect(CHECKED));
+        let mut words = std::str::from_utf8(line).expect(CHECKED).split(' ');
+        let (method, target) = (words.next().expect(CHECKED), words.next().expect(CHECKED));
+        let (path, parameters) = match target.split_once('?') {
+            Some((path, query)) => (path, query.split('&').collect()),
+            None => (target, Vec::new()),
+        };
+        let fields = trailer_fields(lines).filter(|(name, _)| !is_credential_field(name));
+        let fields = fields.map(|(name, value)| (name, value.into())).collect();
+        let mut head = Head {
+            method,
+            path: path.into(),
+            parameters,
+            fields,
+        };
+        head.remove_parameters(CREDENTIAL_PARAMETERS);
+        (head, body)
+    }
+
+    /// Whether the query has a parameter with one of these names.
+    pub fn has_parameter(&self, names: &[&str]) -> bool {
+        self.parameters.iter().any(|parameter| is_named(parameter, names))
+    }
+
+    pub fn remove_parameters(&mut self, names: &[&str]) {
+        self.parameters.retain(|parameter| !is_named(parameter, names));
+    }
+
+    /// Removes all fields of this name, and returns their values.
+    pub fn take(&mut self, name: &str) -> Vec<Cow<'a, [u8]>> {
+        let taken = self
+            .fields
+            .extract_if(.., |field| field.0.eq_ignore_ascii_case(name));
+        taken.map(|(_, value)| value).collect()
+    }
+
+    pub fn add(&mut self, name: &'static str, value: String) {
+        self.fields.push((name, value.into_bytes().into()));
+    }
+
+    /// The query with its `?`; empty if there is none.
+    pub fn query(&self) -> String {
+        match self.parameters.is_empty() {
+            true => String::new(),
+            false => format!("?{}", self.parameters.join("&")),
+        }
+    }
+
+    pub fn written(&self) -> Vec<u8> {
+        let mut out = format!("{} {}{} HTTP/1.1\r\n", self.method, self.path, self.query()).into_bytes();
+        for (name, value) in &self.fields {
+            for part in [name.as_bytes(), b": ", &value[..], b"\r\n"] {
+                out.extend_from_slice(part);
+            }
+        }
+        out.extend_from_slice(b"\r\n");
+        out
+    }
+}
+
+/// Whether a client can log in with this field. Some backends read `_` as `-`.
+pub fn is_credential_field(name: &str) -> bool {
+    let plain = |byte: u8| {
+        if byte == b'_' {
+            b'-'
+        } else {
+            byte.to_ascii_lowercase()
+        }
+    };
+    CREDENTIAL_FIELDS
+        .iter()
+        .any(|known| name.bytes().map(plain).eq(known.bytes()))
+}
+
+fn is_named(parameter: &str, names: &[&str]) -> bool {
+    let name = percent::decoded(parameter.split('=').next().unwrap_or_default()).unwrap_or_default();
+    names
+        .iter()
+        .any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+const CREDENTIAL_FIELDS: &[&str] = &[
+    "authorization",
+    "proxy-authorization",
+    "cookie",
+    "x-amz-security-token",
+    "x-amz-s3session-token",
+];
+
+/// A bearer token (RFC 6750), and the parts of a presigned URL.
+const CREDENTIAL_PARAMETERS: &[&str] = &[
+    "access_token",
+    "x-amz-algorithm",
+    "x-amz-content-sha256",
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-region-set",
+    "x-amz-s3session-token",
+    "x-amz-security-token",
+    "x-amz-signature",
+    "x-amz-signedheaders",
+];

@@ -1,0 +1,65 @@
+//! Hides the details of an S3 error. When a store refuses a signature, it repeats the signature and the
+//! session token, as text and in hex. So only the texts of a few known elements stay, and all other text
+//! becomes `*`. The length stays the same, so the body can be streamed.
+
+/// How far the XML of an error has been read.
+#[derive(Debug, Default)]
+pub struct Mask {
+    place: Place,
+    /// The start of the last tag.
+    tag: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Place {
+    #[default]
+    Start,
+    Tag,
+    ShownText,
+    HiddenText,
+    /// The body is not XML. It may be compressed.
+    NoXml,
+}
+
+const SHOWN: &[&[u8]] = &[
+    b"Code",
+    b"Message",
+    b"RequestId",
+    b"HostId",
+    b"Region",
+    b"Resource",
+    b"BucketName",
+    b"Key",
+];
+/// Longer than each of [`SHOWN`].
+const TAG_BYTES_MAX: usize = 16;
+
+impl Mask {
+    /// The next piece of the body, as the client may see it.
+    pub fn apply(&mut self, piece: &[u8]) -> Vec<u8> {
+        piece
+            .iter()
+            .map(|&byte| if self.shows(byte) { byte } else { b'*' })
+            .collect()
+    }
+
+    fn shows(&mut self, byte: u8) -> bool {
+        match (self.place, byte) {
+            (Place::Tag, b'>') if SHOWN.contains(&&self.tag[..]) => self.place = Place::ShownText,
+            (Place::Tag, b'>') => self.place = Place::HiddenText,
+            (Place::Tag, _) if self.tag.len() < TAG_BYTES_MAX => self.tag.push(byte),
+            (Place::Start | Place::ShownText | Place::HiddenText, b'<') => {
+                self.tag.clear();
+                self.place = Place::Tag;
+            }
+            (Place::Tag | Place::ShownText, _) => {}
+            (Place::Start | Place::HiddenText, _) if byte.is_ascii_whitespace() => {}
+            (Place::HiddenText, _) => return false,
+            (Place::Start | Place::NoXml, _) => {
+                self.place = Place::NoXml;
+                return false;
+            }
+        }
+        true
+    }
+}

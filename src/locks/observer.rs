@@ -1,0 +1,58 @@
+//! Looks at many locks of one service, without taking any. The gate asks it who holds a lock, and follows
+//! the changes.
+
+use std::time::Duration;
+
+use super::{Doing, Number, Trouble};
+
+/// A client that only reads. Only one call is under way at a time, and a call may be dropped.
+pub trait Observer {
+    /// The state of each of these locks, in their order. No answer is older than the question.
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>>;
+
+    /// How many locks one call of [`Observer::read`] may name.
+    fn batch_max(&self) -> usize;
+
+    /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.
+    fn changes<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Changes> {
+        Box::pin(async { Ok(Changes::Unknown) })
+    }
+}
+
+/// What a service says about a lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LockState {
+    /// The holder of this number has it.
+    Held(Number),
+    /// No holder with a number has it. If the service remembers the last number, it is here.
+    Free(Option<Number>),
+    /// The answer proves neither.
+    Unclear,
+}
+
+impl LockState {
+    /// For a service that remembers the last number.
+    pub(super) fn of(last: Option<Number>, is_held: bool) -> LockState {
+        last.filter(|_| is_held)
+            .map_or(LockState::Free(last), LockState::Held)
+    }
+}
+
+/// What has happened since the last call of [`Observer::changes`].
+#[derive(Debug)]
+pub enum Changes {
+    /// These locks had these states, in this order.
+    Some(Vec<(String, LockState)>),
+    /// These are all locks now. Every other lock is free.
+    All(Vec<(String, LockState)>),
+    /// The service can't tell. The caller has to read the locks.
+    Unknown,
+}
+
+/// A replica doesn't know the locks of its primary, and would call them free.
+pub(super) fn replica() -> Trouble {
+    Trouble::Away("this server is a replica; the gate has to ask the primary".into())
+}
+
+/// After this time without a change, an observer checks that its service still answers.
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,99 @@
+//! `upstream.credentials` for Redis: the gate's user, and the commands that a client may not run as this
+//! user.
+
+use super::command::lower;
+use crate::base::Secret;
+use crate::config::{AllowKeys, Credentials, File, Optional, Reader, Text};
+use crate::section;
+
+/// A user of the server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct User {
+    /// The name; without one it is the default user.
+    pub username: Option<String>,
+    /// The password.
+    pub password: Secret,
+}
+
+impl User {
+    /// The words of the `AUTH` command. Servers before version 6 know no names.
+    #[must_use]
+    pub fn auth(&self) -> Vec<&[u8]> {
+        let words = [
+            Some("AUTH"),
+            self.username.as_deref(),
+            Some(self.password.reveal()),
+        ];
+        words.into_iter().flatten().map(str::as_bytes).collect()
+    }
+}
+
+section! {
+    /// How the gate logs in to the server.
+    pub struct CredentialKeys = "credentials" => Credentials<User> {
+        /// The user's name. If left out, the default user.
+        username: Optional<Text> => "gate",
+        /// The file with the user's password.
+        password_file: File => "/run/secrets/redis",
+        /// The clients that may use this listener at all, with or without a token. It is required, unless the
+        /// listener is on a loopback address or has tls.client_ca_file.
+        allow: Optional<AllowKeys>,
+    }
+}
+
+impl CredentialKeys {
+    fn check(self, reader: &mut Reader) -> Option<Credentials<User>> {
+        let files = [("password_file", Some(self.password_file))];
+        Credentials::load(reader, &self.places, files, self.allow, move |files| {
+            Ok(User {
+                username: self.username.clone(),
+                password: files.secret("password_file")?,
+            })
+        })
+    }
+}
+
+/// Why a command is refused for which [`touches_secrets`] is true.
+pub const TOUCHES_SECRETS: &str =
+    "this command could show or change the server's passwords, and the gate has upstream.credentials";
+
+/// Whether a command could show a password, change one, or open another way into the server. `words` are
+/// those that have come.
+pub fn touches_secrets(words: &[&[u8]], is_whole: bool) -> bool {
+    let word = |index: usize| lower(words.get(index).copied().unwrap_or_default());
+    match (&word(0)[..], &word(1)[..]) {
+        (b"config", b"get") => !is_whole || !words[2..].iter().all(|name| is_public_setting(name)),
+        (b"acl", b"whoami" | b"cat") | (b"module", b"list") | (b"slowlog", b"len") => false,
+        (b"acl" | b"config" | b"debug" | b"module" | b"monitor" | b"slowlog", _) => true,
+        // A replica sends `masterauth` to the server that the command names.
+        (b"replicaof" | b"slaveof", _) => true,
+        // Redis compares names only up to a zero byte, so this could be any command.
+        (name, _) => name.contains(&0),
+    }
+}
+
+/// Whether this is the name of one setting, and no pattern, and the setting holds no secret.
+fn is_public_setting(name: &[u8]) -> bool {
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    name.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && !["pass", "auth", "secret"].iter().any(|part| name.contains(part))
+}
+
+/// The words of a `HELLO` without its `AUTH` option. `None` if it has an option that the gate doesn't know,
+/// because a password could stand behind that.
+pub fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
+    let (start, mut rest) = words.split_at(words.len().min(2));
+    let mut kept = start.to_vec();
+    loop {
+        rest = match rest {
+            [] => return Some(kept),
+            [option, _, _, tail @ ..] if option.eq_ignore_ascii_case(b"auth") => tail,
+            [option, name, tail @ ..] if option.eq_ignore_ascii_case(b"setname") => {
+                kept.extend([*option, *name]);
+                tail
+            }
+            _ => return None,
+        };
+    }
+}

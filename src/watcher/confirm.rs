@@ -1,0 +1,74 @@
+//! Asks a lock service whether tokens are those of the present holders. Questions that wait at the same time
+//! share one request. No answer is cached: a new holder must never be refused for an old answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use super::Service;
+use crate::base::Token;
+use crate::locks::{LockState, Observer, Trouble};
+
+/// Does the holder of this lock have this token?
+#[derive(Debug)]
+pub struct Question {
+    pub lock: String,
+    pub token: Token,
+    pub answer: oneshot::Sender<bool>,
+}
+
+/// Answers questions until the task is ended.
+pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>) {
+    let (mut observer, mut open) = (None, Vec::new());
+    loop {
+        // Without questions it asks about no lock. That keeps the connection and the service's health fresh.
+        let began = Instant::now();
+        let mut outcome = answer(&service, &mut observer, &mut open).await;
+        // A failure that comes at once is mostly a connection that the service has closed since its last use.
+        if outcome.is_err() && began.elapsed() < AT_ONCE {
+            outcome = answer(&service, &mut observer, &mut open).await;
+        }
+        service.note(&outcome);
+        open.clear();
+        let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
+        open.retain(|question| !question.answer.is_closed());
+        open.sort_unstable_by(|a, b| a.lock.cmp(&b.lock));
+    }
+}
+
+/// Answers the questions, which are sorted by their locks. Those without an answer stay in `open`.
+async fn answer(
+    service: &Service,
+    observer: &mut Option<Box<dyn Observer>>,
+    open: &mut Vec<Question>,
+) -> Result<(), Trouble> {
+    let observer = service.observer(observer)?;
+    loop {
+        let by_lock = open.chunk_by(|a, b| a.lock == b.lock).take(observer.batch_max());
+        let (locks, counts): (Vec<String>, Vec<usize>) =
+            by_lock.map(|same| (same[0].lock.clone(), same.len())).unzip();
+        let mut states = observer.read(&locks).await?.into_iter();
+        for count in counts {
+            let state = states.next().unwrap_or(LockState::Unclear);
+            for question in open.drain(..count) {
+                let is_holder = match state {
+                    LockState::Held(number) => number.as_token(service.config.format) == Some(question.token),
+                    LockState::Free(_) => false,
+                    LockState::Unclear => continue,
+                };
+                if is_holder && service.config.watch {
+                    service.confirmed.lock().insert(question.lock, question.token);
+                }
+                let _client_has_left = question.answer.send(is_holder);
+            }
+        }
+        if open.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+const AT_ONCE: Duration = Duration::from_millis(500);
+const QUIET_MAX: Duration = Duration::from_secs(5);

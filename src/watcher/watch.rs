@@ -1,0 +1,191 @@
+//! Follows the locks of one service, and tells the keeper which holders are gone. Only an answer of the
+//! service counts: an error or a silence means nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Service;
+use crate::base::Token;
+use crate::keeper::{CurrentKeeper, Keeper, LockNews};
+use crate::locks::{Changes, LockState, Observer, Trouble};
+use crate::observe::paced;
+
+/// Watches whenever this instance is the owner, until the task is ended.
+pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
+    loop {
+        let keeper = current_keeper.get();
+        if keeper.is_owner() && read_marks(&service, &keeper).await {
+            let mut watch = LockWatch {
+                service: &service,
+                keeper: &keeper,
+                holders: HashMap::new(),
+                is_first: true,
+                next_read: Instant::now(),
+            };
+            let mut observer = None;
+            while Arc::ptr_eq(&keeper, &current_keeper.get()) {
+                let outcome = watch.step(&mut observer).await;
+                service.note(&outcome);
+                if outcome.is_err() {
+                    sleep(2 * PAUSE).await;
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Finds the guarded resources that have a mark already. False if the marks can't be read now.
+async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
+    let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut after = None;
+        loop {
+            let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
+            let page = page
+                .inspect_err(
+                    |error| paced!(warn, %error, "the marks can't be read, so locks are not watched yet"),
+                )
+                .ok()?;
+            page.fences
+                .iter()
+                .for_each(|fence| service.remember(&fence.resource));
+            after = page.next;
+            if after.is_none() {
+                return Some(());
+            }
+        }
+    });
+    matches!(reading.await, Ok(Some(())))
+}
+
+/// The watch of one tenure.
+struct LockWatch<'a> {
+    service: &'a Service,
+    keeper: &'a Arc<Keeper>,
+    /// The holder that was seen last, for each lock that was held.
+    holders: HashMap<String, Token>,
+    /// Not all locks have been seen yet.
+    is_first: bool,
+    next_read: Instant,
+}
+
+impl LockWatch<'_> {
+    async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
+        let observer = self.service.observer(observer)?;
+        match observer.changes(&self.service.config.names.prefix).await? {
+            Changes::Some(changes) => changes
+                .into_iter()
+                .for_each(|(lock, state)| self.see(lock, state)),
+            Changes::All(locks) => {
+                let mut all: HashMap<_, _> = locks.into_iter().collect();
+                for lock in self
+                    .guarding_locks()
+                    .into_iter()
+                    .chain(self.holders.keys().cloned())
+                {
+                    all.entry(lock).or_insert(LockState::Free(None));
+                }
+                all.into_iter().for_each(|(lock, state)| self.see(lock, state));
+            }
+            Changes::Unknown => self.read_all(observer).await?,
+        }
+        self.is_first = false;
+        self.check_confirmed(observer).await
+    }
+
+    /// Finds confirmed holders that came and went between two looks of the watch. This needs a new question,
+    /// because the watch's own news can be older than the confirmation.
+    async fn check_confirmed(&self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+        let confirmed = &self.service.confirmed;
+        confirmed
+            .lock()
+            .retain(|lock, token| self.holders.get(lock).is_none_or(|seen| seen < token));
+        let (locks, tokens): (Vec<String>, Vec<Token>) = confirmed
+            .lock()
+            .iter()
+            .take(observer.batch_max())
+            .map(|(lock, token)| (lock.clone(), *token))
+            .unzip();
+        if locks.is_empty() {
+            return Ok(());
+        }
+        for ((lock, token), state) in locks.iter().zip(tokens).zip(observer.read(&locks).await?) {
+            if let LockState::Free(_) = state {
+                self.tell(
+                    lock,
+                    LockNews {
+                        holder: None,
+                        gone: Some(token),
+                        is_first: false,
+                    },
+                );
+                confirmed
+                    .lock()
+                    .retain(|other, newer| (other, *newer) != (lock, token));
+            }
+        }
+        Ok(())
+    }
+
+    fn tell(&self, lock: &str, news: LockNews) {
+        let resources = self.service.guarded.lock().get(lock).cloned();
+        for resource in resources.iter().flatten() {
+            self.keeper.shut_out(resource, self.service.config.format, news);
+        }
+    }
+
+    /// Reads all locks that guard a mark. The pause after it leaves the service four fifths of its time.
+    async fn read_all(&mut self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+        sleep_until(self.next_read).await;
+        let (began, locks) = (Instant::now(), self.guarding_locks());
+        if locks.is_empty() {
+            observer.read(&[]).await?;
+        }
+        for batch in locks.chunks(observer.batch_max()) {
+            let states = observer.read(batch).await?;
+            batch
+                .iter()
+                .zip(states)
+                .for_each(|(lock, state)| self.see(lock.clone(), state));
+        }
+        self.next_read = Instant::now() + (began.elapsed() * 4).clamp(PAUSE, PAUSE_MAX);
+        Ok(())
+    }
+
+    fn guarding_locks(&self) -> Vec<String> {
+        self.service.guarded.lock().keys().cloned().collect()
+    }
+
+    fn see(&mut self, lock: String, state: LockState) {
+        let format = self.service.config.format;
+        let before = self.holders.get(&lock).copied();
+        let (holder, gone) = match state {
+            LockState::Held(number) => {
+                let Some(holder) = number.as_token(format) else {
+                    return;
+                };
+                (Some(holder), before.filter(|before| *before < holder))
+            }
+            LockState::Free(last) => (None, before.max(last.and_then(|last| last.as_token(format)))),
+            LockState::Unclear => return,
+        };
+        let news = LockNews {
+            holder,
+            gone,
+            is_first: self.is_first && self.service.config.confirm,
+        };
+        self.tell(&lock, news);
+        match holder {
+            Some(holder) => self.holders.insert(lock, holder),
+            None => self.holders.remove(&lock),
+        };
+    }
+}
+
+const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PAGE: usize = 10_000;
