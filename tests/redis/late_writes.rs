@@ -681,7 +681,7 @@ fn a_rule_that_observes_refuses_nothing_and_counts() {
         "highest=\"2\"",
         "reason=\"missing-token\"",
     ] {
-        says(&gate.log(), &[words]);
+        gate.wait_for_log(words);
     }
 }
 

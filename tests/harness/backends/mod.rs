@@ -88,7 +88,21 @@ pub fn python() -> String {
 }
 
 /// A port that was free a moment ago. Another process can still take it.
+/// A connection that was closed keeps the port for a minute, so that the system gives it to no other test.
+/// Servers can still listen on it.
 pub fn free_port() -> u16 {
     let socket = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    socket.local_addr().unwrap().port()
+    let address = socket.local_addr().unwrap();
+    let _client = std::net::TcpStream::connect(address).unwrap();
+    socket
+        .accept()
+        .unwrap()
+        .0
+        .shutdown(std::net::Shutdown::Both)
+        .unwrap();
+    // A process that another test is just starting has a copy of the socket, which would go on listening.
+    socket2::SockRef::from(&socket)
+        .shutdown(std::net::Shutdown::Both)
+        .unwrap();
+    address.port()
 }

@@ -2,7 +2,6 @@
 //! dropped.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use super::{Ask, Front, PATIENCE, Reply};
+use crate::harness::backends::free_port;
 use crate::harness::processes::send_signal;
 
 /// The rules of most tests: each bucket is one resource.
@@ -48,6 +48,8 @@ pub struct Setup {
     /// The soft and the hard limit of open files.
     pub files: Option<(u64, u64)>,
     pub front: Front,
+    /// More environment variables.
+    pub environment: Vec<(&'static str, String)>,
 }
 
 impl Default for Setup {
@@ -63,6 +65,7 @@ impl Default for Setup {
             store: "{ kind: file, path: ./data }".into(),
             admin: String::new(),
             files: None,
+            environment: Vec::new(),
             front: Front::chosen(),
         }
     }
@@ -224,6 +227,7 @@ impl Gate {
             .args(["serve", "-c"])
             .arg(&config)
             .current_dir(self.folder.path())
+            .envs(self.setup.environment.clone())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
@@ -254,7 +258,8 @@ impl Gate {
             for_reader.text.lock().unwrap().1 = true;
             for_reader.changed.notify_all();
         });
-        let ready = log.wait_for(" ready ", PATIENCE);
+        let is_json = self.setup.top.iter().any(|line| line.contains("format: json"));
+        let ready = log.wait_for(if is_json { "\"ready\"" } else { " ready " }, PATIENCE);
         self.run = Some(Run { child, log });
         self.port = self.setup.front.start(self.listens);
         ready
@@ -395,8 +400,5 @@ impl Drop for Gate {
 }
 
 pub fn free_ports() -> (u16, u16) {
-    // Both sockets are open at the same time, so that the ports differ.
-    let sockets = [(); 2].map(|()| TcpListener::bind(("127.0.0.1", 0)).unwrap());
-    let [one, two] = sockets.map(|socket| socket.local_addr().unwrap().port());
-    (one, two)
+    (free_port(), free_port())
 }
