@@ -54,10 +54,12 @@ impl Lines {
     /// Adds the locks that guard the resources among the findings.
     pub fn add_locks(&mut self, services: &[LockService]) {
         let findings = self.0.clone();
-        for resource in findings
+        for finding in findings
             .lines()
             .filter_map(|line| line.strip_prefix("resource  "))
         {
+            // Redis names the rule in the same line.
+            let resource = finding.split(" by rule ").next().unwrap_or(finding);
             for service in services {
                 let Some(lock) = service.describe_lock(resource) else {
                     continue;
