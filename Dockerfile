@@ -14,10 +14,12 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 # Cargo needs the benches, because Cargo.toml names them. It builds neither them nor the tests.
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
 COPY tests tests
 COPY src src
+# For `fencegate --version`: --build-arg FENCEGATE_COMMIT=$(git rev-parse --short=12 HEAD)
+ARG FENCEGATE_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --release --locked --no-default-features \

@@ -4,11 +4,10 @@
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::Admin;
 use super::problem::Problem;
+use super::{Admin, blocking};
 use crate::base::time::rfc3339;
 use crate::keeper::{FenceView, Keeper, Page};
 use crate::ledger::{AuditEntry, StoreError};
@@ -54,6 +53,15 @@ pub(super) struct Fences {
     next: Option<String>,
 }
 
+impl From<Page> for Fences {
+    fn from(page: Page) -> Fences {
+        Fences {
+            fences: page.fences.into_iter().map(Fence::from).collect(),
+            next: page.next,
+        }
+    }
+}
+
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListQuery {
@@ -88,10 +96,35 @@ pub(super) async fn list(
             .await?
         }
     };
-    Ok(Json(Fences {
-        fences: page.fences.into_iter().map(Fence::from).collect(),
-        next: page.next,
-    }))
+    Ok(Json(page.into()))
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SearchQuery {
+    text: String,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+/// `GET /api/v1/fences/search`.
+pub(super) async fn search(
+    State(admin): State<Admin>,
+    query: Result<Query<SearchQuery>, QueryRejection>,
+) -> Result<Json<Fences>, Problem> {
+    let query = understood(query)?;
+    let limit = limit(query.limit)?;
+    let page = read(&admin, move |keeper| {
+        keeper.search(&query.text, query.after, limit)
+    })
+    .await?;
+    Ok(Json(page.into()))
+}
+
+/// `GET /api/v1/fences/waiting`.
+pub(super) async fn waiting(State(admin): State<Admin>) -> Result<Json<Fences>, Problem> {
+    let fences = read(&admin, |keeper| Ok(keeper.waiting(LIMIT))).await?;
+    Ok(Json(Page { fences, next: None }.into()))
 }
 
 /// One reset in the audit trail.
@@ -156,24 +189,18 @@ async fn read<T: Send + 'static>(
     ask: impl FnOnce(&Keeper) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, Problem> {
     let keeper = admin.keeper();
-    match tokio::task::spawn_blocking(move || ask(&keeper)).await {
-        Ok(answer) => answer.map_err(|error| Problem::unread(&error)),
-        Err(error) => Err(Problem::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            error.to_string(),
-        )),
-    }
+    let answer = blocking(move || ask(&keeper)).await?;
+    answer.map_err(|error| Problem::unread(&error))
 }
 
-fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
+pub(super) fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
     query
         .map(|Query(query)| query)
         .map_err(|rejection| Problem::bad(rejection.body_text()))
 }
 
 /// Limits the size of a page. `next` tells where the following page begins.
-fn limit(asked: Option<usize>) -> Result<usize, Problem> {
+pub(super) fn limit(asked: Option<usize>) -> Result<usize, Problem> {
     match asked {
         None => Ok(LIMIT),
         Some(0) => Err(Problem::bad("limit: at least 1")),

@@ -1,5 +1,5 @@
 //! Decides which requests the admin address answers. If there is a token, each request must show it. Only
-//! health and readiness checks need none.
+//! health and readiness checks and the files of the page need none.
 //!
 //! Without a token, requests from pages of other sites are refused. Such a page, open in an operator's
 //! browser, can send requests to a loopback address, with the operator's certificate. If the page's own host
@@ -16,6 +16,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use super::page;
 use super::problem::Problem;
 use super::serve::Peer;
 use crate::base::Secret;
@@ -55,7 +56,8 @@ const CHALLENGE: &str = "Bearer realm=\"fencegate\"";
 
 fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    if reads && matches!(request.uri().path(), "/healthz" | "/readyz") {
+    let path = request.uri().path();
+    if reads && (matches!(path, "/healthz" | "/readyz") || page::has_file(path)) {
         return Ok(());
     }
     if let Some(token) = &guard.token {
@@ -67,7 +69,7 @@ fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
         };
     }
     // Metrics name no resource, and programs that collect them may use any host name.
-    if reads && !request.uri().path().starts_with("/api/") {
+    if reads && !path.starts_with("/api/") {
         return Ok(());
     }
     let host = named_host(request, guard.secure)?;

@@ -1,5 +1,5 @@
-//! The address for operators: health, readiness, metrics, events, the configuration in use, and the fences,
-//! which an operator can raise and reset. Requests to the store never come through here.
+//! The address for operators: a page, health, readiness, metrics, events, the configuration in use, and the
+//! fences, which an operator can raise and reset. Requests to the store never come through here.
 //!
 //! It listens on a loopback address only, unless clients must show a token or a certificate. With the token
 //! or the certificate, a client may do everything. `guard.rs` refuses requests that a page of another site
@@ -10,8 +10,11 @@ mod effective;
 mod events;
 mod fences;
 mod guard;
+mod listeners;
 mod operate;
+mod page;
 mod problem;
+mod recent;
 mod reload;
 mod serve;
 
@@ -24,15 +27,18 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 pub use self::effective::Effective;
 use self::guard::Guard;
+pub use self::listeners::Gates;
 use self::problem::Problem;
 pub use self::reload::{NotReloaded, Reload, Reloaded};
 pub use self::serve::serve;
 use crate::base::Secret;
+use crate::base::clock::wall_ms;
+use crate::base::time::rfc3339;
 use crate::keeper::{CurrentKeeper, Keeper};
 use crate::ledger::etcd::{self, Agent};
 use crate::net::ServerTls;
@@ -61,6 +67,8 @@ pub struct Admin {
     pub token: Option<Secret>,
     /// The configuration in use.
     pub effective: Arc<ArcSwap<Effective>>,
+    /// The listeners in use.
+    pub gates: Arc<ArcSwap<Gates>>,
     /// Takes orders to read the configuration again.
     pub reloads: mpsc::Sender<Reload>,
 }
@@ -76,7 +84,7 @@ fn router(admin: Admin) -> Router {
         token: admin.token.clone(),
         secure: admin.tls.is_some(),
     };
-    Router::new()
+    page::routes()
         .route("/healthz", get(|| async { "alive\n" }))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
@@ -87,6 +95,14 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/config", get(config))
         .route("/api/v1/config/reload", post(reload::reload))
         .route("/api/v1/events", get(events::follow))
+        .route("/api/v1/fences/search", get(fences::search))
+        .route("/api/v1/fences/waiting", get(fences::waiting))
+        .route("/api/v1/refusals", get(recent::refusals))
+        .route("/api/v1/timelines", get(recent::timelines))
+        .route("/api/v1/rules", get(listeners::rules))
+        .route("/api/v1/explain", post(listeners::explain))
+        .route("/api/v1/upstreams/check", post(listeners::check_upstreams))
+        .route("/api/v1/status", get(status))
         .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "not-found", "there is nothing here") })
         .method_not_allowed_fallback(|| async {
             Problem::new(
@@ -106,6 +122,30 @@ fn router(admin: Admin) -> Router {
 /// token go on, and another instance could not help. The wait after a crash changes nothing either, because
 /// only raises have to wait.
 async fn readyz(State(admin): State<Admin>) -> Response {
+    let (code, body) = readiness(&admin);
+    (code, Json(body)).into_response()
+}
+
+/// The body of `/readyz`, and more about this instance.
+async fn status(State(admin): State<Admin>) -> Json<Value> {
+    let (keeper, metrics) = (admin.keeper(), &admin.metrics);
+    let (_, mut body) = readiness(&admin);
+    body["version"] = json!(env!("CARGO_PKG_VERSION"));
+    body["now"] = json!(rfc3339(wall_ms()));
+    body["started_at"] = json!(rfc3339(metrics.recent.since_ms));
+    body["fences"] = json!(keeper.fences());
+    body["in_flight"] = json!(keeper.in_flight());
+    body["in_doubt"] = json!(keeper.in_doubt());
+    body["last_reload_successful"] = json!(metrics.last_reload_successful());
+    body["log_lines_dropped"] = json!(admin.log.dropped());
+    let locks = metrics.locks.all().into_iter();
+    body["locks"] = locks
+        .map(|(name, trouble)| json!({ "name": name, "trouble": trouble }))
+        .collect();
+    Json(body)
+}
+
+fn readiness(admin: &Admin) -> (StatusCode, Value) {
     let keeper = admin.keeper();
     let owner = keeper.is_owner();
     let ready = admin.ready.load(Ordering::SeqCst) && owner;
@@ -138,7 +178,7 @@ async fn readyz(State(admin): State<Admin>) -> Response {
         body["owner"] = json!(status.owner);
         body["store_trouble"] = json!(why);
     }
-    (code, Json(body)).into_response()
+    (code, body)
 }
 
 async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
@@ -172,4 +212,10 @@ fn wanted(headers: &HeaderMap) -> TextFormat {
 
 async fn config(State(admin): State<Admin>) -> Response {
     Json(&admin.effective.load().json).into_response()
+}
+
+/// Does slow work on another thread, because this thread also accepts the clients' connections.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
 }

@@ -2,6 +2,7 @@
 //! asks before it lowers a mark, and before a change that looks like a typing error.
 
 mod change;
+mod history;
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub(super) struct Arguments {
     verb: Verb,
     #[command(flatten)]
     admin: AdminOptions,
-    /// Print the gate's answer as JSON.
+    /// Print the answer as JSON.
     #[arg(long, global = true)]
     json: bool,
 }
@@ -63,25 +64,26 @@ enum Verb {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
         limit: u64,
     },
+    /// Tell from log files who had a resource, and when. This needs no running gate.
+    History(history::Arguments),
 }
 
 /// Shows or changes fences.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let session = Session {
-        client: arguments.admin.client()?,
-        json: arguments.json,
-    };
+    let json = arguments.json;
+    let session = || arguments.admin.client().map(|client| Session { client, json });
     match &arguments.verb {
         Verb::List {
             prefix,
             after,
             limit,
             all,
-        } => session.list(prefix, after.clone(), if *all { 1000 } else { *limit }, *all),
-        Verb::Show { name } => session.show(name),
-        Verb::Raise(change) => session.raise(change),
-        Verb::Reset { change, reason } => session.reset(change, reason),
-        Verb::Audit { limit } => session.audit(*limit),
+        } => session()?.list(prefix, after.clone(), if *all { 1000 } else { *limit }, *all),
+        Verb::Show { name } => session()?.show(name),
+        Verb::Raise(change) => session()?.raise(change),
+        Verb::Reset { change, reason } => session()?.reset(change, reason),
+        Verb::Audit { limit } => session()?.audit(*limit),
+        Verb::History(history) => history::run(history, json),
     }
 }
 

@@ -9,6 +9,7 @@ pub mod demo;
 mod explain;
 mod failed;
 mod fences;
+mod generate;
 mod health;
 mod hold;
 mod reload;
@@ -21,7 +22,7 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use regex::Regex;
 use tokio::runtime::Runtime;
 
@@ -38,11 +39,8 @@ struct Arguments {
     verb: Verb,
 }
 
-/// A release that `.ci/release` built also names its commit.
-const VERSION: &str = match option_env!("FENCEGATE_VERSION") {
-    Some(version) => version,
-    None => env!("CARGO_PKG_VERSION"),
-};
+/// The version, the commit and the kind of build, from `build.rs`.
+const VERSION: &str = env!("FENCEGATE_VERSION");
 
 #[derive(Subcommand)]
 enum Verb {
@@ -54,7 +52,7 @@ enum Verb {
     Explain(explain::Arguments),
     /// Print the configuration's JSON Schema, its reference, or an example with every key.
     Schema(schema::Arguments),
-    /// List, show, raise and reset the fences of a running gate.
+    /// List, show, raise and reset the fences of a running gate, or read their history from its log.
     Fences(fences::Arguments),
     /// Tell a running gate to read its configuration again.
     Reload(reload::Arguments),
@@ -66,6 +64,9 @@ enum Verb {
     Bypass(bypass::Arguments),
     /// Inspect, export and import the marks of the configured store while no gate runs on it.
     Store(store::Arguments),
+    /// Make shell completions or manual pages.
+    #[command(subcommand)]
+    Generate(generate::Verb),
     /// Show a late write that damages a store, and the same write refused by the gate.
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
@@ -112,6 +113,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Check(arguments) => check::run(&arguments),
         Verb::Explain(arguments) => explain::run(&arguments),
         Verb::Fences(arguments) => fences::run(&arguments),
+        Verb::Generate(verb) => generate::run(&verb, &Arguments::command()),
         Verb::Health(arguments) => health::run(&arguments),
         Verb::Reload(arguments) => reload::run(&arguments),
         Verb::Schema(arguments) => schema::run(&arguments),

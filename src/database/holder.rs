@@ -325,7 +325,10 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     fn tell(&self, refusal: &Refusal, observed: bool) {
+        let Login { database, user, .. } = &self.login;
+        let subject = (!user.is_empty()).then(|| format!("database={database} user={user}"));
         self.gate().metrics.refusal(events::Refusal {
+            subject: subject.as_deref(),
             rule: self.rule().map(|rule| &*rule.name),
             observed,
             peer: self.origin.via(),

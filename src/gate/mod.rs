@@ -32,7 +32,7 @@ use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Sect
 use crate::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
-use crate::rules::{Mode, Rules, take_over};
+use crate::rules::{Mode, RuleTerms, Rules, take_over};
 use crate::upstream::{self, Amiss, Pool, Slots};
 
 /// A configuration from whose listeners gates can be made.
@@ -311,6 +311,13 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn part(self: Arc<Self>) -> Box<dyn Part>;
     /// Whether requests are also fenced under names of earlier configurations.
     fn keeps_old_names(&self) -> bool;
+    /// Each rule with its counters. `None` stands for the requests that no rule matches.
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)>;
+    /// See [`Protocol::explain`]. It may block the thread while it asks the backend.
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    fn explain(&self, asked: &Asked) -> Result<String, String>;
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
 }
@@ -378,6 +385,15 @@ impl<P: Protocol> AnyGate for Gate<P> {
             current_gate: CurrentGate::new(self),
             replaced: Mutex::default(),
         })
+    }
+
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
+        let rules = P::rules(&self.settings).terms().map(Some);
+        rules.chain([None]).zip(&self.decisions).collect()
+    }
+
+    fn explain(&self, asked: &Asked) -> Result<String, String> {
+        P::explain(&self.listener, &self.settings, asked)
     }
 
     fn keeps_old_names(&self) -> bool {

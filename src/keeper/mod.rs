@@ -50,7 +50,8 @@ use crate::fence::{Effects, Entry, Key, Persist, Step, Table};
 use crate::ledger::vacant::Vacant;
 use crate::ledger::{Audit, Change, Ledger, Mark, StoreError};
 use crate::observe::events::{Actor, Happening, LastRaise, Text};
-use crate::observe::{Decision, Metrics, events};
+use crate::observe::recent::Cause;
+use crate::observe::{Decision, Metrics, events, record};
 
 /// The number of resources whose latest raise is remembered.
 const LAST_RAISES_MAX: usize = 100_000;
@@ -323,7 +324,16 @@ impl Keeper {
     /// log escapes the operator's words.
     fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
         let Audit { from, reason, by } = audit;
-        tracing::warn!(resource = ?name, from, to = %format.show(token), ?reason, peer = by, "an operator has reset a fence");
+        tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
+        let cause = Cause::Reset {
+            by: Text::of(by),
+            reason: Text::of(reason),
+        };
+        let (mark, before) = (
+            Text::of(format.show(token)),
+            (!from.is_empty()).then(|| Text::of(from)),
+        );
+        self.metrics.recent.note_hand_over(name, mark, before, cause);
         self.metrics.events.tell(|| Happening::Reset {
             resource: Text::of(name),
             token: Text::of(format.show(token)),

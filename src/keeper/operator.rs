@@ -9,9 +9,14 @@ use tokio::sync::oneshot;
 use super::active::{PendingReset, Sleeps};
 use super::{Ask, Keeper, Refused, WaitLimit, active};
 use crate::base::{Token, TokenFormat};
-use crate::fence::Claim;
+use crate::fence::{Claim, Step};
 use crate::ledger::{Audit, AuditEntry, Mark, StoreError};
 use crate::observe::events::Actor;
+
+/// How many marks a search reads at a time. Raises go on between two batches.
+const SEARCH_BATCH: usize = 1000;
+/// How many batches one search reads.
+const SEARCH_BATCHES_MAX: usize = 200;
 
 /// One fence as the admin address shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,6 +116,47 @@ impl Keeper {
             .filter(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0)
             .collect();
         Ok(Page { fences, next })
+    }
+
+    /// Up to `limit` fences with a durable mark whose names contain `text`, in upper or lower case. It reads
+    /// a bounded number of names, so a page can be empty and still have a `next`. It blocks the thread.
+    ///
+    /// # Errors
+    /// The ledger can't be read.
+    pub fn search(&self, text: &str, after: Option<String>, limit: usize) -> Result<Page, StoreError> {
+        let text = text.to_lowercase();
+        let (mut fences, mut next) = (Vec::new(), after);
+        for _ in 0..SEARCH_BATCHES_MAX {
+            let marks = self.ledger.scan("", next.as_deref(), SEARCH_BATCH)?;
+            if marks.is_empty() {
+                return Ok(Page { fences, next: None });
+            }
+            for (name, mark) in marks {
+                if name.to_lowercase().contains(&text) {
+                    if fences.len() == limit {
+                        return Ok(Page { fences, next });
+                    }
+                    fences.push(self.view(name.clone(), Some(mark)));
+                }
+                next = Some(name);
+            }
+        }
+        Ok(Page { fences, next })
+    }
+
+    /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
+    /// answers while the store is away.
+    #[must_use]
+    pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
+        let mut names = BTreeSet::new();
+        self.table.each_active(|_, active| {
+            if active.core.step() != Step::Open && names.len() < limit {
+                names.extend(active.name.clone());
+            }
+        });
+        let views = names.iter().map(|name| self.view(name.to_string(), None));
+        // A fence that has come to rest meanwhile shows no token without the ledger.
+        views.filter(|view| view.highest.is_some()).collect()
     }
 
     /// The first `limit` names that the table knows.

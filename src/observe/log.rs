@@ -18,8 +18,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 
-pub use self::line::{LINE_BYTES_MAX, Style};
+pub use self::line::{LINE_BYTES_MAX, Style, VALUE_BYTES_MAX};
 use self::out::{Out, State, Target};
+use super::record;
 
 /// How the log is written.
 #[derive(Clone, Debug)]
@@ -69,7 +70,7 @@ pub fn start(options: Options) -> io::Result<Log> {
         .thread_name("fencegate-log")
         .finish(out);
     state.watch_queue(queue.error_counter());
-    let (level, set_level) = reload::Layer::new(options.level);
+    let (level, set_level) = reload::Layer::new(LevelFilter::INFO);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(queue)
         // The library would write its errors to standard error, which may be closed or full.
@@ -82,10 +83,9 @@ pub fn start(options: Options) -> io::Result<Log> {
         let why = panic.payload_as_str().unwrap_or("no text");
         tracing::error!(place, why, "a part of fencegate has panicked; this is a bug");
     }));
-    Ok(Log {
-        lines: Lines { state, set_level },
-        guard,
-    })
+    let lines = Lines { state, set_level };
+    lines.set_level(options.level);
+    Ok(Log { lines, guard })
 }
 
 impl Log {
@@ -126,6 +126,10 @@ impl Lines {
 
     /// From now on lines of this level and the more severe ones are written.
     pub fn set_level(&self, level: LevelFilter) {
+        // Before the change, because the new level may hide this line too.
+        if level < LevelFilter::INFO && self.set_level.clone_current() >= Some(LevelFilter::INFO) {
+            tracing::warn!("{}", record::QUIET);
+        }
         // It only fails if the log has ended.
         let _nobody_reads = self.set_level.modify(|present| *present = level);
     }

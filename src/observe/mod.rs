@@ -9,6 +9,9 @@ mod lock_services;
 pub mod log;
 mod owner;
 mod pace;
+mod progress;
+pub mod recent;
+pub mod record;
 mod refusals;
 mod tls;
 
@@ -27,6 +30,8 @@ pub use self::lock_services::LockHealth;
 pub use self::owner::{OwnerMetrics, Turn};
 pub use self::pace::Pace;
 pub(crate) use self::pace::paced;
+pub use self::progress::Progress;
+use self::recent::RecentActivity;
 use self::refusals::Refusals;
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use crate::base::Reason;
@@ -94,6 +99,19 @@ pub struct Decisions {
 }
 
 impl Decisions {
+    /// The name of each decision, and how often it was made.
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        DECISIONS
+            .into_iter()
+            .map(|(decision, name)| (name, self.by_decision[decision as usize].get()))
+    }
+
+    /// How many writes went through without a token.
+    #[must_use]
+    pub fn unfenced_writes(&self) -> u64 {
+        self.unfenced_writes.get()
+    }
+
     /// Counts one request.
     pub fn count(&self, decision: Decision) {
         self.by_decision[decision as usize].inc();
@@ -158,6 +176,8 @@ pub struct Metrics {
     pub locks: LockHealth,
     /// The single events, for clients that listen.
     pub events: Events,
+    /// The latest refusals and hand-overs.
+    pub recent: RecentActivity,
     refusals: Mutex<Refusals>,
     /// Log lines that could not be written.
     dropped_lines: Counter,
@@ -241,6 +261,7 @@ impl Metrics {
             owner: OwnerMetrics::register(&mut registry),
             locks: LockHealth::register(&mut registry),
             events: Events::default(),
+            recent: RecentActivity::default(),
             refusals: Mutex::default(),
             registry: Mutex::new(registry),
         };
@@ -269,6 +290,12 @@ impl Metrics {
     /// Notes whether the latest configuration was accepted.
     pub fn reloaded(&self, successful: bool) {
         self.last_reload_successful.set(i64::from(successful));
+    }
+
+    /// Whether the latest configuration was accepted.
+    #[must_use]
+    pub fn last_reload_successful(&self) -> bool {
+        self.last_reload_successful.get() == 1
     }
 
     /// The text of all metrics.

@@ -1,16 +1,18 @@
 //! Refusals and raises in the log. The first refusals of a client are written in full. The others are
-//! counted, and one line every [`WINDOW`] gives their number. So a client can't fill the log with its
-//! refusals.
+//! counted, and every [`WINDOW`] the log gives their number for each resource. So a client can't fill the log
+//! with its refusals. Raises are never summed up.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use super::Metrics;
-use super::events::{Happening, Raise, Refusal, Text};
+use super::events::{Actor, Happening, Raise, Refusal, Text};
+use super::log::VALUE_BYTES_MAX;
 use super::pace::Second;
 use crate::base::Reason;
 use crate::base::time::rfc3339;
+use crate::observe::record;
 
 /// How long repeated refusals are counted before the log gives their number.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -20,6 +22,10 @@ const WHOLE_MAX: u32 = 5;
 const GROUPS_MAX: usize = 1024;
 /// How many refusals of all clients are written in full in a second.
 const WHOLE_PER_SECOND_MAX: u32 = 100;
+/// How many resources are counted by name in one group, and in all groups. Each takes a line, and all lines
+/// of a window must fit into the queue of the log.
+const NAMES_PER_GROUP_MAX: usize = 16;
+const NAMES_MAX: usize = 256;
 
 /// The refusals that the log has not reported yet.
 #[derive(Debug, Default)]
@@ -27,6 +33,8 @@ pub struct Refusals {
     groups: HashMap<Group, Count>,
     /// The refusals that were written in full in the present second.
     second: Second,
+    /// How many resources all groups count by name.
+    names: usize,
 }
 
 /// Refusals that count as repetitions of one another.
@@ -40,12 +48,41 @@ struct Group {
     observed: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Count {
     since: Instant,
     whole: u32,
     /// The refusals that were not written.
     more: u64,
+    /// The part of `more` whose resources are known.
+    by_resource: BTreeMap<Box<str>, u64>,
+    /// Some refusals had a resource that found no room in `by_resource`.
+    other_resources: bool,
+}
+
+impl Count {
+    /// Counts a refusal for its resource, if there is room. `names` is the number of names in all groups.
+    fn note_resource(&mut self, resource: &str, names: &mut usize) {
+        let has_room = self.by_resource.len() < NAMES_PER_GROUP_MAX && *names < NAMES_MAX;
+        if let Some(times) = self.by_resource.get_mut(resource) {
+            *times += 1;
+        } else if has_room && resource.len() < VALUE_BYTES_MAX {
+            self.by_resource.insert(resource.into(), 1);
+            *names += 1;
+        } else {
+            self.other_resources = true;
+        }
+    }
+
+    /// The number for each named resource, and then for the rest.
+    fn sums(&self) -> impl Iterator<Item = (Option<&str>, u64)> {
+        let rest = self.more - self.by_resource.values().sum::<u64>();
+        let named = self
+            .by_resource
+            .iter()
+            .map(|(name, times)| (Some(&**name), *times));
+        named.chain((rest > 0).then_some((None, rest)))
+    }
 }
 
 impl Refusals {
@@ -56,11 +93,16 @@ impl Refusals {
             since: now,
             whole: 0,
             more: 0,
+            by_resource: BTreeMap::new(),
+            other_resources: false,
         });
         let whole = count.whole < WHOLE_MAX && self.second.has_room(now, WHOLE_PER_SECOND_MAX);
         match whole {
             true => count.whole += 1,
             false => count.more += 1,
+        }
+        if !whole && let Some(resource) = refusal.resource {
+            count.note_resource(resource, &mut self.names);
         }
         whole
     }
@@ -68,7 +110,12 @@ impl Refusals {
     /// Takes the groups whose window is over, or all of them.
     fn take(&mut self, now: Instant, all: bool) -> Vec<(Group, Count)> {
         let is_over = |_: &Group, count: &mut Count| all || now.duration_since(count.since) >= WINDOW;
-        self.groups.extract_if(is_over).collect()
+        let over: Vec<(Group, Count)> = self.groups.extract_if(is_over).collect();
+        self.names -= over
+            .iter()
+            .map(|(_, count)| count.by_resource.len())
+            .sum::<usize>();
+        over
     }
 
     fn group_of(&self, refusal: &Refusal<'_>) -> Group {
@@ -97,6 +144,7 @@ impl Metrics {
         if self.refusals.lock().is_whole(&refusal, Instant::now()) {
             log_whole(&refusal);
         }
+        self.recent.note_refusal(refusal);
         self.events.refusal(refusal);
     }
 
@@ -109,8 +157,9 @@ impl Metrics {
             before = raise.before.map(shown),
             client = %raise.by,
             drained_ms = u64::try_from(raise.drained.as_millis()).unwrap_or(u64::MAX),
-            "raised: a new holder has taken over"
+            "{}", if raise.by == Actor::Watch { record::SHUT_OUT } else { record::RAISED }
         );
+        self.recent.note_raise(&raise);
         let text = |token| Text::of(raise.format.show(token));
         self.events.tell(|| Happening::Raised {
             resource: Text::of(raise.resource),
@@ -127,19 +176,21 @@ impl Metrics {
         let now = Instant::now();
         let groups = self.refusals.lock().take(now, all);
         for (group, count) in groups {
-            if count.more > 0 {
+            for (resource, times) in count.sums() {
                 let seconds = now.duration_since(count.since).as_secs().max(1);
                 tracing::info!(
-                    times = count.more,
+                    times,
                     seconds,
                     client = group.client.map(tracing::field::display),
                     listener = &*group.listener,
                     rule = group.rule.as_deref(),
                     reason = group.reason.map(Reason::as_str),
+                    resource,
+                    other_resources = (resource.is_none() && count.other_resources).then_some(true),
                     "{}",
                     match group.observed {
-                        true => "observed: would be refused again and again",
-                        false => "refused again and again",
+                        true => record::OBSERVED_AGAIN,
+                        false => record::REFUSED_AGAIN,
                     }
                 );
             }
@@ -168,9 +219,9 @@ fn log_whole(refusal: &Refusal<'_>) {
         detail = Some(refusal.detail).filter(|detail| !detail.is_empty()),
         "{}",
         match (refusal.observed, refusal.reason) {
-            (true, _) => "observed: would be refused",
-            (false, Reason::UpstreamFailed | Reason::UpstreamTimeout) => "the store's answer is lost",
-            (false, _) => "refused",
+            (true, _) => record::OBSERVED,
+            (false, Reason::UpstreamFailed | Reason::UpstreamTimeout) => record::ANSWER_LOST,
+            (false, _) => record::REFUSED,
         }
     );
 }

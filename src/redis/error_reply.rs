@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use crate::admission::Refusal;
 use crate::base::Reason;
+use crate::observe::events::TEXT_BYTES_MAX;
 use crate::wire::resp::write_error;
 
 /// A refusal of a command.
@@ -18,6 +19,8 @@ pub struct ErrorReply {
     pub rule: Option<usize>,
     /// The command's name, if it is known.
     pub command: Option<String>,
+    /// The start of the command's first key, if it is known.
+    pub key: Option<Box<str>>,
 }
 
 /// Longer names are cut in the answer. The log has them whole.
@@ -37,6 +40,7 @@ impl ErrorReply {
             refusal,
             rule,
             command: None,
+            key: None,
         }
     }
 
@@ -44,6 +48,15 @@ impl ErrorReply {
     #[must_use]
     pub fn for_command(mut self, command: &str) -> ErrorReply {
         self.command = Some(command.to_ascii_uppercase());
+        self
+    }
+
+    /// Adds the command's first key.
+    #[must_use]
+    pub fn for_key(mut self, key: Option<&[u8]>) -> ErrorReply {
+        // One byte more than is shown, so that a longer key gets its `…`.
+        let start = key.map(|key| &key[..key.len().min(TEXT_BYTES_MAX + 1)]);
+        self.key = start.map(|start| String::from_utf8_lossy(start).into());
         self
     }
 

@@ -177,6 +177,7 @@ impl Gate {
             rule: error.rule.map(|rule| self.rule_name(rule)),
             observed,
             command: error.command.as_deref(),
+            subject: error.key.as_deref(),
             ..refusal.event(&self.listener.name, peer.ip, keeper)
         });
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{self, AbortHandle, JoinSet};
 
 use crate::base::Idle;
@@ -42,6 +42,8 @@ pub enum Message {
     Close,
     /// Reset idle connections to the backends, because this instance is no longer the owner.
     Disown,
+    /// Answer, to show that this core still works.
+    Ping(oneshot::Sender<()>),
     /// End all connections now, and the core with them.
     Abort,
 }
@@ -104,6 +106,17 @@ impl Cores {
         for core in self.0.iter() {
             let _ended_already = core.sender.send(message());
         }
+    }
+
+    /// Waits for an answer of every core. False if a core has ended. While a core hangs, this doesn't return.
+    pub async fn are_alive(&self) -> bool {
+        for core in self.0.iter() {
+            let (ping, answer) = oneshot::channel();
+            if core.sender.send(Message::Ping(ping)).is_err() || answer.await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Connections that have not ended.
@@ -195,6 +208,9 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
                     }
                 }
                 Some(Message::Disown) => listeners.values().for_each(|local| local.part.reset()),
+                Some(Message::Ping(answer)) => {
+                    let _nobody_waits = answer.send(());
+                }
                 Some(Message::Abort) | None => break,
             },
             Some(ended) = tasks.join_next_with_id() => {
@@ -222,4 +238,18 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
     tasks.shutdown().await;
     connections.store(0, Ordering::Release);
     listeners.values().for_each(|local| local.part.end());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cores, Message};
+
+    #[tokio::test]
+    async fn the_end_of_one_core_is_noticed() {
+        let cores = Cores::start().unwrap();
+        assert!(cores.are_alive().await);
+        cores.0.last().unwrap().sender.send(Message::Abort).unwrap();
+        assert!(!cores.are_alive().await);
+        cores.tell(|| Message::Abort);
+    }
 }

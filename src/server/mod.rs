@@ -18,6 +18,7 @@ mod reload;
 mod running;
 mod signals;
 mod store;
+mod systemd;
 mod tenure;
 
 use std::net::SocketAddr;
@@ -31,13 +32,14 @@ use self::running::Running;
 use self::signals::Signals;
 use self::store::hold_of;
 pub use self::store::settings;
+use self::systemd::Systemd;
 use crate::gate::{Config, Loaded};
 use crate::keeper::Keeper;
 use crate::ledger::etcd;
 use crate::ledger::file;
 use crate::ledger::{SettleAfter, StoreError};
-use crate::observe::Metrics;
 use crate::observe::log::Lines;
+use crate::observe::{Metrics, record};
 
 /// Where the configuration comes from. A reload reads it again.
 #[derive(Clone, Debug)]
@@ -104,11 +106,22 @@ pub fn run(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
 
 async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
     let signals = Signals::new(log.clone())?;
+    let systemd = Systemd::from_environment();
+    systemd.starting().await;
     let metrics = Arc::new(Metrics::new());
     let settle_after = SettleAfter::new(config.settle_after_max());
     let opened = store::open(&config, &settle_after, &metrics)?;
     let (current_keeper, agent) = (Arc::clone(&opened.current_keeper), opened.agent());
-    let outcome = match Running::start(config, source, opened, settle_after, Arc::clone(&metrics), log).await
+    let outcome = match Running::start(
+        config,
+        source,
+        opened,
+        settle_after,
+        Arc::clone(&metrics),
+        log,
+        systemd,
+    )
+    .await
     {
         Ok(running) => running.operate(signals).await,
         Err(failure) => Err(failure),
@@ -129,7 +142,7 @@ async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure
             hold_ms: keeper.hold_left().as_millis(),
         });
     }
-    tracing::info!("stopped cleanly");
+    tracing::info!("{}", record::STOPPED);
     Ok(())
 }
 

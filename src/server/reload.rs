@@ -12,6 +12,7 @@ use crate::admin::{NotReloaded, Reloaded};
 use crate::gate::Config;
 use crate::keeper::Keeper;
 use crate::ledger::{SettleAfter, StoreError};
+use crate::observe::record;
 use crate::rules::{Kinds, Misfits, Mode};
 
 /// Keys that can't change while the process runs.
@@ -160,7 +161,8 @@ pub fn log(reloaded: &Reloaded) {
     tracing::info!(
         changes = reloaded.changed.len(),
         keys = changed.join(", "),
-        "the configuration was read again: new requests use it"
+        "{}",
+        record::RELOADED
     );
     for warning in &reloaded.warnings {
         tracing::warn!("{warning}");

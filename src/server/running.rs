@@ -16,15 +16,16 @@ use super::probe;
 use super::reload::{self, Watch};
 use super::signals::{Intent, Signals};
 use super::store::Opened;
+use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, Source, end_hold};
-use crate::admin::{self, Admin, Effective, NotReloaded, Reload, Reloaded};
+use crate::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
 use crate::gate::Config;
 use crate::keeper::CurrentKeeper;
 use crate::ledger::SettleAfter;
 use crate::net::limit_splice_pipes;
-use crate::observe::Metrics;
 use crate::observe::log::Lines;
+use crate::observe::{Metrics, record};
 use crate::upstream::limit_connections;
 use crate::watcher::Watcher;
 
@@ -36,6 +37,7 @@ pub struct Running {
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
     log: Lines,
+    systemd: Systemd,
     cores: Cores,
     listeners: Listeners,
     watcher: Watcher,
@@ -43,6 +45,7 @@ pub struct Running {
     source: Source,
     settle_after: SettleAfter,
     effective: Arc<ArcSwap<Effective>>,
+    gates: Arc<ArcSwap<Gates>>,
     reloads: mpsc::Receiver<Reload>,
     ready: Arc<AtomicBool>,
     /// Ends with the process.
@@ -63,6 +66,7 @@ impl Running {
         settle_after: SettleAfter,
         metrics: Arc<Metrics>,
         log: Lines,
+        systemd: Systemd,
     ) -> Result<Running, Failure> {
         let files_max = files::raise_limit().unwrap_or_else(|error| {
             tracing::warn!(%error, "the limit on open files can't be raised");
@@ -114,6 +118,7 @@ impl Running {
         });
         let ready = Arc::new(AtomicBool::new(false));
         let (order, reloads) = mpsc::channel(1);
+        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect::<Gates>()));
         let admin = Admin {
             current_keeper: Arc::clone(&current_keeper),
             agent,
@@ -124,6 +129,7 @@ impl Running {
             tls: config.admin.tls.clone(),
             token: config.admin.token.clone(),
             effective: Arc::clone(&effective),
+            gates: Arc::clone(&gates),
             reloads: order,
         };
         let (admin_stop, admin_stopped) = oneshot::channel::<()>();
@@ -136,7 +142,7 @@ impl Running {
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
         let role = if keeper.is_owner() { "active" } else { "standby" };
-        tracing::info!(role, fences = keeper.fences(), admin = %bind, "ready");
+        tracing::info!(role, fences = keeper.fences(), admin = %bind, "{}", record::READY);
         Ok(Running {
             certificates: tokio::spawn(Certificates::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
@@ -144,6 +150,7 @@ impl Running {
             current_keeper,
             metrics,
             log,
+            systemd,
             cores,
             listeners,
             watcher,
@@ -151,6 +158,7 @@ impl Running {
             source,
             settle_after,
             effective,
+            gates,
             reloads,
             ready,
             tenures,
@@ -161,6 +169,11 @@ impl Running {
     /// Serves until it is told to stop, or can't go on.
     pub async fn operate(mut self, mut signals: Signals) -> Result<(), Failure> {
         let mut watch = Watch::new(&self.source.path);
+        self.systemd.ready(&self.current_keeper.get()).await;
+        let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
+        let heartbeat = self
+            .tasks
+            .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
         let outcome = loop {
             // No branch loses anything if another one wins.
             tokio::select! {
@@ -176,11 +189,14 @@ impl Running {
                 failure = failed(&mut self.tenures) => break Err(failure),
             }
         };
+        // During a stop, systemd uses its timeout in place of the watchdog.
+        heartbeat.abort();
         self.stop(&mut signals, outcome).await
     }
 
     /// Reads the configuration again, and takes it if it is valid. Otherwise nothing changes.
     async fn reload(&mut self, forget_old_names: bool) -> Result<Reloaded, NotReloaded> {
+        self.systemd.reloading().await;
         let source = self.source.clone();
         let loaded = tokio::task::spawn_blocking(move || (source.load)(&source.path)).await;
         let outcome = match loaded {
@@ -199,9 +215,10 @@ impl Running {
         match &outcome {
             Ok(reloaded) => reload::log(reloaded),
             Err(why) => {
-                tracing::error!(file = %self.source.path.display(), %why, "the new configuration is refused: the earlier one stays in use");
+                tracing::error!(file = %self.source.path.display(), %why, "{}", record::NOT_RELOADED);
             }
         }
+        self.systemd.ready(&self.current_keeper.get()).await;
         outcome
     }
 
@@ -234,6 +251,7 @@ impl Running {
         self.certificates.abort();
         self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
         self.effective.store(Arc::new(Effective::of(&config)));
+        self.gates.store(Arc::new(self.listeners.gates().collect()));
         self.config = config;
         Ok(Reloaded {
             changed,
@@ -252,6 +270,7 @@ impl Running {
         self.ready.store(false, Ordering::SeqCst);
         self.probes.abort_all();
         self.listeners.drain();
+        self.systemd.stopping(drain_delay + shutdown_timeout).await;
         if outcome.is_ok() {
             tokio::select! {
                 () = tokio::time::sleep(drain_delay) => {}

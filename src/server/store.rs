@@ -14,8 +14,8 @@ use crate::ledger::etcd::{Agent, Event, Login, Settings, Tls};
 use crate::ledger::file::FileLedger;
 use crate::ledger::memory::MemoryLedger;
 use crate::ledger::{Found, Ledger, SettleAfter};
-use crate::observe::Metrics;
 use crate::observe::events::Role;
+use crate::observe::{Metrics, Progress, record};
 use crate::owner::{Marker, take_over};
 use crate::rules::{Kinds, Misfits};
 
@@ -62,10 +62,7 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
     };
     let hold = hold_of(found, settle_after);
     if !hold.is_zero() {
-        tracing::warn!(
-            ?hold,
-            "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect"
-        );
+        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
     }
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
     metrics
@@ -87,10 +84,13 @@ fn open_file(
     let metrics = Arc::clone(metrics);
     let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
     let (mut marks, mut misfits) = (Marks::default(), Misfits::default());
+    let progress = Progress::start("checking and reading the marks", None);
     let (ledger, found) = FileLedger::open(path, settle_after, on_commit, &mut |name, mark| {
+        progress.advance();
         misfits.look(kinds, name, mark.format);
         marks.load(name, mark.token)
     })?;
+    drop(progress);
     if let Some(complaint) = misfits.complaint() {
         // This run has sent nothing, so the store keeps the note of the earlier run.
         ledger.close(found.clean)?;
@@ -98,7 +98,7 @@ fn open_file(
     }
     let folder = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     if is_new {
-        tracing::warn!(folder = %folder.display(), "the store is new and empty: this is only safe if this backend was never fenced before");
+        tracing::warn!(folder = %folder.display(), "{}", record::NEW_STORE);
     } else {
         tracing::info!(folder = %folder.display(), "the marks were read from the store");
     }

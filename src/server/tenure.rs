@@ -16,7 +16,7 @@ use crate::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::ledger::etcd::{EtcdLedger, Event, OpenError};
 use crate::ledger::{Found, Ledger, Mark, SettleAfter};
 use crate::observe::events::Role;
-use crate::observe::{Metrics, Turn};
+use crate::observe::{Metrics, Turn, record};
 use crate::rules::Misfits;
 
 /// What a tenure needs, and what it changes.
@@ -49,15 +49,13 @@ impl Tenures {
                 }
                 Event::Lapsed => {
                     self.note(Turn::Lapsed, "it could not renew its lease in time");
-                    tracing::warn!(
-                        "this instance may no longer be the owner: all connections to the backends are reset"
-                    );
+                    tracing::warn!("{}", record::LAPSED);
                     self.current_keeper.get().lapse();
                     self.cores.tell(|| Message::Disown);
                 }
                 Event::Regained => {
                     self.note(Turn::Regained, "its lease was renewed after all");
-                    tracing::info!("this instance is still the owner, and goes on");
+                    tracing::info!("{}", record::REGAINED);
                 }
                 Event::Ended(why) => self.end(&why),
                 Event::Fatal(error) => return Failure::OpenEtcd(error),
@@ -90,13 +88,9 @@ impl Tenures {
         let hold = hold_of(found, self.settle_after.get());
         let keeper = Keeper::since(answered_at, marks, ledger, Arc::clone(&self.metrics), hold);
         if hold.is_zero() {
-            tracing::info!(fences = keeper.fences(), "this instance is the owner now");
+            tracing::info!(fences = keeper.fences(), "{}", record::ELECTED);
         } else {
-            tracing::warn!(
-                fences = keeper.fences(),
-                ?hold,
-                "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect"
-            );
+            tracing::warn!(fences = keeper.fences(), ?hold, "{}", record::ELECTED_AFTER_CRASH);
         }
         self.note(Turn::Elected, "it owns the store");
         self.forget_hold();
@@ -109,7 +103,7 @@ impl Tenures {
     }
 
     fn end(&mut self, why: &str) {
-        tracing::warn!(why, "this instance is no longer the owner: it is on standby");
+        tracing::warn!(why, "{}", record::STANDBY);
         self.note(Turn::Ended, why);
         self.forget_hold();
         self.current_keeper

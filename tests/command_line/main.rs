@@ -5,6 +5,7 @@ mod harness;
 
 mod admin;
 mod admin_events;
+mod admin_page;
 mod admin_tls;
 mod compose;
 mod config;
@@ -12,4 +13,6 @@ mod config_tcp;
 mod demo;
 mod documents;
 mod examples;
+mod history;
 mod schema;
+mod service;

@@ -13,9 +13,11 @@ use crate::ledger::etcd::{
     self, Agent, EtcdLedger, Event, NAME_BYTES_MAX, OpenError, Reader, Settings, View,
 };
 use crate::ledger::{Change, Contents, Ledger, SettleAfter, StoreError};
+use crate::observe::Progress;
 
 /// Reads everything at one revision. `None` if the prefix was never used.
 pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
+    let _progress = Progress::start("reading the marks from etcd", None);
     let reader = Reader::open(settings.clone())?;
     let View {
         owner,
@@ -112,6 +114,7 @@ fn wait_for_ownership(
     agent: &Agent,
     mut events: UnboundedReceiver<Event>,
 ) -> Result<(Arc<EtcdLedger>, Contents), Failed> {
+    let _progress = Progress::start("taking over the store in etcd", None);
     let event = async { tokio::time::timeout(ELECTION_TIMEOUT, events.recv()).await };
     let why = match crate::cli::runtime()?.block_on(event) {
         Ok(Some(Event::Elected {
@@ -148,6 +151,7 @@ fn write(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
     let is_raise = |change: &Change| matches!(change, Change::Raise { .. });
     let (raises, notes): (Vec<Change>, Vec<Change>) = changes.iter().cloned().partition(is_raise);
     let deadline = Instant::now() + RETRY_TIMEOUT;
+    let progress = Progress::start("saving the marks", Some(raises.len()));
     for part in raises.chunks(AT_ONCE) {
         while let Err(error) = submit(ledger, part) {
             if ledger.over().is_some() || Instant::now() > deadline {
@@ -155,6 +159,7 @@ fn write(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
             }
             std::thread::sleep(RETRY_PAUSE);
         }
+        progress.advance_by(part.len());
     }
     notes.chunks(AT_ONCE).try_for_each(|part| submit(ledger, part))
 }

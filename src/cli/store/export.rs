@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
 use crate::ledger::{Audit, AuditEntry, Contents, Found, Mark};
+use crate::observe::Progress;
 
 /// A complete export.
 #[derive(Debug)]
@@ -86,7 +87,8 @@ pub(super) fn write(out: &mut dyn Write, kind: &str, at_ms: u64, contents: &Cont
     });
     let marks_and_resets = marks.iter().map(Line::mark).chain(resets.iter().map(Line::reset));
     let mut sum = Context::new(&SHA256);
-    for line in std::iter::once(first).chain(marks_and_resets) {
+    let progress = Progress::start("writing the export", Some(marks.len() + resets.len()));
+    for line in std::iter::once(first).chain(marks_and_resets.inspect(|_| progress.advance())) {
         let text = line.text()?;
         sum.update(&text);
         out.write_all(&text)?;
@@ -144,7 +146,9 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
     let mut text = lines.next()?;
     let mut export = read_first(&text)?;
     let contents = &mut export.contents;
+    let progress = Progress::start("reading the export", None);
     loop {
+        progress.advance();
         sum.update(&text);
         text = lines.next()?;
         match parse(&text)? {

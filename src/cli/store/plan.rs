@@ -6,6 +6,7 @@ use super::marker_text;
 use crate::cli::failed::Failed;
 use crate::cli::text::plain;
 use crate::ledger::{AuditEntry, Change, Contents, Found, Mark};
+use crate::observe::Progress;
 
 /// The changes of an import, and what it leaves as it is.
 #[derive(Debug, Default)]
@@ -30,12 +31,14 @@ impl Plan {
     /// # Errors
     /// A resource has tokens of another kind in the store. They can't be compared with those of the export.
     pub(super) fn new(held: &Contents, offered: &Contents) -> Result<Plan, Failed> {
+        let progress = Progress::start("comparing the marks", Some(offered.marks.len()));
         check_formats(held, offered)?;
         let mut plan = Plan {
             marker: marker(held.found, offered.found),
             ..Plan::default()
         };
         for (name, mark) in &offered.marks {
+            progress.advance();
             plan.add_mark(name, *mark, held.marks.get(name));
         }
         plan.add_resets(&held.resets, &offered.resets);

@@ -11,6 +11,7 @@ use super::record::Head;
 use super::store::Store;
 use super::trouble::{OpenError, Trouble};
 use crate::ledger::{Change, Contents, Found, Mark};
+use crate::observe::Progress;
 
 /// A store that is open for one change.
 pub struct Offline {
@@ -58,7 +59,9 @@ impl Offline {
     /// [`OpenError`]: it is not known whether the changes are durable.
     pub fn change(self, changes: &[Change], marker: Found) -> Result<(), OpenError> {
         let Offline { folder, store, head } = self;
-        let result = match store.commit(&head.marked(marker), changes.iter()) {
+        let progress = Progress::start("saving the marks", Some(changes.len()));
+        let changes = changes.iter().inspect(|_| progress.advance());
+        let result = match store.commit(&head.marked(marker), changes) {
             Ok(_) => folder.stands(&store.disk()).and(store.close()),
             Err(unfinished) => {
                 store.abandon(&unfinished.trouble);
@@ -73,8 +76,10 @@ impl Offline {
 fn contents(
     open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble>,
 ) -> Result<(Contents, Store, Head), Trouble> {
+    let progress = Progress::start("checking and reading the marks", None);
     let mut marks = BTreeMap::new();
     let (store, head) = open(&mut |name, mark| {
+        progress.advance();
         marks.insert(name.to_owned(), mark);
     })?;
     let mut resets = store.audit_trail(usize::MAX)?;

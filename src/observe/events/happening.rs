@@ -230,6 +230,8 @@ pub struct Refusal<'a> {
     pub path: Option<&'a str>,
     /// The command's name, if the protocol has commands.
     pub command: Option<&'a str>,
+    /// For protocols without paths: a command's first key, or a login's database and user.
+    pub subject: Option<&'a str>,
     /// The id of the answer, if it has one.
     pub request_id: Option<&'a str>,
     /// The reason in words.
@@ -255,6 +257,7 @@ impl<'a> Refusal<'a> {
             method: None,
             path: None,
             command: None,
+            subject: None,
             request_id: None,
             detail: "",
         }
@@ -262,7 +265,7 @@ impl<'a> Refusal<'a> {
 }
 
 impl Refused {
-    pub(super) fn of(refusal: Refusal<'_>) -> Refused {
+    pub(in crate::observe) fn of(refusal: Refusal<'_>) -> Refused {
         Refused {
             listener: Text::of(refusal.listener),
             rule: refusal.rule.map(Text::of),

@@ -13,11 +13,12 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::base::json::escape;
+use crate::observe::record;
 
 /// The longest line, its end included.
 pub const LINE_BYTES_MAX: usize = 8 * 1024;
 /// The longest value before it is escaped.
-const VALUE_BYTES_MAX: usize = 1024;
+pub const VALUE_BYTES_MAX: usize = 1024;
 /// The room for the end of a line, with the note about fields that are left out.
 const END_BYTES: usize = 32;
 
@@ -33,8 +34,7 @@ pub enum Style {
 impl Style {
     /// The line that reports how many others are missing.
     pub fn dropped_lines(self, lines: u64) -> String {
-        let what = "log lines are missing: the log could not be written fast enough, or not at all";
-        self.warning(what, "lines", Value::Plain(&lines))
+        self.warning(record::DROPPED, "lines", Value::Plain(&lines))
     }
 
     /// The line that reports why the log goes on in a file that was moved away.

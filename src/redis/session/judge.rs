@@ -83,7 +83,10 @@ impl<'a> Session<'a> {
             self.note_observed(name);
         }
         let (flight, resources) = compared.map_err(|not_sent| match not_sent {
-            NotSent::Refused(error) => error.for_command(name).into(),
+            NotSent::Refused(error) => {
+                let key = keys.of(words, write).next().map(|key| key.name);
+                error.for_command(name).for_key(key).into()
+            }
             not_sent => not_sent,
         })?;
         let may_block =

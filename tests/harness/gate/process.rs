@@ -314,6 +314,8 @@ impl Gate {
         loop {
             let run = self.run.as_mut().expect("the gate does not run");
             if let Some(status) = run.child.try_wait().unwrap() {
+                // No line has this text, so this waits until the whole log was read.
+                run.log.wait_for("\0", PATIENCE);
                 return status;
             }
             assert!(Instant::now() < end, "the gate did not exit: {}", self.log());

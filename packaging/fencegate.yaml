@@ -1,0 +1,17 @@
+# Change the listener to fit your store. Then: systemctl enable --now fencegate
+#
+# `fencegate schema --as reference` explains all keys. Examples are in /usr/share/doc/fencegate/config.
+version: 1
+store: { kind: file, path: /var/lib/fencegate/marks }
+log: { file: /var/log/fencegate/fencegate.log }
+
+listeners:
+  - name: files
+    bind: "127.0.0.1:8080"
+    upstream:
+      url: "http://127.0.0.1:9000"
+    rules:
+      - name: share
+        match: { path: "/{share}/{*rest}" }
+        resource: "share/{share}"
+        token: { header: Fencing-Token }

@@ -1,0 +1,103 @@
+# Alert rules for Prometheus. Scrape all gates that share their marks in one job, whose name starts with `fencegate`.
+groups:
+  - name: fencegate
+    rules:
+      - alert: FencegateDown
+        expr: up{job=~"fencegate.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus can't reach {{ $labels.instance }}."
+          description: "Look at `systemctl status fencegate` and at the log."
+
+      - alert: FencegateNoOwner
+        expr: max by (job) (fencegate_owner) == 0 or max by (job) (up{job=~"fencegate.*"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No instance of {{ $labels.job }} takes writes."
+          description: "Check that a gate runs, and that it reaches etcd. /readyz says why it stands by."
+
+      - alert: FencegateOwnershipUnstable
+        expr: increase(fencegate_ownership_changes_total{event="lapsed"}[15m]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} often fails to renew its lease."
+          description: "Look at the latency of etcd, and at pauses of this machine."
+
+      - alert: FencegateStaleHolder
+        expr: increase(fencegate_requests_total{mode="enforce",decision="stale"}[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "An old holder was refused by the rule {{ $labels.rule }}."
+          description: "The log names the client and the resource. Find out why the client went on without its lock."
+
+      - alert: FencegateUnavailable
+        expr: rate(fencegate_requests_total{decision="unavailable"}[2m]) > 0 and on (job, instance) fencegate_owner == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Requests to {{ $labels.listener }} keep getting 503."
+          description: "Older writes don't settle, marks can't be saved, or the gate is overloaded. The log has the reason."
+
+      - alert: FencegateWritesInDoubt
+        expr: fencegate_in_doubt_writes > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps losing answers of the store."
+          description: "New holders have to wait. Look at the store and at the network."
+
+      - alert: FencegateSlowCommits
+        expr: rate(fencegate_store_commit_seconds_sum[5m]) / rate(fencegate_store_commit_seconds_count[5m]) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} saves marks slowly."
+          description: "New holders have to wait. Look at the disk of the marks, or at etcd."
+
+      - alert: FencegateLockServiceDown
+        expr: fencegate_lock_service_up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can't ask the lock service {{ $labels.service }}."
+          description: "New tokens can't be confirmed. The log has the error."
+
+      - alert: FencegateReloadRefused
+        expr: fencegate_config_last_reload_successful == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} still uses its old configuration."
+          description: "`fencegate reload` says what is wrong with the new one."
+
+      - alert: FencegateCredentialsRefused
+        expr: fencegate_credentials_last_reload_successful == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} still uses the old credentials of the store."
+          description: "The log says what is wrong with the new files."
+
+      - alert: FencegateCertificateRefused
+        expr: fencegate_tls_last_reload_successful == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} still uses old TLS files."
+          description: "The log says what is wrong with the new files."
+
+      - alert: FencegateCertificateExpires
+        expr: fencegate_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within a week."
+          description: "Replace its files. The gate reads them without a restart."
+
+      - alert: FencegateLogLinesDropped
+        expr: increase(fencegate_log_lines_dropped_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The log of {{ $labels.instance }} has a gap."
+          description: "Look at the disk of the log, or at the program that reads it."

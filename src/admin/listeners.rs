@@ -1,0 +1,101 @@
+//! Answers questions about the listeners: how often their rules match, what they would do with a request, and
+//! whether their backends are there. It changes no mark and sends no write.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio::task::JoinSet;
+
+use super::problem::Problem;
+use super::{Admin, blocking, body};
+use crate::config::Listener;
+use crate::gate::{AnyGate, Asked};
+
+/// The listeners in use with their gates, in the order of the configuration.
+pub type Gates = Vec<(Arc<Listener>, Arc<dyn AnyGate>)>;
+
+/// `GET /api/v1/rules`. The requests that no rule matches have an entry without a name.
+pub(super) async fn rules(State(admin): State<Admin>) -> Json<Value> {
+    let mut rules = Vec::new();
+    for (listener, gate) in admin.gates.load().iter() {
+        for (rule, counters) in gate.rule_counters() {
+            let decisions: Map<String, Value> = counters
+                .counts()
+                .map(|(name, count)| (name.to_owned(), count.into()))
+                .collect();
+            rules.push(json!({
+                "listener": &*listener.name,
+                "name": rule.map(|rule| &*rule.name),
+                "mode": rule.map(|rule| rule.mode.as_str()),
+                "hits": decisions.values().filter_map(Value::as_u64).sum::<u64>(),
+                "decisions": decisions,
+                "unfenced_writes": counters.unfenced_writes(),
+            }));
+        }
+    }
+    Json(json!({ "rules": rules }))
+}
+
+/// The arguments of `fencegate explain`.
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+struct Question {
+    listener: String,
+    #[serde(default)]
+    words: Vec<String>,
+    #[serde(default)]
+    headers: Vec<String>,
+    resource: Option<String>,
+    token: Option<String>,
+    from: Option<IpAddr>,
+}
+
+/// `POST /api/v1/explain`: as `fencegate explain`, with the configuration in use.
+pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Result<Json<Value>, Problem> {
+    let question: Question = body::read(request).await?;
+    let gates = admin.gates.load_full();
+    let found = gates
+        .iter()
+        .find(|(listener, _)| *listener.name == *question.listener);
+    let Some((_, gate)) = found.cloned() else {
+        return Err(Problem::bad(format!(
+            "no listener is named {:?}",
+            question.listener
+        )));
+    };
+    let asked = Asked {
+        words: question.words,
+        fields: question.headers,
+        resource: question.resource,
+        token: question.token,
+        from: question.from.unwrap_or(Ipv4Addr::LOCALHOST.into()),
+    };
+    let text = blocking(move || gate.explain(&asked))
+        .await?
+        .map_err(Problem::bad)?;
+    let findings = text.lines().filter_map(|line| line.split_once(' '));
+    let findings: Vec<Value> = findings
+        .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))
+        .collect();
+    Ok(Json(json!({ "findings": findings })))
+}
+
+/// `POST /api/v1/upstreams/check`: tests all backends as the start does. It is a POST, so that a page of
+/// another site can't make the gate open connections.
+pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
+    let mut probes = JoinSet::new();
+    for (index, (listener, gate)) in admin.gates.load_full().iter().cloned().enumerate() {
+        probes.spawn(async move {
+            let trouble = gate.probe().await.err().map(|amiss| amiss.to_string());
+            (index, json!({ "listener": &*listener.name, "trouble": trouble }))
+        });
+    }
+    let mut found = probes.join_all().await;
+    found.sort_unstable_by_key(|(index, _)| *index);
+    let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect();
+    Json(json!({ "upstreams": upstreams }))
+}

@@ -1,0 +1,48 @@
+// For each reason of a refusal: a title, then what the operator can do. docs/troubleshooting.md says more.
+
+const MAY_HAVE_HAPPENED = "The write may have taken effect. Read the data before the client writes again.";
+
+const ADVICE = {
+  "stale-token": [
+    "A newer holder has taken over",
+    "Most likely the job lost its lock, for example during a pause. Start the job again, so that it takes the lock and gets a new token. Leave the mark as it is.",
+    "If the job still holds its lock, check that it sends the lock's number, and that both clients use the same lock.",
+    "Lower the mark only if the lock service never gave out the highest token, or has started its numbers again.",
+  ],
+  "missing-token": ["The client sent no token", "Make the client send its token with every write, or run it under “fencegate hold”."],
+  "malformed-token": ["The token can't be read", "Make the client send exactly one token, in the format of the rule."],
+  "ambiguous-path": ["The path has two meanings", "Make the client send the plain path, without parts such as “..” or “//”."],
+  "method-override": ["A header changes the method", "Make the client send the real method, without X-HTTP-Method-Override."],
+  "bad-request": ["The request can't be read", "Check that the client speaks this listener's protocol, and sends its request in time."],
+  "step-too-large": [
+    "The token is far above the mark",
+    "Find out where the token comes from. The mark hasn't changed.",
+    "If the token is right, open the resource and raise its mark.",
+  ],
+  "unknown-token": [
+    "The lock's holder has another token",
+    "Check that the client holds the lock and doesn't only wait for it, and that it sends the lock's number.",
+  ],
+  "unmatched-write": ["No rule matches this write", "Correct the client's request, or add a rule for it and reload the configuration."],
+  "not-allowed": ["This request is not allowed", "Check the rule's “action” and “allow”, and the client's address and credentials."],
+  "upgrade-refused": ["An upgraded connection can't be fenced", "Make the client send the request without an Upgrade header."],
+  draining: [
+    "Older writes have not settled yet",
+    "Let the client try again. The resource shows its writes in flight and in doubt.",
+    "If this happens often, look for slow requests and lost connections at the upstream.",
+  ],
+  "store-unavailable": [
+    "The new token can't be saved or confirmed",
+    "Look at System. Free space on the disk, or repair etcd or the lock service. Then let the client try again.",
+  ],
+  "not-owner": ["This instance was not the active one", "Send clients to the instance whose /readyz answers 200. System names it."],
+  overloaded: ["Too many requests at once", "Let the client try again. If this happens often, increase max_waiting or max_connections."],
+  "upstream-unreachable": ["The upstream can't be reached", "Nothing was sent. Check the upstream under System, then let the client try again."],
+  "upstream-failed": ["The upstream's answer was lost", MAY_HAVE_HAPPENED],
+  "upstream-timeout": ["The upstream didn't answer in time", MAY_HAVE_HAPPENED],
+};
+
+export function advice(reason) {
+  const [title, ...steps] = ADVICE[reason] ?? [reason, "Look for this reason in the log."];
+  return { title, steps };
+}

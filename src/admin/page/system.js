@@ -1,0 +1,112 @@
+// The screen "System": instances, store, upstreams and lock services. Also the alerts above all screens.
+
+import { get, post } from "./api.js";
+import { el } from "./dom.js";
+import {
+  ago, badge, button, code, counted, duration, empty, facts, fenceLink, hint, link, notice, number, requestRefresh,
+  section, small, table, time,
+} from "./parts.js";
+
+const RESETS_MAX = 10;
+
+export function systemScreen() {
+  // A check connects to each upstream, so a refresh doesn't repeat it.
+  let checked = null;
+  const check = async () => {
+    checked = await post("upstreams/check").catch((error) => ({ error }));
+    requestRefresh();
+  };
+  check();
+  return {
+    title: "System",
+    tab: "system",
+    controls: hint("This instance, and the services that it needs."),
+    async load({ status, config }) {
+      if (checked) checked.at ??= status.now;
+      const isReadable = status.role === "active" && status.store === "ok";
+      const resets = isReadable && (await get("audit", { limit: RESETS_MAX }).then(resetTable, failure));
+      return [
+        el("div", { class: "columns" },
+          section("Instances", card(instances(status, config))),
+          section("Store of the marks", card(store(status, config.store)))),
+        section("Upstreams", upstreams(config.listeners, checked), checked?.error && failure(checked.error),
+          hint(button("Check again", check), checked?.at && [" Checked at ", time(checked.at), "."])),
+        section("Lock services", lockServices(config.locks ?? [], status.locks)),
+        resets && section("Latest resets by operators", resets),
+      ];
+    },
+  };
+}
+
+/** The texts have no running numbers, because a screen reader reads each change aloud. */
+export function alerts(status) {
+  const alert = (tone, ...text) => notice(tone, text, " ", link("system", {}, "Details"));
+  return [
+    status.role === "standby" &&
+      alert("warn", "This instance stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
+    status.role === "active" && !status.ready && alert("warn", "This instance is starting or stopping."),
+    status.store !== "ok" && alert("bad", `The store of the marks is ${status.store}. New holders can't begin.`),
+    status.crash_wait_ms > 0 && alert("warn", "The last stop wasn't clean. New holders wait until old writes have settled."),
+    !status.last_reload_successful && alert("warn", "The last reload was refused. The earlier configuration is in use."),
+    status.locks.map(({ name, trouble }) => trouble && alert("warn", "The lock service ", code(name), " can't be asked.")),
+  ];
+}
+
+const card = (pairs) => el("div", { class: "card" }, facts(pairs));
+const failure = (error) => notice("warn", error.message);
+
+function instances(status, config) {
+  const isShared = config.store.kind === "etcd";
+  return [
+    ["This instance", [badge(status.ready ? "good" : "warn", status.role), " ", code(location.host)]],
+    isShared ? ["Active instance", code(status.owner ?? "not known")] : ["Others", "None: the store is not shared"],
+    ["Started", [time(status.started_at), ` (${ago(status.started_at)})`]],
+    ["Version", status.version],
+    ["Last reload", !status.last_reload_successful && ["Refused. The log and ", code("fencegate check"), " say why."]],
+    ["Log", status.log_lines_dropped > 0 && `${counted(status.log_lines_dropped, "line")} couldn't be written`],
+  ];
+}
+
+function store(status, { kind, path, endpoints, prefix }) {
+  const place = path ?? (endpoints && `${[endpoints].flat().join(", ")} ${prefix}`);
+  const trouble = status.store_trouble ?? (status.store === "failing" && "Check the disk's free space, and the log.");
+  return [
+    ["State", [badge(status.store === "ok" ? "good" : "bad", status.store), trouble && small(trouble)]],
+    ["Kind", kind === "memory" ? "memory: the marks are lost when the gate stops" : kind],
+    ["Place", place && code(place)],
+    ["Resources", status.role === "active" ? number(status.fences) : "not known here"],
+    ["Wait after a crash", status.crash_wait_ms > 0 && `${duration(status.crash_wait_ms)} left`],
+  ];
+}
+
+function upstreams(listeners, checked) {
+  return table("Upstreams", listeners, (one) => one.name, [
+    ["Listener", (one) => [one.name, small(`${one.protocol} at ${one.bind}`)]],
+    ["Upstream", ({ upstream }) => [code(upstream.url), small(`settle_after ${upstream.settle_after}`)]],
+    ["State", (one) => health(checked?.upstreams?.find(({ listener }) => listener === one.name))],
+  ]);
+}
+
+function lockServices(services, asked) {
+  if (services.length === 0) return empty("The configuration names no lock service. The gate works without one.");
+  return table("Lock services", services, (one) => one.name, [
+    ["Service", (one) => one.name],
+    ["Lock", (one) => [code(one.lock), small("guards ", code(one.resource))]],
+    ["Used to", (one) => ["watch", "confirm"].filter((use) => one[use]).join(" and ")],
+    ["State", (one) => health(asked.find(({ name }) => name === one.name))],
+  ]);
+}
+
+function health(found) {
+  if (!found) return badge("plain", "not asked yet");
+  return found.trouble ? [badge("bad", "failing"), small(found.trouble)] : badge("good", "reachable");
+}
+
+function resetTable({ audit }) {
+  return audit.length > 0 && table("Resets", audit, (one) => one.sequence, [
+    ["When", (one) => time(one.at)],
+    ["Resource", (one) => fenceLink(one.resource)],
+    ["Mark", (one) => ["from ", code(one.from ?? "none"), " to ", code(one.to)]],
+    ["Reason", (one) => [one.reason, small("by ", code(one.by))]],
+  ]);
+}

@@ -1,0 +1,174 @@
+//! `fencegate fences history`: tells from log files who had a resource, and when. It needs no running gate.
+
+mod event;
+mod line;
+mod timeline;
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use chrono::{DateTime, Local, NaiveDateTime};
+use flate2::bufread::MultiGzDecoder;
+use serde_json::{Value, json};
+
+use self::event::{Event, Kind};
+use self::line::{Line, Time, Unread, shown};
+use self::timeline::Timeline;
+use crate::cli::failed::{Failed, print};
+use crate::cli::text::{plain, table};
+use crate::observe::Progress;
+use crate::observe::log::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// The arguments of `fencegate fences history`.
+#[derive(clap::Args)]
+pub(super) struct Arguments {
+    /// The resource.
+    resource: String,
+    /// The log files of all instances, in any order: text or JSON, plain or gzip. `-` is standard input.
+    #[arg(long, value_name = "FILE", required = true, num_args = 1..)]
+    log: Vec<PathBuf>,
+    /// Say who had the resource at this time: '2026-03-17 14:00' in local time, or 2026-03-17T14:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    at: Option<Time>,
+}
+
+/// Prints the history, or the part around one time.
+pub(super) fn run(arguments: &Arguments, as_json: bool) -> Result<(), Failed> {
+    let Arguments { resource, log, at } = arguments;
+    if resource.len() >= VALUE_BYTES_MAX {
+        return Err(Failed::wrong(format!(
+            "the log cuts names at {VALUE_BYTES_MAX} bytes, so it can't tell this resource from others"
+        )));
+    }
+    let logs = log.iter().map(|path| LogFile::read(path, resource));
+    let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
+    logs.sort_by_key(|log| log.span);
+    let end = logs.iter().filter_map(|log| log.span).map(|(_, to)| to).max();
+    let end = end.ok_or_else(|| Failed::now("the log is empty; name its rotated files too"))?;
+    let files: Vec<Value> = logs.iter().map(LogFile::json).collect();
+    let timeline = Timeline::new(logs.into_iter().flat_map(|log| log.events).collect(), end);
+    let events: Vec<Value> = timeline.around(*at).iter().map(Event::json).collect();
+    let answer = timeline.answer(at.unwrap_or(end));
+    if as_json {
+        return print(
+            &json!({ "resource": resource, "files": files, "events": events, "answer": answer }).to_string(),
+        );
+    }
+    print(&format!(
+        "{}\n\n{}\n\n{} at {}: {}",
+        table(&["file", "from", "to", "skipped_lines"], &files),
+        table(&["time", "event", "token", "by", "detail"], &events),
+        plain(resource),
+        answer.at,
+        plain(&answer.text)
+    ))
+}
+
+/// What one file says about the resource.
+#[derive(Default)]
+struct LogFile {
+    name: String,
+    events: Vec<Event>,
+    /// The earliest and the latest time of all its lines.
+    span: Option<(Time, Time)>,
+    /// Lines that are damaged, or that fencegate did not write.
+    skipped: u64,
+}
+
+impl LogFile {
+    fn read(path: &Path, resource: &str) -> Result<LogFile, Failed> {
+        let name = path.display();
+        let mut log = LogFile {
+            name: name.to_string(),
+            ..LogFile::default()
+        };
+        match (log.read_lines(path, resource), log.span) {
+            (Err(error), None) => return Err(Failed::now(format!("{name} can't be read: {error}"))),
+            (Err(error), Some(_)) => log.gap(format!("the rest of {name} can't be read: {error}")),
+            (Ok(()), None) if log.skipped > 0 => {
+                return Err(Failed::now(format!(
+                    "{name} has no line of fencegate's log; unpack other formats than gzip first, and read a journal with `journalctl -o cat`"
+                )));
+            }
+            (Ok(()), _) => {}
+        }
+        Ok(log)
+    }
+
+    fn read_lines(&mut self, path: &Path, resource: &str) -> io::Result<()> {
+        let progress = Progress::start("reading log lines", None);
+        let (mut input, mut bytes) = (open(path)?, Vec::new());
+        let mut number = 0;
+        while input
+            .by_ref()
+            .take(2 * LINE_BYTES_MAX as u64)
+            .read_until(b'\n', &mut bytes)?
+            > 0
+        {
+            // The rest of a line that is too long must not count as a new line.
+            if !bytes.ends_with(b"\n") {
+                input.skip_until(b'\n')?;
+            }
+            number += 1;
+            self.add(&String::from_utf8_lossy(&bytes), number, resource);
+            progress.advance();
+            bytes.clear();
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, text: &str, number: u64, resource: &str) {
+        let event = Line::parse(text).and_then(|line| {
+            let (from, to) = self.span.unwrap_or((line.time, line.time));
+            self.span = Some((from.min(line.time), to.max(line.time)));
+            Event::of(&line, resource)
+        });
+        self.skipped += u64::from(event.is_err());
+        match event {
+            Ok(event) => self.events.extend(event),
+            Err(Unread::Foreign) => {}
+            Err(Unread::Damaged) => self.gap(format!("{}:{number} is damaged", self.name)),
+            Err(Unread::Suppressed) => self.gap("the journal has dropped lines".to_owned()),
+        }
+    }
+
+    /// Notes a gap after the lines that were read so far.
+    fn gap(&mut self, why: String) {
+        self.events
+            .extend(self.span.map(|(_, to)| Event::new(to, Kind::Gap, why)));
+    }
+
+    fn json(&self) -> Value {
+        let (from, to) = self.span.unzip();
+        json!({ "file": self.name, "from": from.map(shown), "to": to.map(shown), "skipped_lines": self.skipped })
+    }
+}
+
+fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    let mut input: Box<dyn BufRead> = if path == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(BufReader::new(File::open(path)?))
+    };
+    if input.fill_buf()?.starts_with(&GZIP_MAGIC) {
+        input = Box::new(BufReader::new(MultiGzDecoder::new(input)));
+    }
+    Ok(input)
+}
+
+fn time(text: &str) -> Result<Time, &'static str> {
+    let text = text.replacen('T', " ", 1);
+    for format in ["%F %T%.f", "%F %R"] {
+        if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
+            return Ok(time.to_utc());
+        }
+        if let Ok(time) = NaiveDateTime::parse_from_str(&text, format) {
+            let time = time.and_local_timezone(Local).single().map(|time| time.to_utc());
+            return time.ok_or("the clocks were changed at this local time; add an offset such as +01:00");
+        }
+    }
+    Err("write '2026-03-17 14:00' for local time, or 2026-03-17T14:00:00Z")
+}
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

@@ -1,0 +1,128 @@
+//! What a line of the log means for one resource.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::line::{Line, Time, Unread, shown};
+use crate::observe::record;
+
+/// One row of a history. Events are sorted by their time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Event {
+    pub(super) time: Time,
+    pub(super) kind: Kind,
+    pub(super) token: Option<String>,
+    /// The mark before a raise or a reset.
+    pub(super) before: Option<String>,
+    pub(super) by: Option<String>,
+    detail: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    Raised,
+    Reset,
+    Refused,
+    WouldRefuse,
+    AnswerLost,
+    /// A start, a stop, a reload or a change of ownership.
+    Gate,
+    /// The mark may have changed without a line in the log.
+    Gap,
+}
+
+impl Event {
+    pub(super) fn new(time: Time, kind: Kind, detail: String) -> Event {
+        Event {
+            time,
+            kind,
+            token: None,
+            before: None,
+            by: None,
+            detail,
+        }
+    }
+
+    /// `None` if the line says nothing about this resource.
+    pub(super) fn of(line: &Line, resource: &str) -> Result<Option<Event>, Unread> {
+        let (kind, required) = match line.message.as_str() {
+            // These are the last fields. A line that ends before them may have half a token.
+            record::RAISED | record::SHUT_OUT => (Kind::Raised, "drained_ms"),
+            record::RESET => (Kind::Reset, "peer"),
+            record::REFUSED | record::REFUSED_AGAIN => (Kind::Refused, "listener"),
+            record::OBSERVED | record::OBSERVED_AGAIN => (Kind::WouldRefuse, "listener"),
+            record::ANSWER_LOST => (Kind::AnswerLost, "listener"),
+            _ => return Ok(Event::of_gate(line)),
+        };
+        line.get(required).ok_or(Unread::Damaged)?;
+        let note = match line.get("resource") {
+            Some(name) if name == resource => "",
+            None if line.get("other_resources").or(line.get("cut")).is_some() => {
+                " (maybe for other resources)"
+            }
+            Some(_) | None => return Ok(None),
+        };
+        let either = |one: &str, other: &str| {
+            let value = line.get(one).or(line.get(other));
+            value.filter(|value| !value.is_empty()).map(str::to_owned)
+        };
+        Ok(Some(Event {
+            token: either("token", "to"),
+            before: either("before", "from"),
+            by: either("client", "peer"),
+            ..Event::new(line.time, kind, with_details("", line) + note)
+        }))
+    }
+
+    fn of_gate(line: &Line) -> Option<Event> {
+        let (kind, text) = match line.message.as_str() {
+            record::READY => (Kind::Gate, "started"),
+            record::RELOADED => (Kind::Gate, "reloaded"),
+            record::NOT_RELOADED => (Kind::Gate, "a reload was refused"),
+            record::ELECTED | record::REGAINED => (Kind::Gate, "an instance is the owner now"),
+            record::LAPSED | record::STANDBY => (Kind::Gate, "an instance is no longer the owner"),
+            record::STOPPED => (Kind::Gate, record::STOPPED),
+            record::STARTED_AFTER_CRASH | record::ELECTED_AFTER_CRASH => (
+                Kind::Gap,
+                "a gate took over after an unclean stop: the last lines before it may be lost",
+            ),
+            record::NEW_STORE => (Kind::Gap, "the store is new: it has no earlier marks"),
+            record::DROPPED => (Kind::Gap, "the gate has dropped lines"),
+            record::QUIET => (Kind::Gap, "log.level hides raises and refusals from here on"),
+            _ => return None,
+        };
+        Some(Event::new(line.time, kind, with_details(text, line)))
+    }
+
+    pub(super) fn changes_mark(&self) -> bool {
+        matches!(self.kind, Kind::Raised | Kind::Reset)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let Event {
+            time,
+            kind,
+            token,
+            before,
+            by,
+            detail,
+        } = self;
+        json!({ "time": shown(*time), "event": kind, "token": token, "before": before, "by": by, "detail": detail })
+    }
+}
+
+/// The text, and then the fields that have no column of their own.
+fn with_details(text: &str, line: &Line) -> String {
+    let names = "before from drained_ms reason times seconds highest method path command role keys lines";
+    let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '=');
+    let mut text = text.to_owned();
+    for name in names.split(' ') {
+        match line.get(name) {
+            None | Some("") => {}
+            Some(value) if value.chars().all(is_plain) => text += &format!(" {name}={value}"),
+            Some(value) => text += &format!(" {name}={value:?}"),
+        }
+    }
+    text.trim_start().to_owned()
+}

@@ -1,0 +1,142 @@
+//! Reads one line of the log, in text or JSON.
+//!
+//! Values hold text of clients, which can look like fields or like whole lines. So nothing here searches in a
+//! line: it is read from its first character, and only known prefixes are skipped.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use chrono::{DateTime, SecondsFormat, Utc};
+use regex::Regex;
+use serde_json::Value;
+
+pub(super) type Time = DateTime<Utc>;
+
+/// A line that fencegate wrote.
+pub(super) struct Line {
+    pub(super) time: Time,
+    pub(super) message: String,
+    /// `None` if they can't be read.
+    pub(super) fields: Option<BTreeMap<String, String>>,
+}
+
+/// Why a line isn't used.
+pub(super) enum Unread {
+    /// Another program wrote it.
+    Foreign,
+    /// A part of it is missing.
+    Damaged,
+    /// The journal wrote it in place of lines of fencegate.
+    Suppressed,
+}
+
+impl Line {
+    pub(super) fn parse(text: &str) -> Result<Line, Unread> {
+        // After a loss of power, a file can have zeros in place of its last lines.
+        let text = text.trim_start_matches('\0').trim_end();
+        let own = &text[PREFIX.find(text).map_or(0, |prefix| prefix.end())..];
+        if own.starts_with("{\"timestamp\":") {
+            return from_json(own).ok_or(Unread::Damaged);
+        }
+        from_text(own).ok_or_else(|| match SUPPRESSED.is_match(text) {
+            true => Unread::Suppressed,
+            false => Unread::Foreign,
+        })
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.fields.as_ref()?.get(name).map(String::as_str)
+    }
+}
+
+/// A time as the log has it, so that a person can search for it.
+pub(super) fn shown(time: Time) -> String {
+    time.to_rfc3339_opts(SecondsFormat::Micros, true)
+}
+
+fn from_json(text: &str) -> Option<Line> {
+    let members: BTreeMap<String, Value> = serde_json::from_str(text).ok()?;
+    let texts = members.into_iter().map(|(name, value)| match value {
+        Value::String(text) => (name, text),
+        other => (name, other.to_string()),
+    });
+    let mut fields: BTreeMap<String, String> = texts.collect();
+    Some(Line {
+        time: fields.remove("timestamp")?.parse().ok()?,
+        message: fields.remove("message").unwrap_or_default(),
+        fields: Some(fields),
+    })
+}
+
+fn from_text(text: &str) -> Option<Line> {
+    let (time, rest) = text.split_once(' ')?;
+    let (level, rest) = rest.trim_start().split_once(' ')?;
+    if !["ERROR", "WARN", "INFO", "DEBUG", "TRACE"].contains(&level) {
+        return None;
+    }
+    let first_field = rest.split_once('=').and_then(|(before, _)| before.rfind(' '));
+    let (message, rest) = rest.split_at(first_field.unwrap_or(rest.len()));
+    Some(Line {
+        time: time.parse().ok()?,
+        message: message.to_owned(),
+        fields: fields(rest),
+    })
+}
+
+/// Reads ` name=value name="a value"`.
+fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
+    let mut fields = BTreeMap::new();
+    while !rest.is_empty() {
+        let (name, text) = rest.strip_prefix(' ')?.split_once('=')?;
+        let (value, after) = match text.strip_prefix('"') {
+            Some(quoted) => unquote(quoted)?,
+            None => {
+                let (word, after) = text.split_at(text.find(' ').unwrap_or(text.len()));
+                (word.to_owned(), after)
+            }
+        };
+        if name.contains(' ') || fields.insert(name.to_owned(), value).is_some() {
+            return None;
+        }
+        rest = after;
+    }
+    Some(fields)
+}
+
+/// Undoes the escapes of `{:?}` up to the closing quote. Also returns the text after it.
+fn unquote(text: &str) -> Option<(String, &str)> {
+    let (mut value, mut chars) = (String::new(), text.chars());
+    loop {
+        let next = match chars.next()? {
+            '"' => return Some((value, chars.as_str())),
+            '\\' => match chars.next()? {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                '0' => '\0',
+                'u' => {
+                    let (digits, after) = chars.as_str().strip_prefix('{')?.split_once('}')?;
+                    chars = after.chars();
+                    char::from_u32(u32::from_str_radix(digits, 16).ok()?)?
+                }
+                other => other,
+            },
+            other => other,
+        };
+        value.push(next);
+    }
+}
+
+/// The time and the host, as syslog and the `short` formats of journalctl write them.
+const JOURNAL: &str = r"(\w+ +\d+ [\d:.]+|\d[\dTZ:.+-]+|\w+ [\d-]+ [\d:]+ [\w+-]+|\[ *[\d.]+\]) ([\w.-]+ )?";
+
+/// What the journal, `docker compose logs` and the log files of Kubernetes put before a line.
+static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = format!(r"^({JOURNAL}fencegate\[\d+\]: |[\w.-]+ +\| |\d[\dTZ:.+-]+ stderr F )");
+    Regex::new(&pattern).expect("the pattern is valid")
+});
+
+static SUPPRESSED: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = format!(r"^({JOURNAL}systemd-journald\[\d+\]: )?Suppressed \d+ messages from fencegate");
+    Regex::new(&pattern).expect("the pattern is valid")
+});

@@ -1,0 +1,106 @@
+//! The events of one resource in their order, and who had it at a given time.
+//!
+//! Each change of a mark names the mark before it. So a missing change is noticed at the next one, whatever
+//! has lost it.
+
+use serde::Serialize;
+
+use super::event::{Event, Kind};
+use super::line::{Time, shown};
+
+pub(super) struct Timeline {
+    events: Vec<Event>,
+    /// The time of the log's last line.
+    end: Time,
+}
+
+/// Who had the resource at one time.
+#[derive(Serialize)]
+pub(super) struct Answer {
+    pub(super) at: String,
+    token: Option<String>,
+    by: Option<String>,
+    since: Option<String>,
+    certainty: &'static str,
+    pub(super) text: String,
+}
+
+impl Timeline {
+    pub(super) fn new(mut found: Vec<Event>, end: Time) -> Timeline {
+        found.sort();
+        // Two files can have the same lines.
+        found.dedup();
+        let (mut events, mut mark) = (Vec::new(), None);
+        for event in found {
+            if event.changes_mark() {
+                if event.before != mark {
+                    let before = event.before.as_deref().unwrap_or("none");
+                    let why = format!("the mark was {before} by now, but these files don't have that change");
+                    events.push(Event::new(event.time, Kind::Gap, why));
+                }
+                mark.clone_from(&event.token);
+            }
+            events.push(event);
+        }
+        Timeline { events, end }
+    }
+
+    /// The events from the last change of the mark before `at` to the next one; without `at`, all events.
+    pub(super) fn around(&self, at: Option<Time>) -> &[Event] {
+        let Some(at) = at else { return &self.events };
+        let last = self
+            .events
+            .iter()
+            .rposition(|event| event.changes_mark() && event.time <= at);
+        let next = self
+            .events
+            .iter()
+            .position(|event| event.changes_mark() && event.time > at);
+        &self.events[last.unwrap_or(0)..next.map_or(self.events.len(), |next| next + 1)]
+    }
+
+    pub(super) fn answer(&self, at: Time) -> Answer {
+        let events = self.around(Some(at));
+        let last = events
+            .first()
+            .filter(|event| event.changes_mark() && event.time <= at);
+        let next = events
+            .last()
+            .filter(|event| event.changes_mark() && event.time > at);
+        let has_gap = events.iter().any(|event| event.kind == Kind::Gap);
+        let (certainty, why) = match (last, next) {
+            (None, _) => (
+                "unknown",
+                "Check the name, and add older files and those of other instances.",
+            ),
+            (Some(last), Some(next)) if next.before == last.token => {
+                ("confirmed", "The next change of the mark confirms this.")
+            }
+            _ if has_gap => ("uncertain", "This is uncertain: the log has a gap after that."),
+            _ if at > self.end => (
+                "uncertain",
+                "This is uncertain: the log ends before the time that you ask for.",
+            ),
+            _ => ("latest", "These files have no later change."),
+        };
+        let holder = last.map_or("these files have no raise up to this time".to_owned(), holder);
+        Answer {
+            at: shown(at),
+            token: last.and_then(|last| last.token.clone()),
+            by: last.and_then(|last| last.by.clone()),
+            since: last.map(|last| shown(last.time)),
+            certainty,
+            text: format!("{holder}. {why}"),
+        }
+    }
+}
+
+fn holder(change: &Event) -> String {
+    let [token, by] = [&change.token, &change.by].map(|text| text.as_deref().unwrap_or("unknown"));
+    let verb = if change.kind == Kind::Reset {
+        "reset"
+    } else {
+        "raised"
+    };
+    format!("token {token}, {verb} by {by} at {}", shown(change.time))
+}

@@ -1,0 +1,48 @@
+//! `fencegate generate`: makes shell completions and manual pages from the definition of the command line.
+
+use std::path::PathBuf;
+
+use clap::Command;
+use clap_complete::Shell;
+
+use super::failed::{Failed, print};
+
+/// What `fencegate generate` makes.
+#[derive(clap::Subcommand)]
+pub(super) enum Verb {
+    /// Print the completions for a shell.
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Write a manual page for each command.
+    Man {
+        /// The folder for the pages. It is made if it is missing.
+        folder: PathBuf,
+    },
+}
+
+/// Describes `program`.
+pub(super) fn run(verb: &Verb, program: &Command) -> Result<(), Failed> {
+    // Completions would also offer the hidden commands.
+    let mut public = Command::new("fencegate")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(env!("CARGO_PKG_DESCRIPTION"))
+        .subcommand_required(true)
+        .subcommands(
+            program
+                .get_subcommands()
+                .filter(|verb| !verb.is_hide_set())
+                .cloned(),
+        );
+    match verb {
+        Verb::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(*shell, &mut public, "fencegate", &mut script);
+            print(&String::from_utf8_lossy(&script))
+        }
+        Verb::Man { folder } => std::fs::create_dir_all(folder)
+            .and_then(|()| clap_mangen::generate_to(public, folder))
+            .map_err(|error| Failed::now(format!("{} can't be written: {error}", folder.display()))),
+    }
+}

@@ -1,0 +1,154 @@
+//! The latest refusals and hand-overs, for an operator who looks after an incident. They are kept also while
+//! no client listens to the events: in memory only, and in bounded numbers. No decision depends on them.
+//!
+//! A reader holds a lock only to copy pointers. It searches and sorts after that, so requests don't wait for
+//! a search.
+
+mod fair;
+mod timeline;
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use self::fair::{FairMap, Share};
+pub use self::timeline::{Cause, HandOver, Timeline};
+use super::events::{Raise, Refusal, Refused, Text};
+use crate::base::clock::wall_ms;
+
+/// How many different refusals are kept.
+const REFUSALS_MAX: usize = 2048;
+/// How many resources have a time line.
+const TIMELINES_MAX: usize = 4096;
+
+/// The latest refusals and hand-overs of this process.
+#[derive(Debug)]
+pub struct RecentActivity {
+    /// When the process began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Its key is secret, so a client can't make two entries collide.
+    hasher: RandomState,
+    refusals: Mutex<FairMap<RepeatedRefusal>>,
+    timelines: Mutex<FairMap<Arc<Timeline>>>,
+}
+
+/// The refusals of one client with the same rule, reason, resource and token.
+#[derive(Clone, Debug)]
+pub struct RepeatedRefusal {
+    /// Stays the same while the process runs.
+    pub id: u64,
+    /// How often the client was refused.
+    pub count: u64,
+    /// The first time, in milliseconds since 1970.
+    pub first_ms: u64,
+    /// The latest time.
+    pub last_ms: u64,
+    /// The first of these refusals since the highest token last changed.
+    pub example: Arc<Example>,
+}
+
+/// One refusal that stands for its repetitions.
+#[derive(Debug)]
+pub struct Example {
+    /// The refusal, as its event has it.
+    pub refused: Refused,
+    /// See [`Refusal::subject`].
+    pub subject: Option<Text>,
+    /// The reason in words.
+    pub detail: Text,
+}
+
+impl Default for RecentActivity {
+    fn default() -> Self {
+        RecentActivity {
+            since_ms: wall_ms(),
+            hasher: RandomState::new(),
+            refusals: Mutex::new(FairMap::new(REFUSALS_MAX)),
+            timelines: Mutex::new(FairMap::new(TIMELINES_MAX)),
+        }
+    }
+}
+
+impl RecentActivity {
+    /// All refusals that are kept, in no order.
+    #[must_use]
+    pub fn refusals(&self) -> Vec<RepeatedRefusal> {
+        self.refusals.lock().values().cloned().collect()
+    }
+
+    /// All time lines that are kept, in no order.
+    #[must_use]
+    pub fn timelines(&self) -> Vec<Arc<Timeline>> {
+        self.timelines.lock().values().cloned().collect()
+    }
+
+    /// The time line of a resource, if it is kept.
+    #[must_use]
+    pub fn timeline(&self, resource: &str) -> Option<Arc<Timeline>> {
+        let key = self.hasher.hash_one(resource);
+        self.timelines.lock().get(key).cloned()
+    }
+
+    /// Keeps a refusal. A repetition is only counted.
+    pub(super) fn note_refusal(&self, refusal: Refusal<'_>) {
+        let share = Share(
+            self.hasher
+                .hash_one((refusal.client, refusal.listener, refusal.reason)),
+        );
+        // Without a resource, only the request tells two refusals apart.
+        let request = (refusal.method, refusal.path, refusal.command, refusal.subject);
+        let about = refusal.resource.ok_or(request);
+        let id = self
+            .hasher
+            .hash_one((share, refusal.rule, refusal.observed, about, refusal.token));
+        let now_ms = wall_ms();
+        let mut refusals = self.refusals.lock();
+        let kept = refusals.touch(id, share, || RepeatedRefusal {
+            id,
+            count: 0,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            example: Example::of(refusal),
+        });
+        kept.count += 1;
+        kept.last_ms = kept.last_ms.max(now_ms);
+        if kept.example.refused.highest.as_deref() != refusal.highest {
+            kept.example = Example::of(refusal);
+        }
+    }
+
+    /// Keeps a raise that has become durable.
+    pub(super) fn note_raise(&self, raise: &Raise<'_>) {
+        let text = |token| Text::of(raise.format.show(token));
+        let (by, drained) = (raise.by, raise.drained);
+        let cause = Cause::Raise { by, drained };
+        self.note_hand_over(raise.resource, text(raise.token), raise.before.map(text), cause);
+    }
+
+    /// Keeps a change of a mark from `before` to `token`.
+    pub fn note_hand_over(&self, resource: &str, token: Text, before: Option<Text>, cause: Cause) {
+        // First marks have their own share, so that a flood of new names spares the real hand-overs.
+        let share = Share(self.hasher.hash_one((cause.client(), before.is_some())));
+        let key = self.hasher.hash_one(resource);
+        let hand_over = HandOver {
+            at_ms: wall_ms(),
+            token,
+            before,
+            cause,
+        };
+        let mut timelines = self.timelines.lock();
+        let timeline = timelines.touch(key, share, || Arc::new(Timeline::new(resource)));
+        Arc::make_mut(timeline).push(hand_over);
+    }
+}
+
+impl Example {
+    fn of(refusal: Refusal<'_>) -> Arc<Example> {
+        Arc::new(Example {
+            refused: Refused::of(refusal),
+            subject: refusal.subject.map(Text::of),
+            detail: Text::of(refusal.detail),
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! A bounded map that many clients fill. Each entry counts towards a *share*, for example that of one client.
+//! When the map is full, the largest share loses its oldest entry. So a flood replaces its own entries.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// Names a share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) struct Share(pub(super) u64);
+
+/// A map of at most `entries_max` entries. No change walks through all of them.
+#[derive(Debug)]
+pub(super) struct FairMap<V> {
+    entries: HashMap<u64, Slot<V>>,
+    shares: HashMap<Share, KeysByTick>,
+    /// The shares by their size, then by the age of their oldest entry. The last share loses next.
+    ranks: BTreeSet<(usize, Reverse<u64>, Share)>,
+    /// Grows with each use of an entry.
+    tick: u64,
+    entries_max: usize,
+}
+
+type KeysByTick = BTreeMap<u64, u64>;
+
+#[derive(Debug)]
+struct Slot<V> {
+    share: Share,
+    tick: u64,
+    value: V,
+}
+
+impl<V> FairMap<V> {
+    pub(super) fn new(entries_max: usize) -> FairMap<V> {
+        FairMap {
+            entries: HashMap::new(),
+            shares: HashMap::new(),
+            ranks: BTreeSet::new(),
+            tick: 0,
+            entries_max,
+        }
+    }
+
+    pub(super) fn get(&self, key: u64) -> Option<&V> {
+        self.entries.get(&key).map(|slot| &slot.value)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &V> {
+        self.entries.values().map(|slot| &slot.value)
+    }
+
+    /// Makes an entry the newest of `share`. `new` gives its value if the entry doesn't exist.
+    pub(super) fn touch(&mut self, key: u64, share: Share, new: impl FnOnce() -> V) -> &mut V {
+        let value = self.remove(key).unwrap_or_else(new);
+        if self.entries.len() >= self.entries_max
+            && let Some((_, Reverse(oldest), largest)) = self.ranks.last().copied()
+        {
+            self.remove(self.shares[&largest][&oldest]);
+        }
+        self.tick += 1;
+        let tick = self.tick;
+        self.change_share(share, |keys| keys.insert(tick, key));
+        &mut self
+            .entries
+            .entry(key)
+            .or_insert(Slot { share, tick, value })
+            .value
+    }
+
+    fn remove(&mut self, key: u64) -> Option<V> {
+        let slot = self.entries.remove(&key)?;
+        self.change_share(slot.share, |keys| keys.remove(&slot.tick));
+        Some(slot.value)
+    }
+
+    /// Changes the keys of a share, and gives the share its new rank.
+    fn change_share(&mut self, share: Share, change: impl FnOnce(&mut KeysByTick) -> Option<u64>) {
+        let rank = |keys: &KeysByTick| Some((keys.len(), Reverse(*keys.keys().next()?), share));
+        let keys = self.shares.entry(share).or_default();
+        if let Some(old) = rank(keys) {
+            self.ranks.remove(&old);
+        }
+        change(keys);
+        if let Some(new) = rank(keys) {
+            self.ranks.insert(new);
+        } else {
+            self.shares.remove(&share);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FairMap, Share};
+
+    #[test]
+    fn a_flood_replaces_only_its_own_unused_entries() {
+        let mut map = FairMap::new(10);
+        map.touch(0, Share(1), || 7);
+        for key in 2..1002 {
+            map.touch(key, Share(2), || 0);
+            *map.touch(1, Share(2), || 0) += 1;
+        }
+        assert_eq!(
+            (map.get(0), map.get(1), map.get(2)),
+            (Some(&7), Some(&1000), None)
+        );
+        assert_eq!(map.values().count(), 10);
+    }
+
+    #[test]
+    fn of_many_equal_shares_the_newest_are_kept() {
+        let mut map = FairMap::new(10);
+        for key in 0..1000 {
+            map.touch(key, Share(key), || key);
+        }
+        assert_eq!(map.values().min(), Some(&990));
+        assert_eq!((map.shares.len(), map.ranks.len()), (10, 10));
+    }
+}

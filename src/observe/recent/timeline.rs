@@ -1,0 +1,129 @@
+//! The latest changes of one resource's mark, and whether two holders take the resource in turns.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::observe::events::{Actor, Text};
+
+/// How many hand-overs of one resource are kept.
+const HAND_OVERS_MAX: usize = 32;
+/// Four turns within this time are marked. Jobs that alternate more slowly are most likely meant to.
+const TURNS_WINDOW_MS: u64 = 10 * 60 * 1000;
+
+/// The latest hand-overs of a resource.
+#[derive(Clone, Debug)]
+pub struct Timeline {
+    /// The resource.
+    pub resource: Text,
+    /// The oldest is the first.
+    pub hand_overs: Vec<HandOver>,
+}
+
+/// A change of a mark that has become durable.
+#[derive(Clone, Debug)]
+pub struct HandOver {
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The new mark.
+    pub token: Text,
+    /// The mark before, if there was one.
+    pub before: Option<Text>,
+    /// Why the mark has changed.
+    pub cause: Cause,
+}
+
+/// Why a mark has changed.
+#[derive(Clone, Debug)]
+pub enum Cause {
+    /// A higher token came.
+    Raise {
+        /// Where the token came from.
+        by: Actor,
+        /// How long the raise waited for older writes and for the store.
+        drained: Duration,
+    },
+    /// An operator has set the mark.
+    Reset {
+        /// The operator's address.
+        by: Text,
+        /// The operator's words.
+        reason: Text,
+    },
+}
+
+impl Cause {
+    /// The new holder, if a client has raised the mark.
+    pub(super) fn client(&self) -> Option<IpAddr> {
+        match self {
+            Cause::Raise {
+                by: Actor::Client(client),
+                ..
+            } => Some(*client),
+            Cause::Raise { .. } | Cause::Reset { .. } => None,
+        }
+    }
+}
+
+impl Timeline {
+    pub(super) fn new(resource: &str) -> Timeline {
+        Timeline {
+            resource: Text::of(resource),
+            hand_overs: Vec::with_capacity(1),
+        }
+    }
+
+    pub(super) fn push(&mut self, hand_over: HandOver) {
+        if self.hand_overs.len() == HAND_OVERS_MAX {
+            self.hand_overs.remove(0);
+        }
+        self.hand_overs.push(hand_over);
+    }
+
+    /// The two clients, if the latest holders were A, B, A, B within a short time.
+    #[must_use]
+    pub fn in_turns(&self) -> Option<[IpAddr; 2]> {
+        let from_ms = self.hand_overs.last()?.at_ms.saturating_sub(TURNS_WINDOW_MS);
+        let lately = self.hand_overs.iter().filter(|one| one.at_ms >= from_ms);
+        let mut holders: Vec<IpAddr> = lately.filter_map(|one| one.cause.client()).collect();
+        holders.dedup();
+        let [a, b, c, d] = *holders.last_chunk::<4>()?;
+        (a == c && b == d).then_some([a.min(b), a.max(b)])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Actor, Cause, Duration, HandOver, TURNS_WINDOW_MS, Text, Timeline};
+
+    /// Holder 0 stands for a raise by `watch`.
+    fn is_marked(holders: &[u8], step_ms: u64) -> bool {
+        let mut timeline = Timeline::new("a");
+        for (n, holder) in (0..).zip(holders) {
+            let by = match holder {
+                0 => Actor::Watch,
+                _ => Actor::Client([10, 0, 0, *holder].into()),
+            };
+            let cause = Cause::Raise {
+                by,
+                drained: Duration::ZERO,
+            };
+            timeline.push(HandOver {
+                at_ms: n * step_ms,
+                token: Text::of(n),
+                before: None,
+                cause,
+            });
+        }
+        timeline.in_turns().is_some()
+    }
+
+    #[test]
+    fn only_two_holders_in_quick_turns_are_marked() {
+        assert!(is_marked(&[1, 2, 1, 2], 1));
+        assert!(is_marked(&[3, 1, 0, 2, 2, 0, 1, 0, 2], 1));
+        assert!(!is_marked(&[1, 2, 1], 1));
+        assert!(!is_marked(&[1, 1, 1, 1], 1));
+        assert!(!is_marked(&[1, 2, 1, 2, 3], 1));
+        assert!(!is_marked(&[1, 2, 1, 2], TURNS_WINDOW_MS));
+    }
+}

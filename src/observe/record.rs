@@ -1,0 +1,49 @@
+//! The messages of the log lines that `fencegate fences history` reads. Logs are kept for a long time: if a
+//! text here changes, the command no longer finds the lines that earlier versions wrote.
+
+/// A higher mark is durable.
+pub const RAISED: &str = "raised: a new holder has taken over";
+/// The same, because a lock service said that the holder is gone.
+pub const SHUT_OUT: &str = "raised: the holder has lost its lock";
+/// A reset is durable.
+pub const RESET: &str = "an operator has reset a fence";
+/// One refusal.
+pub const REFUSED: &str = "refused";
+/// The number of refusals that have no line of their own.
+pub const REFUSED_AGAIN: &str = "refused again and again";
+/// [`REFUSED`] under `mode: observe`.
+pub const OBSERVED: &str = "observed: would be refused";
+/// [`REFUSED_AGAIN`] under `mode: observe`.
+pub const OBSERVED_AGAIN: &str = "observed: would be refused again and again";
+/// The backend has failed.
+pub const ANSWER_LOST: &str = "the store's answer is lost";
+/// The process has started.
+pub const READY: &str = "ready";
+/// The process ends, and all writes are settled.
+pub const STOPPED: &str = "stopped cleanly";
+/// A new configuration is in use.
+pub const RELOADED: &str = "the configuration was read again: new requests use it";
+/// A new configuration is wrong.
+pub const NOT_RELOADED: &str = "the new configuration is refused: the earlier one stays in use";
+/// A tenure begins.
+pub const ELECTED: &str = "this instance is the owner now";
+/// A tenure begins with the wait after a crash.
+pub const ELECTED_AFTER_CRASH: &str = "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect";
+/// The lease was not renewed in time.
+pub const LAPSED: &str =
+    "this instance may no longer be the owner: all connections to the backends are reset";
+/// The lease was renewed after all.
+pub const REGAINED: &str = "this instance is still the owner, and goes on";
+/// A tenure ends.
+pub const STANDBY: &str = "this instance is no longer the owner: it is on standby";
+/// The process starts with the wait after a crash.
+pub const STARTED_AFTER_CRASH: &str =
+    "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect";
+/// The process has made a new folder of marks.
+pub const NEW_STORE: &str =
+    "the store is new and empty: this is only safe if this backend was never fenced before";
+/// Lines were dropped before this one.
+pub const DROPPED: &str = "log lines are missing: the log could not be written fast enough, or not at all";
+/// Lines are left out after this one.
+pub const QUIET: &str =
+    "log.level hides raises and refusals: `fencegate fences history` needs the level info";

@@ -1,0 +1,135 @@
+//! Tells systemd what the process does, as `sd_notify(3)` describes. Without `NOTIFY_SOCKET` it does nothing.
+//!
+//! The socket is opened once and never blocks. So the watchdog is also fed at the limit of open files, and a
+//! systemd that doesn't read delays no request.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::core::Cores;
+use crate::keeper::{CurrentKeeper, Keeper};
+use crate::observe::paced;
+
+/// The way to the service manager, if there is one.
+#[derive(Clone, Debug)]
+pub struct Systemd(Option<Arc<(UnixDatagram, SocketAddr)>>);
+
+impl Systemd {
+    pub fn from_environment() -> Systemd {
+        let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
+        let opened = name.map(|name| open(&name).map(Arc::new)).transpose();
+        Systemd(opened.unwrap_or_else(|error| {
+            tracing::warn!(%error, "NOTIFY_SOCKET can't be used: systemd won't learn that fencegate is ready");
+            None
+        }))
+    }
+
+    pub async fn starting(&self) {
+        self.send("STATUS=reading the marks").await;
+    }
+
+    /// The start or a reload is over. An instance on standby says this too, because its start would time out.
+    pub async fn ready(&self, keeper: &Keeper) {
+        self.send(&format!("READY=1\nSTATUS={}", status(keeper))).await;
+    }
+
+    pub async fn reloading(&self) {
+        self.send(&format!(
+            "RELOADING=1\nMONOTONIC_USEC={}",
+            monotonic().as_micros()
+        ))
+        .await;
+    }
+
+    /// Asks for the time that the stop may take, whatever `TimeoutStopSec` is.
+    pub async fn stopping(&self, wait_max: Duration) {
+        let micros = wait_max.saturating_add(CLOSE_MAX).as_micros();
+        let status = "stopping: waiting for requests under way";
+        self.send(&format!(
+            "STOPPING=1\nEXTEND_TIMEOUT_USEC={micros}\nSTATUS={status}"
+        ))
+        .await;
+    }
+
+    /// Feeds the watchdog and renews the status, but only while every core answers. The store and the
+    /// backends aren't asked, because a restart would not bring them back.
+    pub async fn heartbeat(self, cores: Cores, current_keeper: Arc<CurrentKeeper>) {
+        if self.0.is_none() {
+            return;
+        }
+        let micros = std::env::var("WATCHDOG_USEC")
+            .ok()
+            .and_then(|micros| micros.parse::<u64>().ok());
+        let period = micros.map_or(PERIOD_MAX, |micros| Duration::from_micros(micros / 3));
+        while cores.are_alive().await {
+            let status = status(&current_keeper.get());
+            self.send(&format!("WATCHDOG=1\nSTATUS={status}")).await;
+            tokio::time::sleep(period.clamp(PERIOD_MIN, PERIOD_MAX)).await;
+        }
+        tracing::error!("a worker thread has ended, so systemd's watchdog is no longer fed; this is a bug");
+    }
+
+    /// While the queue of systemd is full, this tries again for a second. Then the message is lost.
+    async fn send(&self, message: &str) {
+        let Some((socket, address)) = self.0.as_deref() else {
+            return;
+        };
+        for tries_left in (0..100).rev() {
+            let Err(error) = socket.send_to_addr(message.as_bytes(), address) else {
+                return;
+            };
+            if error.kind() != io::ErrorKind::WouldBlock || tries_left == 0 {
+                paced!(warn, %error, "a message to systemd is lost; look at NOTIFY_SOCKET");
+                return;
+            }
+            tokio::time::sleep(PERIOD_MIN).await;
+        }
+    }
+}
+
+fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(name)?,
+    };
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    Ok((socket, address))
+}
+
+/// The line that `systemctl status` shows.
+fn status(keeper: &Keeper) -> String {
+    if !keeper.is_owner() {
+        return "standby: this instance doesn't own the store".to_owned();
+    }
+    let mut status = format!("active; fences: {}", keeper.fences());
+    if keeper.store_is_failing() {
+        status += "; marks can't be saved";
+    }
+    let left = keeper.hold_left();
+    if !left.is_zero() {
+        status += &format!("; after a crash, new holders wait {} s more", left.as_secs() + 1);
+    }
+    status
+}
+
+/// The clock that systemd compares a reload's begin with.
+fn monotonic() -> Duration {
+    let mut now = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the call only writes to `now`.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now) };
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+}
+
+const PERIOD_MIN: Duration = Duration::from_millis(10);
+const PERIOD_MAX: Duration = Duration::from_secs(1);
+/// The time for closing the store and the log.
+const CLOSE_MAX: Duration = Duration::from_secs(30);
