@@ -16,6 +16,7 @@ mod h2;
 mod request;
 mod settings;
 mod side;
+mod spliced;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

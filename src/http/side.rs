@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use super::Gate;
 use super::answer::{Answer, Reply};
 use super::request::Facts;
+use super::spliced::Unread;
 use crate::base::Buf;
 use crate::net::Stream;
 use crate::wire::http1::ResponseHead;
@@ -38,6 +39,11 @@ pub trait ClientSide: Send {
     /// # Errors
     /// The body is malformed.
     fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer>;
+
+    /// The rest of the body, if it is in a socket and has the backend's framing.
+    fn unread(&mut self) -> Option<Unread<'_>> {
+        None
+    }
 
     /// How many bytes of the body may wait in the outbox.
     fn outbox_max(&self) -> usize;
@@ -71,6 +77,11 @@ pub trait ClientSide: Send {
 
     /// The buffer into which the answer's body can be read directly. `None` if the body needs framing.
     fn straight(&mut self) -> Option<&mut Buf>;
+
+    /// Adds a piece of the answer's body without copying it. `None` if that isn't possible.
+    fn splice(&mut self, _from: Unread<'_>) -> Option<io::Result<usize>> {
+        None
+    }
 
     /// Adds a piece of the answer's body.
     fn put(&mut self, payload: &[u8]);

@@ -2,6 +2,7 @@
 //! being copied into this process. Only [`SplicePipe::pour`] sends bytes that are in it, and they are thrown
 //! away when it is dropped.
 
+use std::cell::RefCell;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +19,13 @@ const PIPE_BYTES: usize = 256 * 1024;
 /// size to a user without privileges.
 static PIPES_MAX: AtomicUsize = AtomicUsize::new(256);
 static PIPES: AtomicUsize = AtomicUsize::new(0);
+
+/// How many empty pipes a core keeps. Making a pipe costs more than moving a piece through it.
+const SPARE_MAX: usize = 16;
+
+thread_local! {
+    static SPARE: RefCell<Vec<SplicePipe>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Limits the number of pipes, so that the process has enough open files for connections.
 pub fn limit_splice_pipes(pipes_max: usize) {
@@ -41,6 +49,9 @@ impl SplicePipe {
         let (Io::Tcp(_), Io::Tcp(_)) = (&from.0, &to.0) else {
             return None;
         };
+        if let Some(spare) = SPARE.with_borrow_mut(Vec::pop) {
+            return Some(spare);
+        }
         let counted = Counted::one()?;
         let (exit, entrance) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
         // A user with many pipes gets only small ones from the kernel. A buffer is better then.
@@ -53,17 +64,32 @@ impl SplicePipe {
         })
     }
 
+    /// Keeps the pipe for another stream of this core, if nothing is in it.
+    pub fn give_back(self) {
+        SPARE.with_borrow_mut(|spare| {
+            if self.is_empty() && spare.len() < SPARE_MAX {
+                spare.push(self);
+            }
+        });
+    }
+
+    /// Closes the pipes that this core keeps.
+    pub fn close_spare() {
+        SPARE.with_borrow_mut(Vec::clear);
+    }
+
     /// Whether nothing is in it.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.held == 0
     }
 
-    /// One read from a socket into the pipe, which must be empty. Zero bytes: the peer has ended its side.
+    /// One read of at most `max` bytes into the pipe, which must be empty.
+    /// Zero bytes: the peer has ended its side.
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn fill(&mut self, from: &Stream) -> io::Result<usize> {
+    pub fn fill(&mut self, from: &Stream, max: usize) -> io::Result<usize> {
         debug_assert!(self.is_empty(), "a full pipe can't be told from a silent peer");
         let read = moved(from, Interest::READABLE, |socket| {
             splice(
@@ -71,7 +97,7 @@ impl SplicePipe {
                 None,
                 &self.entrance,
                 None,
-                PIPE_BYTES,
+                PIPE_BYTES.min(max),
                 SpliceFlags::NONBLOCK,
             )
         })?;

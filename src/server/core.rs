@@ -13,6 +13,7 @@ use tokio::task::{self, AbortHandle, JoinSet};
 
 use crate::base::Idle;
 use crate::gate::{AnyGate, Part};
+use crate::net::SplicePipe;
 
 /// The number of a listener. It is never used for another listener.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -231,6 +232,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
             }
             _ = tick.tick() => {
                 listeners.values().for_each(|local| local.part.sweep());
+                SplicePipe::close_spare();
                 listeners.retain(|_, local| !local.is_over());
             }
         }

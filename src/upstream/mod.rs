@@ -102,25 +102,53 @@ impl Conn {
         if outbox.is_empty() {
             return Sent::All;
         }
+        self.write_once(flight, last, first_byte, |stream| {
+            let result = stream
+                .try_write(outbox.filled())
+                .inspect(|taken| outbox.consume(*taken));
+            (result, outbox.is_empty())
+        })
+    }
+
+    /// As [`Conn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
+    pub fn send_spliced(
+        &mut self,
+        flight: &mut Flight<'_>,
+        pipe: &mut SplicePipe,
+        last: bool,
+        first_byte: bool,
+    ) -> Sent {
+        self.write_once(flight, last, first_byte, |stream| {
+            (pipe.pour(stream), pipe.is_empty())
+        })
+    }
+
+    /// `write` makes one system call, and tells whether all its bytes were taken.
+    fn write_once(
+        &mut self,
+        flight: &mut Flight<'_>,
+        last: bool,
+        first_byte: bool,
+        write: impl FnOnce(&mut Stream) -> (io::Result<usize>, bool),
+    ) -> Sent {
         let commits = last || first_byte;
         if commits && let Err(cut) = flight.commit() {
             return Sent::Cut(cut);
         }
-        let result = self.stream.try_write(outbox.filled());
+        let (result, all_taken) = write(&mut self.stream);
         if let Ok(taken) = result {
-            outbox.consume(taken);
             // With TLS `taken` can be 0 although a part of a record has left.
             self.sent += taken.max(1) as u64;
         }
         let counts = if first_byte {
             self.sent > 0
         } else {
-            last && outbox.is_empty()
+            last && all_taken
         };
         if commits && !counts {
             flight.uncommit();
         }
-        Sent::of(result, outbox.is_empty())
+        Sent::of(result, all_taken)
     }
 
     /// Sends from the front of `outbox`, in which these requests stand one behind the other, in this order.
@@ -191,17 +219,10 @@ impl Conn {
     /// As [`Conn::carry`], for bytes that stand in a pipe of the kernel's. A pipe that is dropped sends
     /// nothing of them.
     pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> Sent {
-        if let Err(cut) = flight.go_on() {
-            return Sent::Cut(cut);
+        match flight.go_on() {
+            Ok(()) => self.send_spliced(flight, pipe, false, true),
+            Err(cut) => Sent::Cut(cut),
         }
-        let result = pipe.pour(&self.stream);
-        if let Ok(taken) = result {
-            self.sent += taken as u64;
-        }
-        if self.sent == 0 {
-            flight.uncommit();
-        }
-        Sent::of(result, pipe.is_empty())
     }
 
     /// Sends a whole request, and waits while the socket takes nothing.

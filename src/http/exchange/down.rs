@@ -5,6 +5,7 @@ use std::io;
 use std::time::Instant;
 
 use super::super::side::ClientSide;
+use super::super::spliced::Unread;
 use super::{Exchange, Failure, Progress, Step};
 use crate::base::Reason;
 use crate::http::answer::Answer;
@@ -32,7 +33,18 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let Some(conn) = &mut self.conn else {
             return Ok(false);
         };
-        let read = match &mut self.answer {
+        let spliced = match &mut self.answer {
+            Progress::Body { reader: body, .. }
+                if !self.client_gone && conn.inbox.is_empty() && self.mask.is_none() =>
+            {
+                self.side.splice(Unread {
+                    stream: conn.stream(),
+                    body,
+                })
+            }
+            _ => None,
+        };
+        let read = spliced.unwrap_or_else(|| match &mut self.answer {
             // A body with a length needs no parsing, so it is read directly into the client's buffer.
             Progress::Body { reader, .. }
                 if !self.client_gone
@@ -54,7 +66,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 self.core.spare.lend(&mut conn.inbox);
                 conn.read()
             }
-        };
+        });
         match read {
             Ok(0) => self.backend_closed(),
             Ok(_) => {

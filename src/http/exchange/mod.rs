@@ -17,6 +17,7 @@ use super::answer::Answer;
 use super::credentials::Mask;
 use super::request::Facts;
 use super::side::{ClientSide, Next};
+use super::spliced::Spliced;
 use super::{Core, Gate};
 use crate::admission::{Refusal, asks};
 use crate::base::Buf;
@@ -68,6 +69,8 @@ pub struct Exchange<'a, 'k, S> {
     alarm: &'a mut Alarm,
     /// Bytes for the backend.
     outbox: &'a mut Buf,
+    /// The piece of the request that follows the outbox.
+    spliced: Spliced,
     about: About<'a>,
     /// `None` once it is settled or lost.
     flight: Option<Flight<'k>>,
@@ -159,6 +162,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             side,
             alarm,
             outbox,
+            spliced: Spliced::default(),
             about,
             flight: Some(flight),
             conn: Some(conn),

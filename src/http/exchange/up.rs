@@ -1,23 +1,58 @@
 //! The request's way from the client through the outbox to the backend. The bytes leave only by
-//! [`Conn::send`], which asks the flight.
+//! [`Conn::send`] and [`Conn::send_spliced`], which ask the flight.
 
 use std::io;
 use std::time::Instant;
 
 use super::super::side::{ClientSide, Pulled};
+use super::super::spliced::{SPLICED_MIN, Spliced};
 use super::{Exchange, Failure, Step};
 use crate::upstream::{Conn, Sent};
+use crate::wire::http1::Framing;
 
 impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) fn wants_request(&self) -> bool {
-        !self.stop_sending && !self.side.is_whole() && self.outbox.len() < self.side.outbox_max()
+        !self.stop_sending
+            && !self.side.is_whole()
+            && self.outbox.len() < self.side.outbox_max()
+            && self.spliced.is_empty()
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.outbox.is_empty() || !self.spliced.is_empty()
+    }
+
+    /// Reads a piece of a large body without copying it. `None` if that isn't possible.
+    fn splice_request(&mut self) -> Option<Pulled> {
+        let conn = self.conn.as_ref()?;
+        let from = self
+            .side
+            .unread()
+            .filter(|from| from.body.payload_ahead() >= SPLICED_MIN)?;
+        // The head goes first. Until then the request may move to another connection, with its outbox only.
+        if conn.sent() == 0 {
+            return Some(Pulled::Blocked);
+        }
+        Some(
+            match self.spliced.read(
+                from,
+                conn.stream(),
+                self.outbox,
+                self.about.facts.framing == Framing::Chunked,
+            )? {
+                Ok(1..) => Pulled::Moved,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Pulled::Blocked,
+                Ok(0) | Err(_) => Pulled::Gone,
+            },
+        )
     }
 
     pub(super) fn pull_request(&mut self) -> Step<'k> {
         if !self.wants_request() {
             return Ok(false);
         }
-        match self.side.pull(self.outbox, self.gate) {
+        let spliced = self.splice_request().map(Ok);
+        match spliced.unwrap_or_else(|| self.side.pull(self.outbox, self.gate)) {
             Ok(Pulled::Moved) => {
                 self.request_moved_at = Instant::now();
                 self.owes_continue = false;
@@ -34,12 +69,17 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let (Some(conn), Some(flight)) = (&mut self.conn, &mut self.flight) else {
             return Ok(false);
         };
-        if self.stop_sending || self.outbox.is_empty() {
+        if self.stop_sending || self.outbox.is_empty() && self.spliced.is_empty() {
             return Ok(false);
         }
-        let is_last = self.side.is_whole();
-        let was_full = self.outbox.len() == self.outbox.capacity();
-        match conn.send(flight, self.outbox, is_last, self.commits_at_first_byte) {
+        let is_last = self.side.is_whole() && (self.outbox.is_empty() || self.spliced.is_empty());
+        let was_full = self.spliced.is_empty() && self.outbox.len() == self.outbox.capacity();
+        let sent = match self.spliced.pipe().filter(|_| self.outbox.is_empty()) {
+            Some(pipe) => conn.send_spliced(flight, pipe, is_last, self.commits_at_first_byte),
+            None => conn.send(flight, self.outbox, is_last, self.commits_at_first_byte),
+        };
+        self.spliced.finish(self.outbox);
+        match sent {
             Sent::All if is_last => {
                 self.is_sent = true;
                 self.watch = None;
@@ -72,6 +112,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Gives the outbox's memory back, because the answer needs a buffer too, and a client should not hold
     /// two for long.
     pub(super) fn return_outbox(&mut self) {
+        self.spliced = Spliced::default();
         self.outbox.clear();
         self.core.spare.take_back(self.outbox);
     }

@@ -95,7 +95,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             }
         }
         if let Some(conn) = &self.conn {
-            let sends = !self.stop_sending && !self.outbox.is_empty();
+            let sends = !self.stop_sending && self.has_unsent();
             ready |= sends && conn.stream().poll_write_ready(cx).is_ready();
             ready |= self.wants_answer() && conn.stream().poll_read_ready(cx).is_ready();
         }
@@ -110,7 +110,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let keys = &self.gate.settings.keys;
         let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
         let reading = (self.answer_moved_at + idle_timeout, Limit::Reading);
-        let awaits_body = !self.is_sent && !self.stop_sending && self.outbox.is_empty();
+        let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
         let mut next = match (&self.answer, self.raise_wait) {
             (Progress::Head { .. }, _) if awaits_body => {
                 (self.request_moved_at + idle_timeout, Limit::Upload)

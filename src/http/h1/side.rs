@@ -9,6 +9,7 @@ use super::super::Gate;
 use super::super::answer::{Answer, Reply};
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Pulled, Wire};
+use super::super::spliced::{Spliced, Unread};
 use super::upload::Upload;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
 use crate::base::{Buf, Spare};
@@ -28,6 +29,8 @@ pub struct Http1Side {
     pub inbox: Buf,
     /// Bytes for the client.
     pub reply: Buf,
+    /// The piece of the answer that follows `reply`.
+    spliced: Spliced,
     pub spare: Arc<Spare>,
     /// The inbox begins with the head of the current request, of this length. Zero once the head was dropped.
     head_len: usize,
@@ -45,6 +48,7 @@ impl Http1Side {
             stream,
             inbox: Buf::default(),
             reply: Buf::default(),
+            spliced: Spliced::default(),
             spare,
             head_len: 0,
             upload: None,
@@ -122,6 +126,14 @@ impl ClientSide for Http1Side {
         Ok(Pulled::Moved)
     }
 
+    fn unread(&mut self) -> Option<Unread<'_>> {
+        let upload = self.upload.as_mut().filter(|_| self.inbox.is_empty())?;
+        Some(Unread {
+            stream: &self.stream,
+            body: &mut upload.body,
+        })
+    }
+
     fn outbox_max(&self) -> usize {
         BUF_MAX
     }
@@ -178,6 +190,15 @@ impl ClientSide for Http1Side {
         })
     }
 
+    fn splice(&mut self, from: Unread<'_>) -> Option<io::Result<usize>> {
+        self.spliced.read(
+            from,
+            &self.stream,
+            &mut self.reply,
+            self.framing == Framing::Chunked,
+        )
+    }
+
     fn put(&mut self, payload: &[u8]) {
         let out = self.reply.end();
         match self.framing {
@@ -213,21 +234,27 @@ impl ClientSide for Http1Side {
     }
 
     fn has_room(&self) -> bool {
-        self.reply.len() < REPLY_MAX
+        self.reply.len() < REPLY_MAX && self.spliced.is_empty()
     }
 
     fn is_empty(&self) -> bool {
-        self.reply.is_empty()
+        self.reply.is_empty() && self.spliced.is_empty()
     }
 
     fn push(&mut self) -> io::Result<usize> {
         if self.reply.is_empty() {
-            return Err(io::ErrorKind::WouldBlock.into());
+            let taken = self
+                .spliced
+                .pipe()
+                .ok_or(io::ErrorKind::WouldBlock)?
+                .pour(&self.stream)?;
+            self.spliced.finish(&mut self.reply);
+            return Ok(taken);
         }
         let was_full = self.reply.len() == self.reply.capacity();
         let taken = self.stream.try_write(self.reply.filled())?;
         self.reply.consume(taken);
-        if was_full && self.framing != Framing::None {
+        if was_full && self.framing != Framing::None && self.spliced.is_empty() {
             self.reply.grow_for_a_stream(BUF_MAX);
         }
         Ok(taken)
@@ -238,6 +265,7 @@ impl ClientSide for Http1Side {
     }
 
     fn forget_answer(&mut self) {
+        self.spliced = Spliced::default();
         self.reply.clear();
     }
 

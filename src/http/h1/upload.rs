@@ -12,7 +12,7 @@ use crate::wire::http1::{
 /// A request's body on its way.
 #[derive(Debug)]
 pub struct Upload {
-    body: BodyReader,
+    pub body: BodyReader,
     is_chunked: bool,
     /// Nobody knows where the next request begins, so the connection can't take one.
     is_malformed: bool,

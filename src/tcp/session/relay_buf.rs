@@ -54,7 +54,7 @@ impl RelayBuf {
     /// One read from a client. All earlier bytes must have been taken.
     pub fn read_client(&mut self, client: &mut Stream, spare: &Spare) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
-            return pipe.fill(client);
+            return pipe.fill(client, usize::MAX);
         }
         spare.lend(&mut self.buf);
         client.try_read(&mut self.buf, usize::MAX)
@@ -63,7 +63,7 @@ impl RelayBuf {
     /// The same from the backend.
     pub fn read_backend(&mut self, conn: &mut Conn, spare: &Spare) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
-            return pipe.fill(conn.stream());
+            return pipe.fill(conn.stream(), usize::MAX);
         }
         spare.lend(&mut self.buf);
         conn.read_into(&mut self.buf, usize::MAX)

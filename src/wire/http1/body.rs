@@ -130,6 +130,26 @@ impl BodyReader {
         }
     }
 
+    /// How many of the next bytes are payload for sure, without any framing between them.
+    #[must_use]
+    pub fn payload_ahead(&self) -> usize {
+        match self.state {
+            State::Payload { left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
+            _ => 0,
+        }
+    }
+
+    /// Notes that the caller has taken `len` bytes of [`BodyReader::payload_ahead`] without showing them.
+    pub fn pass(&mut self, len: usize) {
+        if let State::Payload { left, in_chunk } = self.state {
+            self.state = match (left - len as u64, in_chunk) {
+                (0, true) => State::PayloadCr,
+                (0, false) => State::Done,
+                (left, _) => State::Payload { left, in_chunk },
+            };
+        }
+    }
+
     /// Notes that the connection has ended.
     ///
     /// # Errors
@@ -164,14 +184,10 @@ impl BodyReader {
                         len: buf.len() - at,
                     });
                 }
-                State::Payload { left, in_chunk } => {
+                State::Payload { left, .. } => {
                     let available = buf.len() - at;
                     let len = usize::try_from(left).map_or(available, |left| left.min(available));
-                    self.state = match (left - len as u64, in_chunk) {
-                        (0, true) => State::PayloadCr,
-                        (0, false) => State::Done,
-                        (left, _) => State::Payload { left, in_chunk },
-                    };
+                    self.pass(len);
                     return Ok(Piece::Data { skip: at, len });
                 }
                 _ => {

@@ -1,0 +1,75 @@
+//! A piece of a large body that goes from one plain socket to another inside the kernel. That saves two
+//! copies of each byte (`cargo bench --bench peers -- 1m`).
+//!
+//! The piece stands behind the bytes of a buffer. Nothing may be added to that buffer until the piece has left.
+
+use std::io::{self, Write as _};
+
+use crate::base::Buf;
+use crate::net::{SplicePipe, Stream};
+use crate::wire::http1::BodyReader;
+
+/// A shorter piece is cheaper to copy.
+pub const SPLICED_MIN: usize = 32 * 1024;
+
+/// At most one piece.
+#[derive(Debug, Default)]
+pub struct Spliced {
+    /// Never empty.
+    pipe: Option<SplicePipe>,
+    is_chunk: bool,
+}
+
+/// A body whose next bytes are still in the socket.
+pub struct Unread<'a> {
+    pub stream: &'a Stream,
+    pub body: &'a mut BodyReader,
+}
+
+impl Spliced {
+    pub fn is_empty(&self) -> bool {
+        self.pipe.is_none()
+    }
+
+    pub fn pipe(&mut self) -> Option<&mut SplicePipe> {
+        self.pipe.as_mut()
+    }
+
+    /// Reads a piece that will follow `buffer` to `to`, as a chunk if `is_chunk`. `None` if the next bytes
+    /// have to be copied instead.
+    pub fn read(
+        &mut self,
+        from: Unread<'_>,
+        to: &Stream,
+        buffer: &mut Buf,
+        is_chunk: bool,
+    ) -> Option<io::Result<usize>> {
+        debug_assert!(self.is_empty());
+        let ahead = Some(from.body.payload_ahead()).filter(|ahead| *ahead >= SPLICED_MIN)?;
+        let mut pipe = SplicePipe::between(from.stream, to)?;
+        let read = pipe.fill(from.stream, ahead);
+        let Ok(len @ 1..) = read else {
+            pipe.give_back();
+            return Some(read);
+        };
+        from.body.pass(len);
+        if is_chunk {
+            let _memory_never_fails = write!(buffer.end(), "{len:x}\r\n");
+        }
+        *self = Spliced {
+            pipe: Some(pipe),
+            is_chunk,
+        };
+        Some(read)
+    }
+
+    /// Ends the piece if all of it has left.
+    pub fn finish(&mut self, buffer: &mut Buf) {
+        if let Some(pipe) = self.pipe.take_if(|pipe| pipe.is_empty()) {
+            pipe.give_back();
+            if self.is_chunk {
+                buffer.end().extend_from_slice(b"\r\n");
+            }
+        }
+    }
+}
