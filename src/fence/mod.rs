@@ -23,7 +23,7 @@ mod table;
 
 pub use self::core::{Comparison, Core, Effects, Persist, Step};
 pub use self::door::{Claim, Door};
-pub use self::table::{Entry, Key, Table};
+pub use self::table::{Entry, Key, SharedEntry, Table};
 
 use crate::base::{Moment, Token};
 

@@ -1,40 +1,58 @@
 //! The table of all fences: a concurrent map from a resource to its [`Entry`]. No guard of the map leaves
 //! this file.
 //!
-//! The table holds a 128-bit keyed hash instead of the resource's name, which would take twice the memory.
+//! The table holds a 112-bit keyed hash instead of the resource's name, which would take twice the memory.
 //! Two names with the same hash would share the higher mark. That refuses too many writes, never too few. The
 //! hash's key is secret and new in each process, so nobody can search for such a pair.
+//!
+//! The layout is for a million resources, where cache misses decide (`cargo bench --bench fence`). The map
+//! holds only pointers, so it is small enough to stay in the cache. All else that a request touches is one
+//! allocation of 56 bytes: the key, the door and the count of references.
 
-use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
-use std::sync::Arc;
+use std::borrow::Borrow;
+use std::cell::UnsafeCell;
+use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
 use dashmap::DashMap;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use siphasher::sip128::SipHasher13;
 
 use super::{Claim, Door};
 use crate::base::Token;
 
-/// The keyed hash of a resource's name. Packed, so that an entry of the map is 8 bytes smaller.
-#[repr(Rust, packed(8))]
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Key(u128);
+/// The keyed hash of a resource's name.
+#[repr(Rust, packed(2))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Key(u64, u32, u16);
 
 /// One fence: its door, and its active state `S` while there is one.
 #[derive(Debug)]
 pub struct Entry<S> {
     /// Nearly every request needs only this.
     pub door: Door,
-    /// The rest of the state; `None` if it can be made again from the door.
-    pub active: Mutex<Option<Box<S>>>,
+    key: Key,
+    /// Protects `active`. A mutex around it would need 7 bytes of padding, which the key uses instead.
+    lock: Mutex<()>,
+    active: UnsafeCell<Option<Box<S>>>,
 }
+
+// SAFETY: only `Entry::active` reaches the cell, under the lock. So the bound is that of a mutex.
+unsafe impl<S: Send> Sync for Entry<S> {}
+
+/// A counted reference to a fence. Unlike the standard library's, it has no count of weak references.
+pub type SharedEntry<S> = triomphe::Arc<Entry<S>>;
+
+const _: () = assert!(cfg!(fence_loom) || size_of::<Entry<()>>() <= 48);
 
 /// The concurrent map of all fences.
 #[derive(Debug)]
 pub struct Table<S> {
-    map: DashMap<Key, Arc<Entry<S>>, BuildHasherDefault<KeyIsHash>>,
+    map: DashMap<ByKey<S>, (), BuildHasherDefault<KeyIsHash>>,
     secret: (u64, u64),
 }
+
+/// A lookup writes to the lock of its shard. With so many, busy resources of two cores rarely share one.
+const SHARDS: usize = 1024;
 
 impl<S> Default for Table<S> {
     #[expect(
@@ -43,7 +61,7 @@ impl<S> Default for Table<S> {
     )]
     fn default() -> Self {
         Table {
-            map: DashMap::default(),
+            map: DashMap::with_hasher_and_shard_amount(BuildHasherDefault::new(), SHARDS),
             // The standard library takes its random keys from the system.
             secret: (RandomState::new().hash_one(0u8), RandomState::new().hash_one(1u8)),
         }
@@ -55,45 +73,50 @@ impl<S> Table<S> {
     #[must_use]
     pub fn key(&self, name: &str) -> Key {
         let hash = SipHasher13::new_with_keys(self.secret.0, self.secret.1).hash(name.as_bytes());
-        Key(u128::from(hash.h1) << 64 | u128::from(hash.h2))
+        Key(hash.h1, hash.h2 as u32, (hash.h2 >> 32) as u16)
     }
 
     /// The fence of `key`, if there is one.
     #[must_use]
-    pub fn get(&self, key: Key) -> Option<Arc<Entry<S>>> {
-        self.map.get(&key).map(|entry| Arc::clone(&entry))
+    pub fn get(&self, key: Key) -> Option<SharedEntry<S>> {
+        self.map.get(&key).map(|entry| entry.key().0.clone())
     }
 
     /// [`Door::admits_at_once`] of the fence of `key`; `None` if there is no such fence.
     #[must_use]
     pub fn admits(&self, key: Key, claim: Claim) -> Option<bool> {
-        self.map.get(&key).map(|entry| entry.door.admits_at_once(claim))
+        self.map
+            .get(&key)
+            .map(|entry| entry.key().0.door.admits_at_once(claim))
     }
 
     /// The fence of `key`. If there is none, adds one without a mark.
     #[must_use]
-    pub fn get_or_bare(&self, key: Key) -> Arc<Entry<S>> {
+    pub fn get_or_bare(&self, key: Key) -> SharedEntry<S> {
         if let Some(entry) = self.get(key) {
             return entry;
         }
-        Arc::clone(&self.map.entry(key).or_insert_with(|| Arc::new(Entry::new(None))))
+        self.map.entry(ByKey::new(key, None)).or_default().key().0.clone()
     }
 
     /// Adds a fence with a mark from the ledger. Only for the start: it replaces what is there.
     pub fn load(&self, key: Key, mark: Token) {
-        self.map.insert(key, Arc::new(Entry::new(Some(mark))));
+        match self.map.entry(ByKey::new(key, Some(mark))) {
+            dashmap::Entry::Occupied(old) => drop(old.replace_entry(())),
+            dashmap::Entry::Vacant(free) => drop(free.insert(())),
+        }
     }
 
     /// Removes the fence of `key` if it never had a mark and is not in use. Writes without a token leave such
     /// fences.
     pub fn forget_bare(&self, key: Key) {
         // The map's shard is locked. A count of one means that no other task has this fence or can get it.
-        self.map.remove_if(&key, |_, entry| {
-            Arc::strong_count(entry) == 1
+        self.map.remove_if(&key, |ByKey(entry), ()| {
+            entry.is_unique()
                 && entry.door.mark().is_none()
                 && entry.door.committed() == 0
                 && !entry.door.is_shut()
-                && entry.active.lock().is_none()
+                && entry.active().is_none()
         });
     }
 
@@ -113,7 +136,8 @@ impl<S> Table<S> {
     /// deadlock.
     pub fn each_active(&self, mut see: impl FnMut(&Door, &S)) {
         for entry in &self.map {
-            if let Some(active) = entry.active.lock().as_deref() {
+            let ByKey(entry) = entry.key();
+            if let Some(active) = entry.active().as_deref() {
                 see(&entry.door, active);
             }
         }
@@ -121,15 +145,55 @@ impl<S> Table<S> {
 }
 
 impl<S> Entry<S> {
-    fn new(mark: Option<Token>) -> Entry<S> {
-        Entry {
-            door: Door::new(mark),
-            active: Mutex::new(None),
-        }
+    /// Locks the rest of the state. It is `None` if it can be made again from the door.
+    pub fn active(&self) -> MappedMutexGuard<'_, Option<Box<S>>> {
+        // SAFETY: the guard holds the lock for as long as the reference lives, so there is no second one.
+        MutexGuard::map(self.lock.lock(), |()| unsafe { &mut *self.active.get() })
     }
 }
 
-/// A hasher for [`Key`], which is a hash already: takes its lower half.
+/// A fence that the map finds by the key inside it.
+#[derive(Debug)]
+struct ByKey<S>(SharedEntry<S>);
+
+impl<S> ByKey<S> {
+    fn new(key: Key, mark: Option<Token>) -> ByKey<S> {
+        ByKey(SharedEntry::new(Entry {
+            door: Door::new(mark),
+            key,
+            lock: Mutex::new(()),
+            active: UnsafeCell::new(None),
+        }))
+    }
+}
+
+impl<S> Borrow<Key> for ByKey<S> {
+    fn borrow(&self) -> &Key {
+        &self.0.key
+    }
+}
+
+impl<S> PartialEq for ByKey<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.key == other.0.key
+    }
+}
+
+impl<S> Eq for ByKey<S> {}
+
+impl<S> Hash for ByKey<S> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.key.hash(state);
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.0);
+    }
+}
+
+/// A hasher for [`Key`], which is a hash already.
 #[derive(Default, Debug)]
 struct KeyIsHash(u64);
 
@@ -142,7 +206,7 @@ impl Hasher for KeyIsHash {
         unreachable!("a key is hashed as one number")
     }
 
-    fn write_u128(&mut self, key: u128) {
-        self.0 = key as u64;
+    fn write_u64(&mut self, key: u64) {
+        self.0 = key;
     }
 }

@@ -139,7 +139,7 @@ pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence) -> &'g mu
 
 /// Takes a sleeper off the fence's list.
 pub fn forget(fence: &Fence, id: SleeperId) {
-    let mut slot = fence.active.lock();
+    let mut slot = fence.active();
     if let Some(active) = slot.as_deref_mut() {
         active.sleepers.retain(|s| s.id != id);
         rest(&mut slot);

@@ -114,7 +114,7 @@ impl Keeper {
         }
         asks.iter().enumerate().find_map(|(index, ask)| {
             let fence = self.table.get(self.table.key(ask.name))?;
-            let slot = fence.active.lock();
+            let slot = fence.active();
             let highest = match slot.as_deref() {
                 Some(active) => active.core.highest(),
                 None => fence.door.mark(),
@@ -268,7 +268,7 @@ impl<'k> Admission<'k, '_> {
     #[must_use]
     pub fn waits_for_the_store(&self) -> bool {
         self.waits.iter().any(|wait| {
-            let slot = wait.fence.active.lock();
+            let slot = wait.fence.active();
             slot.as_ref().is_some_and(|active| {
                 matches!(
                     active.core.step(),
@@ -285,7 +285,7 @@ impl<'k> Admission<'k, '_> {
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
             let ask = &self.asks[wait.index];
-            let mut slot = wait.fence.active.lock();
+            let mut slot = wait.fence.active();
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
             locked.push((slot, &wait.fence.door, wait.index, &mut wait.sleeper));
         }

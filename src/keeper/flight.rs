@@ -262,7 +262,7 @@ impl<'k> Flight<'k> {
         let posts = self
             .fence_refs
             .iter()
-            .map(|fence_ref| (Arc::clone(&fence_ref.fence), fence_ref.claim(), None))
+            .map(|fence_ref| (Fence::clone(&fence_ref.fence), fence_ref.claim(), None))
             .collect();
         let kind = match self.committed {
             true => Sleeps::Committed,
@@ -306,7 +306,7 @@ impl<'k> Flight<'k> {
         let until = now.plus(Duration::from_nanos(self.settle_after));
         keeper.add_doubt(until);
         for fence_ref in self.fence_refs.iter() {
-            let mut slot = fence_ref.fence.active.lock();
+            let mut slot = fence_ref.fence.active();
             let active = active::open(&mut slot, &fence_ref.fence);
             let effects = active.core.doubt(&fence_ref.fence.door, until, now, keeper.hold);
             let chores = active.chores(effects);
@@ -323,7 +323,7 @@ impl<'k> Flight<'k> {
 
     /// The gate always knows the resource's name. A fence knows it only while something is under way there.
     fn tell_doubt(&self, keeper: &Keeper, index: usize, fence_ref: &FenceRef, lost: Option<&Lost<'_>>) {
-        let slot = fence_ref.fence.active.lock();
+        let slot = fence_ref.fence.active();
         let of_fence = slot
             .as_deref()
             .and_then(|active| Some((active.name.clone()?, active.format)));
@@ -400,7 +400,7 @@ impl Watch {
         for (fence, claim, sleeper) in &mut self.posts {
             // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
             // missed.
-            let mut slot = fence.active.lock();
+            let mut slot = fence.active();
             if !fence.door.admits(*claim) {
                 return Poll::Ready(());
             }
@@ -422,7 +422,7 @@ impl Drop for Watch {
 
 /// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
 fn why_cut(fence: &Fence, claim: Claim, at: usize) -> Cut {
-    let mut slot = fence.active.lock();
+    let mut slot = fence.active();
     let highest = match slot.as_deref_mut() {
         Some(active) => {
             active.refused += 1;

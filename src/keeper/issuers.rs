@@ -71,7 +71,7 @@ impl Keeper {
     pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, news: LockNews) {
         let key = self.table.key(resource);
         let Some(fence) = self.table.get(key) else { return };
-        let mut slot = fence.active.lock();
+        let mut slot = fence.active();
         let active = active::open(&mut slot, &fence);
         let highest = active.core.highest();
         let mark = highest.and_then(|highest| news.mark(highest, fence.door.is_vacant()));

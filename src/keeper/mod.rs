@@ -46,7 +46,7 @@ use self::tally::Tally;
 use self::timer::Timer;
 use crate::base::clock::wall_ms;
 use crate::base::{Clock, Moment, Reason, Token, TokenFormat};
-use crate::fence::{Effects, Entry, Key, Persist, Step, Table};
+use crate::fence::{Effects, Key, Persist, SharedEntry, Step, Table};
 use crate::ledger::vacant::Vacant;
 use crate::ledger::{Audit, Change, Ledger, Mark, StoreError};
 use crate::observe::events::{Actor, Happening, LastRaise, Text};
@@ -57,7 +57,7 @@ use crate::observe::{Decision, Metrics, events, record};
 const LAST_RAISES_MAX: usize = 100_000;
 
 /// A fence in the keeper's table.
-type Fence = Arc<Entry<ActiveFence>>;
+type Fence = SharedEntry<ActiveFence>;
 
 /// The state of all fences of this process.
 pub struct Keeper {
@@ -269,7 +269,7 @@ impl Keeper {
 
     /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
     fn advance(self: &Arc<Self>, fence: &Fence) {
-        let mut slot = fence.active.lock();
+        let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
         let effects = active.core.advance(&fence.door, self.clock.now(), self.hold);
         let chores = active.chores(effects);
@@ -281,7 +281,7 @@ impl Keeper {
     /// The ledger's answer to a persist.
     fn durable(self: &Arc<Self>, fence: &Fence, persist: Persist, answer: &Result<(), StoreError>) {
         let now = self.clock.now();
-        let mut slot = fence.active.lock();
+        let mut slot = fence.active();
         let active = slot
             .as_deref_mut()
             .expect("a fence that commits keeps its active state");
@@ -366,10 +366,10 @@ impl Keeper {
             waker.wake();
         }
         if let Some(at) = chores.timer {
-            self.timer.at(at, Arc::clone(fence));
+            self.timer.at(at, Fence::clone(fence));
         }
         if let Some((persist, change)) = chores.persist {
-            let (keeper, fence) = (Arc::clone(self), Arc::clone(fence));
+            let (keeper, fence) = (Arc::clone(self), Fence::clone(fence));
             self.ledger.submit(
                 change,
                 Box::new(move |answer| keeper.durable(&fence, persist, &answer)),

@@ -247,7 +247,7 @@ impl Keeper {
         let fence = self.table.get_or_bare(self.table.key(&order.resource));
         let (done, durable) = oneshot::channel();
         let (before, chores) = {
-            let mut slot = fence.active.lock();
+            let mut slot = fence.active();
             let active = active::open(&mut slot, &fence);
             if active.reset.is_some() {
                 return Err(OperatorError::ResetUnderWay);
@@ -304,7 +304,7 @@ impl Keeper {
             return view;
         };
         view.in_flight = fence.door.committed();
-        let slot = fence.active.lock();
+        let slot = fence.active();
         if let Some(active) = slot.as_deref() {
             view.highest = active.core.highest();
             view.mark = active.core.mark();
