@@ -2,10 +2,16 @@
 //! commit and settle.
 
 use std::hint::black_box;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use fencegate::base::Token;
+use fencegate::base::{Token, TokenFormat};
 use fencegate::fence::{Claim, Key, Table};
+use fencegate::keeper::{Ask, CurrentKeeper, Keeper, Marks};
+use fencegate::ledger::memory::MemoryLedger;
+use fencegate::observe::Metrics;
+use fencegate::rules::Missing;
 
 const TOKEN: Token = Token(34);
 
@@ -65,5 +71,52 @@ fn key(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, fast_way, refusal, key);
+/// All that a request does outside its own connection: the keeper, the fence, a counter and a histogram. Each
+/// thread has its own resources. If they share no cache line, two threads need as long as one.
+fn threads(c: &mut Criterion) {
+    let names = |thread: usize| (0..16).map(move |n| format!("bucket/{thread}-{n}"));
+    let (mut marks, metrics) = (Marks::default(), Arc::new(Metrics::new()));
+    (0..2).flat_map(names).for_each(|name| marks.load(&name, TOKEN));
+    let current = CurrentKeeper::new(Keeper::new(
+        marks,
+        Arc::new(MemoryLedger::new()),
+        Arc::clone(&metrics),
+        Duration::ZERO,
+    ));
+    let decisions = metrics.decisions("listener", "rule", "enforce");
+    let work = &|thread, requests| {
+        for name in names(thread).collect::<Vec<_>>().iter().cycle().take(requests) {
+            let (keeper, asks) = (
+                current.local(),
+                [Ask::new(
+                    name,
+                    Some(TOKEN),
+                    Missing::Deny,
+                    TokenFormat::Integer,
+                    None,
+                )],
+            );
+            let mut flight = keeper.0.quick(&asks, true).expect("the token equals the mark");
+            Ask::count(&asks, false, &decisions);
+            flight.commit().expect("no newer holder comes");
+            metrics.upstream_seconds.observe(Duration::from_micros(50));
+            flight.settle();
+        }
+    };
+    for threads in [1, 2] {
+        c.bench_function(&format!("threads/{threads}"), |b| {
+            b.iter_custom(|requests| {
+                let began = Instant::now();
+                std::thread::scope(|scope| {
+                    for thread in 0..threads {
+                        scope.spawn(move || work(thread, requests as usize));
+                    }
+                });
+                began.elapsed()
+            });
+        });
+    }
+}
+
+criterion_group!(benches, fast_way, refusal, key, threads);
 criterion_main!(benches);

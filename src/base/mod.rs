@@ -7,6 +7,7 @@ pub mod clock;
 pub mod field;
 pub mod idle;
 pub mod json;
+pub mod per_thread;
 pub mod percent;
 pub mod reason;
 pub mod secret;

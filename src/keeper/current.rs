@@ -7,22 +7,32 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::{Issuers, Keeper};
+use crate::base::per_thread::{Apart, PerThread};
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
-pub struct CurrentKeeper(ArcSwap<Keeper>);
+pub struct CurrentKeeper(ArcSwap<PerThread<LocalKeeper>>);
+
+/// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
+pub type LocalKeeper = Arc<Apart<Arc<Keeper>>>;
 
 impl CurrentKeeper {
     /// Starts with this keeper.
     #[must_use]
     pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
-        Arc::new(CurrentKeeper(ArcSwap::new(keeper)))
+        Arc::new(CurrentKeeper(ArcSwap::new(for_each_thread(&keeper))))
     }
 
     /// The present keeper. Its flights stay with it when another keeper replaces it.
     #[must_use]
     pub fn get(&self) -> Arc<Keeper> {
-        self.0.load_full()
+        Arc::clone(&self.0.load().mine().0)
+    }
+
+    /// The same, for code that runs with each request.
+    #[must_use]
+    pub fn local(&self) -> LocalKeeper {
+        Arc::clone(self.0.load().mine())
     }
 
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
@@ -34,6 +44,10 @@ impl CurrentKeeper {
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
         *keeper.issuers.lock() = self.get().issuers();
-        self.0.swap(keeper).retire();
+        self.0.swap(for_each_thread(&keeper)).mine().0.retire();
     }
+}
+
+fn for_each_thread(keeper: &Arc<Keeper>) -> Arc<PerThread<LocalKeeper>> {
+    Arc::new(PerThread::new(|| Arc::new(Apart(Arc::clone(keeper)))))
 }

@@ -2,29 +2,45 @@
 //! don't wait for each other at one lock. Ownership can only lapse if several instances can own the store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-/// So many cores can register without waiting for each other.
-const PARTS: usize = 16;
+use crate::base::per_thread::{Apart, PerThread};
 
 /// The wakers, and how often ownership has lapsed.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LapseWaiters {
     lapses: Arc<AtomicU64>,
-    parts: [Arc<Part>; PARTS],
+    parts: PerThread<Arc<Apart<Part>>>,
 }
 
-type Part = Mutex<Vec<Option<Waker>>>;
+/// The wakers of one thread.
+#[derive(Debug)]
+struct Part {
+    lapses: Arc<AtomicU64>,
+    wakers: Mutex<Vec<Option<Waker>>>,
+}
+
+impl Default for LapseWaiters {
+    fn default() -> Self {
+        let lapses = Arc::default();
+        let parts = PerThread::new(|| {
+            Arc::new(Apart(Part {
+                lapses: Arc::clone(&lapses),
+                wakers: Mutex::default(),
+            }))
+        });
+        LapseWaiters { lapses, parts }
+    }
+}
 
 /// A place in the list of wakers, from [`LapseWaiters::enter`]. Dropping it frees the place.
 #[derive(Debug)]
 pub struct LapseWaiter {
-    lapses: Arc<AtomicU64>,
     born: u64,
-    part: Arc<Part>,
+    part: Arc<Apart<Part>>,
     index: Option<usize>,
 }
 
@@ -38,14 +54,9 @@ impl LapseWaiters {
 
     /// A place for a request that began when there had been `born` lapses.
     pub fn enter(&self, born: u64) -> LapseWaiter {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % PARTS;
-        }
         LapseWaiter {
-            lapses: Arc::clone(&self.lapses),
             born,
-            part: Arc::clone(&self.parts[MINE.with(|mine| *mine)]),
+            part: Arc::clone(self.parts.mine()),
             index: None,
         }
     }
@@ -54,8 +65,8 @@ impl LapseWaiters {
     pub fn wake_all(&self) {
         // Before the wakers are taken, so that a request that registers afterwards sees the lapse.
         self.lapses.fetch_add(1, Ordering::AcqRel);
-        for part in &self.parts {
-            let wakers: Vec<Waker> = part.lock().iter_mut().filter_map(Option::take).collect();
+        for part in self.parts.iter() {
+            let wakers: Vec<Waker> = part.0.wakers.lock().iter_mut().filter_map(Option::take).collect();
             wakers.into_iter().for_each(Waker::wake);
         }
     }
@@ -64,9 +75,9 @@ impl LapseWaiters {
 impl LapseWaiter {
     /// Ready once ownership has lapsed since the request began.
     pub fn poll_lapsed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut part = self.part.lock();
+        let mut part = self.part.0.wakers.lock();
         // Under the lock under which a lapse takes the wakers, so that no lapse is missed.
-        if self.lapses.load(Ordering::Acquire) != self.born {
+        if self.part.0.lapses.load(Ordering::Acquire) != self.born {
             return Poll::Ready(());
         }
         let index = *self.index.get_or_insert_with(|| {
@@ -87,7 +98,7 @@ impl LapseWaiter {
 impl Drop for LapseWaiter {
     fn drop(&mut self) {
         if let Some(index) = self.index {
-            self.part.lock()[index] = None;
+            self.part.0.wakers.lock()[index] = None;
         }
     }
 }

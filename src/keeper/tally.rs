@@ -1,21 +1,18 @@
 //! The number of writes in flight. Each thread counts in a place of its own, since threads that share a
 //! counter would wait for each other at each write.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// If there are more threads than places, some threads share one. That only costs time.
-const PLACES: usize = 32;
+use crate::base::per_thread::PerThread;
 
 /// Two counts that only grow: the writes that have begun, and the writes that have ended.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    places: [Place; PLACES],
+    places: PerThread<Place>,
 }
 
-/// The counts of one thread. The alignment keeps neighbours out of the memory that a processor fetches at
-/// once.
+/// The counts of one thread.
 #[derive(Debug, Default)]
-#[repr(align(128))]
 struct Place {
     begun: AtomicU64,
     ended: AtomicU64,
@@ -24,14 +21,14 @@ struct Place {
 impl Tally {
     #[inline]
     pub(super) fn begin(&self) {
-        self.place().begun.fetch_add(1, Ordering::AcqRel);
+        self.places.mine().begun.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Ends a write that has begun on any thread.
     #[inline]
     pub(super) fn end(&self) {
         // Pairs with the Acquire load in `count`: a thread that sees this end also sees its begin.
-        self.place().ended.fetch_add(1, Ordering::AcqRel);
+        self.places.mine().ended.fetch_add(1, Ordering::AcqRel);
     }
 
     /// How many writes have begun and not ended. While writes begin and end, the number may be too high, but
@@ -47,23 +44,16 @@ impl Tally {
         let counts = self.places.iter().map(|place| of(place).load(Ordering::Acquire));
         counts.fold(0, u64::wrapping_add)
     }
-
-    /// This thread's place.
-    #[inline]
-    fn place(&self) -> &Place {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % PLACES;
-        }
-        &self.places[MINE.with(|mine| *mine)]
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::{PLACES, Tally};
+    use super::Tally;
+
+    /// At least as many as a tally has.
+    const PLACES: usize = 64;
 
     #[test]
     fn a_write_may_begin_on_one_thread_and_end_on_another() {

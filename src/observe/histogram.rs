@@ -8,6 +8,8 @@ use std::time::Duration;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
+use crate::base::per_thread::PerThread;
+
 /// Upper bounds of the buckets, in microseconds. One more bucket counts all longer durations.
 const BOUNDS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
@@ -16,7 +18,7 @@ const BOUNDS_US: [u64; 16] = [
 
 /// A histogram of durations.
 #[derive(Clone, Debug, Default)]
-pub struct Histogram(Arc<Cells>);
+pub struct Histogram(Arc<PerThread<Cells>>);
 
 #[derive(Debug, Default)]
 struct Cells {
@@ -34,8 +36,9 @@ impl Histogram {
     pub fn observe_many(&self, took: Duration, n: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let at = BOUNDS_US.partition_point(|bound| *bound < us);
-        self.0.buckets[at].fetch_add(n, Ordering::Relaxed);
-        self.0.sum_ns.fetch_add(
+        let cells = self.0.mine();
+        cells.buckets[at].fetch_add(n, Ordering::Relaxed);
+        cells.sum_ns.fetch_add(
             u64::try_from(took.as_nanos()).unwrap_or(0).saturating_mul(n),
             Ordering::Relaxed,
         );
@@ -45,15 +48,17 @@ impl Histogram {
 impl EncodeMetric for Histogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let bound = |at: usize| BOUNDS_US.get(at).map_or(f64::INFINITY, |us| *us as f64 / 1e6);
-        let buckets: Vec<(f64, u64)> = self
-            .0
-            .buckets
-            .iter()
-            .enumerate()
-            .map(|(at, n)| (bound(at), n.load(Ordering::Relaxed)))
+        let total = |of: &dyn Fn(&Cells) -> &AtomicU64| -> u64 {
+            self.0
+                .iter()
+                .map(|cells| of(cells).load(Ordering::Relaxed))
+                .fold(0, u64::wrapping_add)
+        };
+        let buckets: Vec<(f64, u64)> = (0..=BOUNDS_US.len())
+            .map(|at| (bound(at), total(&|cells| &cells.buckets[at])))
             .collect();
         let count = buckets.iter().map(|(_, n)| n).sum();
-        let sum = self.0.sum_ns.load(Ordering::Relaxed) as f64 / 1e9;
+        let sum = total(&|cells| &cells.sum_ns) as f64 / 1e9;
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
 

@@ -3,6 +3,7 @@
 //! A resource's name is never a label, and each label has a closed set of values. Counting is an atomic
 //! addition. The text is made when a client asks for the metrics.
 
+mod counter;
 pub mod events;
 mod histogram;
 mod lock_services;
@@ -15,7 +16,7 @@ pub mod record;
 mod refusals;
 mod tls;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use prometheus_client::encoding::{prometheus_text, text};
@@ -24,6 +25,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry, Unit};
 
+use self::counter::RequestCounter;
 pub use self::events::Events;
 pub use self::histogram::Histogram;
 pub use self::lock_services::LockHealth;
@@ -94,8 +96,8 @@ const DECISIONS: [(Decision, &str); 8] = [
 /// The counters of one rule, or of the requests that no rule matches.
 #[derive(Clone, Debug)]
 pub struct Decisions {
-    by_decision: [Counter<u64, AtomicU64>; 8],
-    unfenced_writes: Counter<u64, AtomicU64>,
+    by_decision: [RequestCounter; 8],
+    unfenced_writes: RequestCounter,
 }
 
 impl Decisions {
@@ -156,8 +158,8 @@ type Labels<const N: usize> = [(&'static str, String); N];
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
-    requests: Family<Labels<4>, Counter>,
-    unfenced_writes: Family<Labels<3>, Counter>,
+    requests: Family<Labels<4>, RequestCounter>,
+    unfenced_writes: Family<Labels<3>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
     fences: Gauge,

@@ -93,8 +93,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
             Err(refusal) => return self.refuse(refusal).await,
         };
         let facts = plan.facts;
-        let keeper = self.gate.current_keeper.get();
-        let mut flight = match self.admit(&keeper, &mut plan).await {
+        let keeper = self.gate.current_keeper.local();
+        let mut flight = match self.admit(&keeper.0, &mut plan).await {
             Ok(flight) => flight.settles_after(self.gate.listener.upstream.settle_after),
             Err(answer) => return self.refuse_plan(&plan, answer).await,
         };

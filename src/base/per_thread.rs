@@ -1,0 +1,52 @@
+//! A value for each thread. Threads that write to the same cache line wait for each other at each write
+//! (`cargo bench --bench fence -- threads`).
+
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Several values, each in cache lines of its own. If there are more threads than values, some threads share
+/// one. That only costs time.
+#[derive(Debug)]
+pub struct PerThread<T>(Box<[Apart<T>]>);
+
+/// A value that has no neighbour in the memory that a processor fetches at once.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct Apart<T>(pub T);
+
+/// One for each core, and a few for the other threads.
+static PLACES: LazyLock<usize> = LazyLock::new(|| {
+    std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(60)
+        + 4
+});
+
+impl<T> PerThread<T> {
+    /// Calls `make` for each value.
+    pub fn new(mut make: impl FnMut() -> T) -> PerThread<T> {
+        PerThread((0..*PLACES).map(|_| Apart(make())).collect())
+    }
+
+    /// This thread's value.
+    #[inline]
+    #[must_use]
+    pub fn mine(&self) -> &T {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        thread_local! {
+            static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % *PLACES;
+        }
+        &self.0[MINE.with(|mine| *mine)].0
+    }
+
+    /// All values.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|place| &place.0)
+    }
+}
+
+impl<T: Default> Default for PerThread<T> {
+    fn default() -> Self {
+        PerThread::new(T::default)
+    }
+}

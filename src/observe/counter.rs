@@ -1,0 +1,24 @@
+//! A counter for things that happen with each request. Each thread counts by itself, and a reader adds up.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use prometheus_client::metrics::counter::{Atomic, Counter};
+
+use crate::base::per_thread::PerThread;
+
+/// The counter.
+pub type RequestCounter = Counter<u64, PerThread<AtomicU64>>;
+
+impl Atomic<u64> for PerThread<AtomicU64> {
+    fn inc(&self) -> u64 {
+        self.inc_by(1)
+    }
+
+    fn inc_by(&self, n: u64) -> u64 {
+        self.mine().fetch_add(n, Ordering::Relaxed)
+    }
+
+    fn get(&self) -> u64 {
+        self.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+}
