@@ -15,7 +15,7 @@ pub const BUF_MAX: usize = 160 * 1024;
 pub struct Spare(Mutex<Vec<Vec<u8>>>);
 
 /// How many spare buffers a core keeps.
-const SPARE_MAX: usize = 64;
+const SPARE_MAX: usize = 256;
 /// A buffer that has grown is kept only while there are fewer spare ones than this.
 const SPARE_LARGE_MAX: usize = 8;
 

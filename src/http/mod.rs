@@ -128,7 +128,7 @@ pub struct Core {
 }
 
 /// How many spare workspaces a core keeps.
-const SPACES_MAX: usize = 64;
+const SPACES_MAX: usize = 512;
 
 impl Core {
     fn lend_space(&self) -> Box<Workspace> {

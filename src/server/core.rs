@@ -68,6 +68,8 @@ impl Cores {
         let mut cores = Vec::new();
         for index in 0..count {
             let runtime = tokio::runtime::Builder::new_current_thread()
+                // The default of 61 tasks between two looks at the sockets splits the batches of a busy core.
+                .event_interval(256)
                 .enable_all()
                 .build()?;
             let (sender, messages) = mpsc::unbounded_channel();

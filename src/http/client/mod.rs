@@ -134,10 +134,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 names: scratch,
                 rule: plan.rule,
             };
-            let exchange = Exchange::new(
+            let mut exchange = Exchange::new(
                 self.gate, self.core, self.side, alarm, outbox, about, flight, conn,
             );
-            match exchange.run().await {
+            // `run` only borrows it, or the task would need room for two.
+            let outcome = exchange.run().await;
+            drop(exchange);
+            match outcome {
                 Ok(Answered { next, own }) => {
                     self.space.own = own;
                     self.side.forget_head();

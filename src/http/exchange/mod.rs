@@ -186,7 +186,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     ///
     /// # Errors
     /// The client has not got the backend's answer.
-    pub async fn run(mut self) -> Result<Answered, Failure<'k>> {
+    pub async fn run(&mut self) -> Result<Answered, Failure<'k>> {
         let mut busy_turns = 0;
         loop {
             let request_moved = self.pull_request()? | self.push_request()?;
