@@ -114,6 +114,55 @@ fn bodies_of_all_sizes_around_the_buffers_go_through_whole() {
 }
 
 #[test]
+fn a_large_write_is_in_flight_from_its_last_byte_on() {
+    let (sender, received) = channel();
+    let backend = RawBackend::start(
+        move |_, mut reader, mut writer| match gate::read_request(&mut reader) {
+            Ok(Some((request, _))) if request.method == "PUT" => sender.send(writer).unwrap(),
+            _ => drop(writer.write_all(OK)),
+        },
+    );
+    let gate = long_settle_after().start(backend.port);
+    let old = ask("PUT", "/orders/1")
+        .token(33)
+        .body(pattern(1 << 20))
+        .spawn(gate.port);
+    let mut unanswered = received.recv_timeout(gate::PATIENCE).unwrap();
+    let new = ask("DELETE", "/orders/1").token(34).spawn(gate.port);
+    gate::wait_until("the raise", || gate::waiting(&gate) == 1);
+    assert_eq!(gate::fences(&gate)[0]["in_flight"], 1);
+    unanswered
+        .write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+        .unwrap();
+    old.join().unwrap().unwrap().is_ok();
+    new.join().unwrap().unwrap().is_ok();
+}
+
+#[test]
+fn large_chunks_arrive_whole_also_after_other_clients_have_left_in_them() {
+    let body = pattern(9_000_001);
+    let mut answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+    for chunk in body.chunks(700_000).chain([&[][..]]) {
+        answer.extend([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
+    }
+    let backend = RawBackend::start(move |_, mut reader, mut writer| {
+        while matches!(read_head(&mut reader), Ok(Some(_))) && writer.write_all(&answer).is_ok() {}
+    });
+    let gate = long_settle_after().start(backend.port);
+    for version in ["1.1", "1.0", "1.1", "1.0"] {
+        let request = format!("GET /orders/1 HTTP/{version}\r\nHost: h\r\n\r\n");
+        Conn::open(gate.port)
+            .send(&request)
+            .read_exactly(500_000)
+            .unwrap();
+        assert!(
+            Conn::open(gate.port).send(&request).reply().body == body,
+            "{version}"
+        );
+    }
+}
+
+#[test]
 fn a_body_that_comes_byte_by_byte_goes_through_whole() {
     let stub = Stub::start();
     let gate = long_settle_after().start(stub.port);
