@@ -6,7 +6,9 @@
 //! the backend reads. There are fewer HTTP/2 clients, because each of them has 128 streams. Words after `--`
 //! select the cases whose names contain them, and `FENCEGATE_BINARY` selects another build.
 
-mod beside;
+#[allow(dead_code, reason = "this bench uses only a part of the module")]
+#[path = "peers/process.rs"]
+mod process;
 mod streams;
 
 use std::fs;
@@ -16,7 +18,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use beside::{Process, await_port, free_port};
+use process::{Process, free_port};
 use streams::Behaviour;
 use tempfile::TempDir;
 
@@ -205,8 +207,7 @@ fn start(listener: &str, backend: u16) -> (u16, Process, TempDir) {
     );
     fs::write(&config, text).unwrap();
     let binary = std::env::var("FENCEGATE_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_fencegate").into());
-    let gate = Process::start(Command::new(binary).args(["serve", "-c"]).arg(&config));
-    await_port(port);
+    let gate = Process::listening(Command::new(binary).args(["serve", "-c"]).arg(&config), port);
     (port, gate, folder)
 }
 
@@ -246,9 +247,10 @@ fn settled_kib(gate: &Process, clients: &mut [Client], case: &Case) -> f64 {
 
 fn redis() -> (u16, Option<Process>) {
     let port = free_port();
-    let server =
-        Process::start(Command::new("redis-server").args(["--save", "", "--port", &port.to_string()]));
-    await_port(port);
+    let server = Process::listening(
+        Command::new("redis-server").args(["--save", "", "--port", &port.to_string()]),
+        port,
+    );
     let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let value = "v".repeat(100_000);
     write!(client, "SET large {value}\r\n").unwrap();

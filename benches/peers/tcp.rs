@@ -1,48 +1,52 @@
-//! Measures the processor time for a GiB in the TCP gate, compared with haproxy in TCP mode: `cargo bench
-//! --bench tcp`. Needs haproxy. Words after `--` select the cases whose names contain them.
-
-mod beside;
+//! The cases for plain TCP. The number in the name of a case is the number of sessions.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
-use beside::{Proxy, compare};
+use crate::http1::{MIB, discard};
+use crate::options::is_selected;
+use crate::proxy::{Proxy, Setup};
+use crate::table::Table;
 
 const LISTENER: &str = r#"    protocol: tcp
     rules:
       - { name: r, resource: { preface: true }, token: { preface: true } }
 "#;
-const GIB: u64 = 1 << 30;
 /// The bytes that all sessions of one turn transfer together.
-const TOTAL: u64 = 4 * GIB;
+const TOTAL: u64 = 512 << 20;
 
-fn main() {
-    let chosen: Vec<String> = std::env::args()
-        .skip(1)
-        .filter(|word| !word.starts_with('-'))
-        .collect();
-    let backend = serve();
-    let mut proxies = vec![
-        Proxy::haproxy("haproxy", "", backend),
-        Proxy::haproxy("haproxy-splice", "  option splice-auto", backend),
-    ];
-    proxies.extend(Proxy::fencegates(LISTENER, backend));
-    for direction in [Direction::Up, Direction::Down, Direction::Both] {
-        for sessions in [1, 8] {
-            let case = format!("{direction:?}-{sessions}").to_lowercase();
-            if !chosen.is_empty() && !chosen.iter().any(|word| case.contains(word.as_str())) {
-                continue;
-            }
-            compare(&case, "s/GiB", &proxies, |proxy| {
-                proxy.cpu_during(|| run(proxy, direction, sessions)) * GIB as f64 / TOTAL as f64
-            });
+const CASES: [(&str, Direction, u64); 3] = [
+    ("tcp-up-1", Direction::Up, 1),
+    ("tcp-down-1", Direction::Down, 1),
+    ("tcp-both-8", Direction::Both, 8),
+];
+
+pub fn measure(table: &mut Table) {
+    for (name, direction, sessions) in CASES.into_iter().filter(|case| is_selected(case.0)) {
+        let proxies = Setup::tcp(serve(), LISTENER).start_all(&["haproxy", "haproxy-splice"]);
+        for proxy in &proxies {
+            // The first token of each session is a raise, which must not be measured.
+            (0..sessions).for_each(|at| session(proxy, at, (1, 1)));
+            assert!(!proxy.candidate.fences() || refuses_stale_token(proxy));
         }
+        table.compare(name, "MiB", &proxies, |proxy| {
+            run(proxy, direction, sessions);
+            TOTAL as usize / MIB
+        });
     }
 }
 
+/// Asks the backend for one byte, which must not arrive.
+fn refuses_stale_token(proxy: &Proxy) -> bool {
+    let mut socket = TcpStream::connect(("127.0.0.1", proxy.port)).unwrap();
+    let request = [b"FENCE session/0 33\n".as_slice(), &1_u64.to_le_bytes()].concat();
+    socket.write_all(&request).unwrap();
+    socket.read_exact(&mut [0]).is_err()
+}
+
 /// The direction of the bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum Direction {
     Up,
     Down,
@@ -72,7 +76,7 @@ fn run(proxy: &Proxy, direction: Direction, sessions: u64) {
 /// Tells the backend how many bytes to send, sends its own bytes, and reads to the end.
 fn session(proxy: &Proxy, at: u64, (up, down): (u64, u64)) {
     let mut socket = TcpStream::connect(("127.0.0.1", proxy.port)).unwrap();
-    if proxy.fences {
+    if proxy.candidate.fences() {
         writeln!(socket, "FENCE session/{at} 34").unwrap();
     }
     socket.write_all(&down.to_le_bytes()).unwrap();
@@ -99,7 +103,7 @@ fn serve() -> u16 {
 
 fn answer(mut socket: TcpStream) {
     let mut down = [0; 8];
-    // `await_port` connects and sends nothing.
+    // A health check connects and sends nothing.
     if socket.read_exact(&mut down).is_err() {
         return;
     }
@@ -119,10 +123,9 @@ fn send(socket: &mut TcpStream, mut left: u64) {
 }
 
 fn read_to_end(socket: &mut TcpStream) -> u64 {
-    let mut room = vec![0; 512 * 1024];
     let mut received = 0;
     loop {
-        match socket.read(&mut room).unwrap() {
+        match discard(socket, MIB).unwrap() {
             0 => return received,
             len => received += len as u64,
         }

@@ -1,0 +1,36 @@
+//! Compares fencegate with other proxies, the peers, and prints a Markdown table. `benches/peers/run` installs
+//! the peers and runs this bench. After that, `cargo bench --bench peers` is enough.
+//!
+//! The proxies take turns in front of the same backend. Each proxy runs on the last core, and the clients and
+//! the backend run on the other cores. Most cases measure the processor time of the proxy's process, with its
+//! time in the kernel. Each fence must refuse a stale token, or the bench stops.
+//!
+//! - Words after `--` select the cases whose names contain them, for example `h2` or `put-1m`.
+//! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
+//! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
+//! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
+
+mod configs;
+mod cores;
+mod databases;
+mod http;
+mod http1;
+mod options;
+mod process;
+mod proxy;
+mod redis;
+mod store;
+mod table;
+mod tcp;
+
+fn main() {
+    cores::move_load_to(&cores::all_but_last());
+    let mut table = table::Table::default();
+    http::measure(&mut table);
+    redis::measure(&mut table);
+    tcp::measure(&mut table);
+    databases::measure(&mut table);
+    http::measure_cores(&mut table);
+    store::measure(&mut table);
+    table.print();
+}

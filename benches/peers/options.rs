@@ -1,0 +1,90 @@
+//! The choices from the command line and the environment.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+/// A peer, or a build of fencegate. It has one column in the table.
+#[derive(Clone, PartialEq)]
+pub struct Candidate {
+    pub name: String,
+    pub product: Product,
+    pub program: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Product {
+    Fencegate,
+    Haproxy,
+    Nginx,
+    Envoy,
+    Pgbouncer,
+}
+
+impl Candidate {
+    pub fn fences(&self) -> bool {
+        self.product == Product::Fencegate || self.name.ends_with("-fence")
+    }
+}
+
+/// The selected ones of these peers, and then all builds of fencegate.
+pub fn candidates(peers: &[&str]) -> Vec<Candidate> {
+    let selected = env::var("FENCEGATE_PEERS").unwrap_or_else(|_| peers.join(","));
+    let builds = env::var("FENCEGATE_BINARIES")
+        .unwrap_or_else(|_| format!("fencegate={}", env!("CARGO_BIN_EXE_fencegate")));
+    selected
+        .split_terminator(',')
+        .map(peer)
+        .filter(|peer| peers.contains(&peer.name.as_str()))
+        .chain(builds.split(',').map(build))
+        .collect()
+}
+
+fn peer(name: &str) -> Candidate {
+    let (product, program) = match name {
+        "haproxy" | "haproxy-splice" | "haproxy-fence" => (Product::Haproxy, "/usr/sbin/haproxy".into()),
+        "nginx" | "nginx-fence" => (Product::Nginx, "/usr/sbin/nginx".into()),
+        "envoy" | "envoy-fence" => (Product::Envoy, cache().join("venv/bin/envoy")),
+        "pgbouncer" => (Product::Pgbouncer, "/usr/sbin/pgbouncer".into()),
+        _ => panic!(
+            "FENCEGATE_PEERS has the unknown peer {name:?}. The names are in {}",
+            file!()
+        ),
+    };
+    Candidate {
+        name: name.into(),
+        product,
+        program,
+    }
+}
+
+fn build(text: &str) -> Candidate {
+    let (name, path) = text
+        .split_once('=')
+        .expect("each build in FENCEGATE_BINARIES is NAME=PATH");
+    Candidate {
+        name: name.into(),
+        product: Product::Fencegate,
+        program: path.into(),
+    }
+}
+
+pub fn is_selected(case: &str) -> bool {
+    let mut words = env::args()
+        .skip(1)
+        .filter(|word| !word.starts_with('-'))
+        .peekable();
+    words.peek().is_none() || words.any(|word| case.contains(&word))
+}
+
+pub fn turns() -> usize {
+    env::var("FENCEGATE_TURNS")
+        .map_or(3, |turns| turns.parse().expect("FENCEGATE_TURNS is a number"))
+        .max(1)
+}
+
+/// A folder under `target/` that stays between runs.
+pub fn cache() -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("peers");
+    fs::create_dir_all(&folder).unwrap();
+    folder
+}

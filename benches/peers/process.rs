@@ -1,0 +1,112 @@
+//! Starts and stops child processes, and reads their processor time and memory.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// A process that is killed on drop.
+pub struct Process(Child);
+
+impl Process {
+    /// Starts a server, and waits until it listens at `port`.
+    pub fn listening(command: &mut Command, port: u16) -> Process {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log.reopen().unwrap())
+            .spawn();
+        let mut process =
+            Process(child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}")));
+        wait_until(&format!("{command:?}"), || {
+            assert!(
+                !process.has_ended(),
+                "{command:?} has ended: {}",
+                fs::read_to_string(&log).unwrap()
+            );
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
+        process
+    }
+
+    /// Asks for a graceful shutdown, and waits for it.
+    pub fn stop(mut self) {
+        // SAFETY: the call gets no pointer.
+        unsafe { libc::kill(self.0.id().cast_signed(), libc::SIGTERM) };
+        wait_until("a graceful shutdown", || self.has_ended());
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.0.try_wait().unwrap().is_some()
+    }
+
+    /// The resident memory in KiB.
+    pub fn resident_kib(&self) -> f64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("the process runs");
+        let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
+        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+    }
+
+    /// The processor time so far, in seconds.
+    pub fn cpu(&self) -> f64 {
+        // This clock counts nanoseconds, also those of threads that have ended. /proc/PID/stat counts 10 ms.
+        let (mut clock, mut time) = (
+            0,
+            libc::timespec {
+                tv_sec: 0,
+                tv_nsec: 0,
+            },
+        );
+        // SAFETY: each call writes only to the variable that it gets.
+        unsafe {
+            assert_eq!(
+                libc::clock_getcpuclockid(self.0.id().cast_signed(), &mut clock),
+                0
+            );
+            assert_eq!(libc::clock_gettime(clock, &mut time), 0);
+        }
+        time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Runs a command that must succeed. Returns its standard output and standard error.
+pub fn output(command: &mut Command) -> String {
+    let (succeeded, text) = attempt(command);
+    assert!(succeeded, "{command:?} has failed: {text}");
+    text
+}
+
+/// Runs a command. Returns whether it succeeded, and its standard output and standard error.
+pub fn attempt(command: &mut Command) -> (bool, String) {
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&text).into())
+}
+
+pub fn wait_until(event: &str, mut has_happened: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(60);
+    while !has_happened() {
+        assert!(Instant::now() < end, "waited too long for {event}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+pub fn is_root() -> bool {
+    // SAFETY: the call has no arguments.
+    unsafe { libc::geteuid() == 0 }
+}
+
+pub fn free_port() -> u16 {
+    let socket = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    socket.local_addr().unwrap().port()
+}

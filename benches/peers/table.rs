@@ -1,0 +1,133 @@
+//! Runs the turns of a case, and prints the results as a Markdown table.
+
+use std::process::Command;
+
+use crate::cores;
+use crate::options::{Candidate, Product, turns};
+use crate::process::output;
+use crate::proxy::Proxy;
+
+#[derive(Default)]
+pub struct Table {
+    columns: Vec<Candidate>,
+    rows: Vec<Row>,
+}
+
+struct Row {
+    case: String,
+    unit: String,
+    cells: Vec<(Candidate, String)>,
+}
+
+impl Table {
+    /// Adds a row with the processor time for a unit of work, as a ratio to haproxy's median.
+    /// Without haproxy, the first proxy takes its place. `work` returns the number of its units.
+    pub fn compare(&mut self, case: &str, unit: &str, proxies: &[Proxy], work: impl Fn(&Proxy) -> usize) {
+        let costs = in_turns(proxies, |proxy| {
+            let before = proxy.process.cpu();
+            let units = work(proxy);
+            (proxy.process.cpu() - before) * 1e6 / units as f64
+        });
+        let haproxy = proxies.iter().position(|proxy| proxy.candidate.name == "haproxy");
+        let base = median(&costs[haproxy.unwrap_or(0)]);
+        let unit = format!("1.00 = {} µs of CPU a {unit}", number(base));
+        let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
+        self.add(case, &unit, &candidates, &costs, |cost| cost / base);
+    }
+
+    /// Adds a row. `results` has the turns of each candidate, and `value` takes the number from a turn.
+    pub fn add<T>(
+        &mut self,
+        case: &str,
+        unit: &str,
+        candidates: &[Candidate],
+        results: &[Vec<T>],
+        value: impl Fn(&T) -> f64,
+    ) {
+        let mut cells = Vec::new();
+        eprint!("{case} ({unit})");
+        for (candidate, turns) in candidates.iter().zip(results) {
+            if !self.columns.contains(candidate) {
+                self.columns.push(candidate.clone());
+            }
+            let text = cell(&turns.iter().map(&value).collect::<Vec<_>>());
+            eprint!(", {} {text}", candidate.name);
+            cells.push((candidate.clone(), text));
+        }
+        eprintln!();
+        self.rows.push(Row {
+            case: case.into(),
+            unit: unit.into(),
+            cells,
+        });
+    }
+
+    pub fn print(mut self) {
+        assert!(
+            !self.rows.is_empty(),
+            "no case has one of these words in its name"
+        );
+        self.columns.sort_by_key(|column| column.product as u8);
+        let names: Vec<_> = self.columns.iter().map(|column| column.name.as_str()).collect();
+        println!("\n| case | unit | {} |", names.join(" | "));
+        println!("|{}", " --- |".repeat(names.len() + 2));
+        for row in &self.rows {
+            print!("| {} | {} |", row.case, row.unit);
+            for column in &self.columns {
+                let cell = row.cells.iter().find(|(candidate, _)| candidate == column);
+                print!(" {} |", cell.map_or("", |(_, text)| text));
+            }
+            println!();
+        }
+        self.columns.dedup_by_key(|column| column.program.clone());
+        println!(
+            "\nMedian (lowest–highest). Turns: {}. Measured on {} with {}, {} cores.\nVersions: {}.",
+            turns(),
+            output(Command::new("date").args(["-u", "+%F"])).trim(),
+            output(Command::new("uname").arg("-srm")).trim(),
+            cores::count(),
+            self.columns.iter().map(version).collect::<Vec<_>>().join(", "),
+        );
+    }
+}
+
+/// Measures each subject once in each turn. Returns the results of each subject.
+pub fn in_turns<S, T>(subjects: &[S], mut measure: impl FnMut(&S) -> T) -> Vec<Vec<T>> {
+    let mut results: Vec<_> = subjects.iter().map(|_| Vec::new()).collect();
+    for turn in 0..turns() {
+        for at in 0..subjects.len() {
+            // The order changes with each turn, because a proxy can profit from the caches of the one before.
+            let at = (at + turn) % subjects.len();
+            results[at].push(measure(&subjects[at]));
+        }
+    }
+    results
+}
+
+fn cell(values: &[f64]) -> String {
+    let [lowest, highest] =
+        [f64::min, f64::max].map(|pick| number(values.iter().copied().fold(values[0], pick)));
+    format!("{} ({lowest}–{highest})", number(median(values)))
+}
+
+fn median(values: &[f64]) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
+}
+
+fn number(value: f64) -> String {
+    let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+    format!("{value:.decimals$}")
+}
+
+fn version(candidate: &Candidate) -> String {
+    let option = match candidate.product {
+        Product::Haproxy | Product::Nginx => "-v",
+        _ => "--version",
+    };
+    let text = output(Command::new(&candidate.program).arg(option));
+    let is_version = |word: &&str| word.contains('.') && word.starts_with(char::is_numeric);
+    let version = text.split([' ', '/', '-', '\n']).find(is_version);
+    format!("{} {}", candidate.name, version.unwrap_or("unknown"))
+}
