@@ -24,6 +24,9 @@ pub(super) enum Head {
 /// An HTTP/2 client begins with these bytes, which look like a head on purpose (RFC 9113, 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
 
+/// A longer read would copy the start of a large body, which can go through the kernel instead.
+const READ_MAX: usize = 16 * 1024;
+
 impl Connection<'_> {
     /// Waits for a whole head in the inbox. `is_first` says that nothing has come on this connection before.
     pub(super) async fn next_head(&mut self, mut is_first: bool) -> Head {
@@ -60,7 +63,7 @@ impl Connection<'_> {
                 _ => {}
             }
             self.side.spare.lend(&mut self.side.inbox);
-            match self.side.stream.try_read(&mut self.side.inbox, usize::MAX) {
+            match self.side.stream.try_read(&mut self.side.inbox, READ_MAX) {
                 Ok(1..) => begun = begun.or_else(|| Some(Instant::now())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(0) | Err(_) => return Head::Ended,
