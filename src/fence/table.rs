@@ -107,6 +107,20 @@ impl<S> Table<S> {
         }
     }
 
+    /// As [`Table::load`], for many marks. It fills one shard after the other, which stays in the cache
+    /// meanwhile (`cargo bench --bench peers -- marks`).
+    pub fn load_all(&self, mut marks: Vec<(Key, Token)>) {
+        // The map chooses the shard by the bits below the top seven.
+        marks.sort_unstable_by_key(|(key, _)| key.0 << 7 >> (u64::BITS - SHARDS.ilog2()));
+        while let Some((key, mark)) = marks.pop() {
+            self.load(key, mark);
+            // The list shrinks while the table grows, so a start needs no more memory than the table.
+            if marks.len().is_multiple_of(1 << 16) {
+                marks.shrink_to_fit();
+            }
+        }
+    }
+
     /// Removes the fence of `key` if it never had a mark and is not in use. Writes without a token leave such
     /// fences.
     pub fn forget_bare(&self, key: Key) {

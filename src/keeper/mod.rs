@@ -102,6 +102,7 @@ impl Keeper {
         metrics: Arc<Metrics>,
         hold: Duration,
     ) -> Arc<Keeper> {
+        marks.table.load_all(marks.read);
         let clock = Clock::new();
         let left = hold.saturating_sub(begun.elapsed());
         let hold = if left.is_zero() {
@@ -401,13 +402,15 @@ impl std::fmt::Debug for Keeper {
 /// The marks that a ledger had at the start, for a new [`Keeper`].
 #[derive(Debug, Default)]
 pub struct Marks {
+    read: Vec<(Key, Token)>,
+    /// Still empty. It makes the keys.
     table: Table<ActiveFence>,
 }
 
 impl Marks {
     /// Adds one mark of the ledger.
     pub fn load(&mut self, name: &str, token: Token) {
-        self.table.load(self.table.key(name), token);
+        self.read.push((self.table.key(name), token));
     }
 }
 
