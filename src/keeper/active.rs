@@ -8,8 +8,8 @@ use std::task::Waker;
 use tokio::sync::oneshot;
 
 use super::Fence;
-use crate::base::{Moment, TokenFormat};
-use crate::fence::Core;
+use crate::base::{Moment, Token, TokenFormat};
+use crate::fence::{Core, Door, Step};
 use crate::ledger::Audit;
 use crate::observe::events::Actor;
 
@@ -96,6 +96,17 @@ impl ActiveFence {
             self.name = Some(name.into());
             self.format = format;
         }
+    }
+
+    /// A holder has come to a vacant fence. Returns the mark if no raise is under way that will name the holder.
+    pub fn occupy(&mut self, door: &Door, by: Actor) -> Option<Token> {
+        door.set_vacant(false);
+        self.raised_by = Some(by);
+        if matches!(self.core.step(), Step::Committing(persist) if Some(persist.token) == self.core.highest())
+        {
+            self.storing_for = Some(by);
+        }
+        self.core.mark().filter(|_| self.core.step() == Step::Open)
     }
 
     /// Registers a waker, in the place `id` if that still exists.

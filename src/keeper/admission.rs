@@ -213,6 +213,9 @@ impl<'k> Admission<'k, '_> {
                 self.keeper.remember_raise(wait.key, self.by);
                 self.keeper.note_raise(self.asks[wait.index].name);
             }
+            if let Some(token) = chores.occupied {
+                self.keeper.tell_occupied(&self.asks[wait.index], token, self.by);
+            }
             self.keeper.carry_out(&wait.fence, chores);
         }
         let ask_of = |party: usize| self.waits[party].index;
@@ -307,18 +310,13 @@ impl<'k> Admission<'k, '_> {
             return Err(unconfirmed);
         }
         let arrival = fence::arrive(&mut parties, self.permit.is_some(), now, self.keeper.hold);
-        if matches!(
+        let is_accepted = matches!(
             arrival,
             Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
-        ) {
-            let held = parties
-                .iter()
-                .filter(|party| matches!(party.claim, Claim::Token(_)));
-            held.for_each(|party| party.door.set_vacant(false));
-        }
+        );
         let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
         let mut chores = SmallVec::new();
-        for (at, (slot, _, _, sleeper)) in locked.iter_mut().enumerate() {
+        for (at, (slot, door, index, sleeper)) in locked.iter_mut().enumerate() {
             let active = slot.as_deref_mut().expect("opened above");
             // An arrival wakes others only by a raise.
             let raised = effects[at].wake;
@@ -326,9 +324,12 @@ impl<'k> Admission<'k, '_> {
                 active.since.get_or_insert(now);
                 active.raised_by = Some(self.by);
             }
+            let occupies = is_accepted && door.is_vacant() && !self.asks[*index].is_bare();
+            let occupied = occupies.then(|| active.occupy(door, self.by)).flatten();
             // Before this request registers itself, since it need not wake itself.
             chores.push(Chores {
                 raised,
+                occupied,
                 ..active.chores(effects[at])
             });
             match arrival {

@@ -5,13 +5,14 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::{Keeper, active};
+use super::{Ask, Keeper, active};
 use crate::base::{Token, TokenFormat};
 use crate::fence::{Claim, Comparison};
-use crate::observe::events::Actor;
+use crate::observe::events::{Actor, Raise};
 
 /// The lock services of the configuration. No call waits.
 pub trait Issuers: Debug + Send + Sync {
@@ -65,6 +66,21 @@ impl Keeper {
         if let Some(issuers) = self.issuers() {
             issuers.note_raise(resource);
         }
+    }
+
+    /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
+    /// log and the page have to know of it.
+    pub(super) fn tell_occupied(&self, ask: &Ask<'_>, token: Token, by: Actor) {
+        self.remember_raise(self.table.key(ask.name), by);
+        self.metrics.raise(Raise {
+            resource: ask.name,
+            token,
+            before: Some(token),
+            highest: Some(token),
+            format: ask.format,
+            drained: Duration::ZERO,
+            by,
+        });
     }
 
     /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.

@@ -422,6 +422,8 @@ struct Chores {
     wake: Vec<Waker>,
     /// Whether the request has brought a higher token.
     raised: bool,
+    /// The mark of a vacant fence, if the request is the first one with this token.
+    occupied: Option<Token>,
 }
 
 impl ActiveFence {
@@ -431,6 +433,7 @@ impl ActiveFence {
         }
         Chores {
             raised: false,
+            occupied: None,
             persist: effects.persist.map(|persist| (persist, self.change(persist))),
             timer: effects.timer,
             wake: if effects.wake {

@@ -116,6 +116,20 @@ fn a_waiter_raises_nothing_and_its_leaving_does_not_end_the_holder() {
 }
 
 #[test]
+fn a_successor_with_the_number_of_the_watch_is_logged_and_confirmed_once() {
+    let mut etcd = Etcd::one();
+    let (_stub, gate) = start_with(setup(&url_of(&etcd.endpoint(0)), true));
+    let [holder, next] = ["a", "b"].map(|place| enqueue(&etcd, place));
+    write(&gate, holder).is_ok();
+    etcd.control().delete("locks/docs/a");
+    gate.wait_for_log("the holder has lost its lock");
+    write(&gate, next).is_ok();
+    gate.wait_for_log(&format!("taken over resource=\"bucket/docs\" token={next} "));
+    etcd.kill(0);
+    write(&gate, next).is_ok();
+}
+
+#[test]
 fn a_holder_that_left_during_a_partition_is_shut_out_after_it() {
     let etcd = Etcd::one();
     let network = Forwarder::before(etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap());
