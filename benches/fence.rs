@@ -24,7 +24,8 @@ fn table(resources: usize) -> (Table<()>, Vec<Key>) {
     for key in &keys {
         table.load(*key, TOKEN);
     }
-    keys.sort_unstable(); // keys are hashes, so the sorted order is random compared with the order of loading
+    // Sorted by the key itself, neighbours would be in the same shard.
+    keys.sort_by_cached_key(|key| table.key(&format!("{key:?}")));
     (table, keys)
 }
 

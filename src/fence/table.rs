@@ -6,7 +6,7 @@
 //! hash's key is secret and new in each process, so nobody can search for such a pair.
 //!
 //! The layout is for a million resources, where cache misses decide (`cargo bench --bench fence`). The map
-//! holds only pointers, so it is small enough to stay in the cache. All else that a request touches is one
+//! holds only pointers, so its free places cost little memory. All else that a request touches is one
 //! allocation of 56 bytes: the key, the door and the count of references.
 
 use std::borrow::Borrow;
@@ -51,8 +51,9 @@ pub struct Table<S> {
     secret: (u64, u64),
 }
 
-/// A lookup writes to the lock of its shard. With so many, busy resources of two cores rarely share one.
-const SHARDS: usize = 1024;
+/// A lookup writes to the lock of its shard. With fewer shards, two cores would often share a lock. With more,
+/// the locks would not stay in the cache (`cargo bench --bench peers -- redis`).
+const SHARDS: usize = 64;
 
 impl<S> Default for Table<S> {
     #[expect(
@@ -99,9 +100,10 @@ impl<S> Table<S> {
         self.map.entry(ByKey::new(key, None)).or_default().key().0.clone()
     }
 
-    /// Adds a fence with a mark from the ledger. Only for the start: it replaces what is there.
+    /// Adds a fence with a mark from the ledger. Only for the start. Of two marks, the higher one stays.
     pub fn load(&self, key: Key, mark: Token) {
         match self.map.entry(ByKey::new(key, Some(mark))) {
+            dashmap::Entry::Occupied(old) if old.key().0.door.mark() > Some(mark) => {}
             dashmap::Entry::Occupied(old) => drop(old.replace_entry(())),
             dashmap::Entry::Vacant(free) => drop(free.insert(())),
         }
