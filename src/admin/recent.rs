@@ -88,6 +88,7 @@ fn mentions(one: &RepeatedRefusal, words: &str) -> bool {
         &one.example.subject,
     ];
     text.extend(others.into_iter().flatten().flat_map(|other| [" ", &**other]));
+    text.extend(refused.status.map(|status| format!(" {status}")));
     let text = text.to_lowercase();
     words
         .split_whitespace()

@@ -52,7 +52,7 @@ fn a_refusal_is_kept_without_a_listener_and_outlasts_a_flood() {
     let stale = json!({ "count": 3, "path": "/a", "token": "33", "highest": "9007199254740993", "raised_by": "127.0.0.1" });
     assert_has(&all["refusals"][5], &stale);
     for (query, total) in [
-        ("search=STALE+put", 1),
+        ("search=STALE+put+412", 1),
         ("resource=object/a", 1),
         ("client=10.0.0.1", 0),
         ("observed=true", 0),

@@ -5,7 +5,8 @@ const MAY_HAVE_HAPPENED = "The write may have taken effect. Read the data before
 const ADVICE = {
   "stale-token": [
     "A newer holder has taken over",
-    "Most likely the job lost its lock, for example during a pause. Start the job again, so that it takes the lock and gets a new token. Leave the mark as it is.",
+    "Most likely the job lost its lock, for example during a pause. What it wrote before that is still in the store. Check whether the new holder has done the work.",
+    "Start the job again if work is left, so that it takes the lock and gets a new token. Leave the mark (the highest token seen) as it is.",
     "If the job still holds its lock, check that it sends the lock's number, and that both clients use the same lock.",
     "Lower the mark only if the lock service never gave out the highest token, or has started its numbers again.",
   ],

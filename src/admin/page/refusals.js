@@ -73,7 +73,7 @@ function reason(one) {
   return [
     badge(isObserved ? "warn" : "bad", one.reason),
     isObserved && small("Only observed: it passed"),
-    small(one.listener, one.rule && ` · rule ${one.rule}`),
+    small(one.status && !isObserved && `${one.status} · `, `listener ${one.listener}`, one.rule && ` · rule ${one.rule}`),
   ];
 }
 
