@@ -149,6 +149,12 @@ async fn relay_password_check(
                 match payload.first().copied() {
                     Some(OK) => return Ok(payload),
                     Some(ERR) => return packets.send_client(client, &payload).await.and(Err(End::Over)),
+                    _ if payload == ASKS_FOR_PASSWORD && loses_tls(client, server) => {
+                        // An empty password ends the login in order.
+                        packets.send_server(server, &[0]).await?;
+                        packets.read_server(server).await?;
+                        return Err(End::new(Reason::NotAllowed, NEEDS_TLS));
+                    }
                     _ => packets.send_client(client, &payload).await?,
                 }
                 may_answer = true;
@@ -163,6 +169,12 @@ async fn relay_password_check(
             }
         }
     }
+}
+
+/// Whether bytes that come inside TLS would go on over the network without it.
+fn loses_tls(client: &ClientLink, server: &Conn) -> bool {
+    let server = server.stream();
+    client.stream.secured().is_some() && server.secured().is_none() && server.peer_address().is_some()
 }
 
 /// Admits the session. While it waits for older holders, its connection stops their statements.
@@ -191,3 +203,7 @@ async fn admit(
 }
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// `caching_sha2_password` sends this if it has not cached the password. A client with TLS answers in clear text.
+const ASKS_FOR_PASSWORD: [u8; 2] = [1, 4];
+const NEEDS_TLS: &str =
+    "the password would go to the server in clear text; set upstream.tls in this listener";
