@@ -126,6 +126,15 @@ impl DatabaseRules {
         let rule = match (self.rule_of(login), self.unmatched) {
             (Some(rule), _) if rule.action == Action::Fence => rule,
             (Some(_), _) => return Err(unfit(Reason::NotAllowed, "the rule denies this session")),
+            // A holder without a database could still write to `database.table`.
+            (None, policy)
+                if login.database.is_empty() && (policy == Policy::Deny || self.finds_token(login)) =>
+            {
+                return Err(unfit(
+                    Reason::UnmatchedWrite,
+                    "no rule matches this login, which names no database",
+                ));
+            }
             (None, Policy::Pass) => return Ok(Access::Unmatched),
             (None, Policy::Deny) => {
                 return Err(unfit(
@@ -147,6 +156,14 @@ impl DatabaseRules {
         }
         allow::check(rule.allow.as_ref(), from, scratch)?;
         Ok(Access::Fenced)
+    }
+
+    /// Whether some enforcing rule would find a token in this login.
+    fn finds_token(&self, login: &Login) -> bool {
+        let enforcing = self.rules.iter().filter(|rule| rule.mode == super::Mode::Enforce);
+        enforcing
+            .flat_map(|rule| rule.tokens(login))
+            .any(|token| token != Sent::Nothing)
     }
 
     /// Whether some rule needs a PROXY header.

@@ -133,3 +133,16 @@ fn observing_rule_counts_but_stops_nothing(db: &Database) {
         );
     }
 }
+
+#[test]
+fn holder_without_a_database_does_not_pass_as_unmatched() {
+    let db = Database::mysql();
+    let setup = db.setup("match: { database: 'test*' }");
+    let gate = setup.listener("unmatched: { writes: pass }").start(db.port);
+    let login = || Login {
+        database: String::new(),
+        ..db.login(gate.port)
+    };
+    fails(login().token(33).ask("SELECT 1"), "names no database");
+    login().open().run("SELECT 1");
+}

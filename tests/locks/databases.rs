@@ -206,6 +206,6 @@ fn assert_fails(command: &mut Command, text: &str) {
 
 const PSQL: &str = "psql \"$DB\" -XAtq -c 'SET client_min_messages = error' -c";
 /// This client takes no URL.
-const MARIADB: &str = "port=${DB##*:}; mariadb --no-defaults -h 127.0.0.1 -P ${port%%/*} -u me app -Ne";
+const MARIADB: &str = "port=${DB##*:}; mariadb --no-defaults -h 127.0.0.1 -P ${port%%/*} -u me -Ne";
 const WRITE: &str =
     "CREATE TABLE IF NOT EXISTS t (v int); INSERT INTO t VALUES (4711); SELECT count(*) FROM t";

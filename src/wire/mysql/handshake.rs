@@ -165,6 +165,14 @@ impl LoginPacket {
         }
     }
 
+    /// Sets the database, if the client has named none.
+    pub fn set_default_database(&mut self, name: &[u8]) {
+        if self.database.is_empty() && !name.is_empty() {
+            self.capabilities |= WITH_DATABASE;
+            self.database = name.into();
+        }
+    }
+
     /// Sets a connection attribute, in place of all values that the client has given it.
     pub fn set_attribute(&mut self, name: &str, value: &str) {
         self.capabilities |= ATTRIBUTES;

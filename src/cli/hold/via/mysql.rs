@@ -5,6 +5,7 @@ use std::io;
 
 use super::opening::{Endpoint, NO_TLS, NotOpened, client_left};
 use super::{Broken, OneWay, Port};
+use crate::base::percent;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
     COM_CHANGE_USER, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK, error, header, packet,
@@ -138,6 +139,9 @@ impl Handshake {
 }
 
 fn add_token(login: &mut LoginPacket, port: &Port) {
+    // The login decides which resource the token is for, and `mysqldump` names its database only later.
+    let database = port.via.gate.resource().split(['?', '#']).next();
+    login.set_default_database(&database.and_then(percent::decoded).unwrap_or_default());
     login.set_attribute(port.token_name("fencing_token"), &port.token.to_string());
 }
 
