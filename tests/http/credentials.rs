@@ -1,7 +1,8 @@
 //! `upstream.credentials`: the backend gets the gate's login and never the client's, and only the named
 //! clients can use it.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 
 use crate::harness::backends::Nginx;
 use crate::harness::gate::{
@@ -196,6 +197,9 @@ fn a_request_that_the_gate_does_not_sign_raises_nothing() {
         ("GET", "/?Action=AssumeRole"),
         ("GET", "/b?session"),
         ("GET", "/minio/%61dmin/v3/trace"),
+        ("GET", "/rustfs/admin/v3/info"),
+        ("GET", "/b/k?_method=TRACE"),
+        ("TRACK", "/b/k"),
         ("POST", "/b/k"),
     ] {
         gate.send(ask(method, target).token(9)).is(403, "not-allowed");
@@ -233,4 +237,19 @@ fn the_session_token_is_in_no_s3_error_log_or_event() {
     }));
     gate.wait_for_log("stale");
     assert_hidden(&gate, SECRET);
+}
+
+#[test]
+fn a_cookie_in_a_trailer_is_removed() {
+    let secrets = Secrets::folder();
+    let (backend, _arrived) = RawBackend::answering(
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nSet-Cookie: s=1\r\nSum: 7\r\n\r\n",
+    );
+    let gate = s3(&secrets).start(backend.port);
+    let mut client = TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
+    client
+        .write_all(b"GET /b/k HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nConnection: close\r\n\r\n")
+        .unwrap();
+    let answer = std::io::read_to_string(client).unwrap();
+    assert!(answer.ends_with("\r\n0\r\nSum: 7\r\n\r\n"), "{answer}");
 }

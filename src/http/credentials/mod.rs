@@ -17,7 +17,7 @@ pub use self::keys::CredentialKeys;
 pub use self::mask::Mask;
 use self::s3::Signer;
 use super::answer::Answer;
-use crate::base::{Buf, Secret};
+use crate::base::{Buf, Reason, Secret};
 
 /// How the gate logs in to the backend.
 #[derive(Clone)]
@@ -35,9 +35,14 @@ impl Login {
     /// # Errors
     /// The request can't be signed, or must not be.
     pub fn check(&self, outbox: &Buf) -> Result<(), Answer> {
+        let (mut head, _) = Head::read(outbox.filled());
+        if head.method.eq_ignore_ascii_case("TRACK") || head.has_parameter(&["_method"]) {
+            let detail = "TRACK and the parameter _method could make the store show the gate's credentials";
+            return Err(Answer::new(Reason::NotAllowed, detail));
+        }
         match self {
             Login::Fixed(..) => Ok(()),
-            Login::S3(signer) => signer.prepare(&mut Head::read(outbox.filled()).0).map(drop),
+            Login::S3(signer) => signer.prepare(&mut head).map(drop),
         }
     }
 

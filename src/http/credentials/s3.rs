@@ -107,7 +107,7 @@ fn take_body_hash(head: &mut Head<'_>) -> Result<String, Answer> {
     }
 }
 
-/// Some stores hand out keys at their S3 address: by STS, by `CreateSession`, or by MinIO's admin API. A form
+/// Some stores hand out keys at their S3 address: by STS, by `CreateSession`, or by an admin API. A form
 /// is either a request to STS, or an upload with the client's signature in its body.
 fn refuse_other_services(head: &Head<'_>, path: &str) -> Result<(), Answer> {
     let has_form_type = |(name, value): &(&str, Cow<'_, [u8]>)| {
@@ -117,10 +117,13 @@ fn refuse_other_services(head: &Head<'_>, path: &str) -> Result<(), Answer> {
     let is_for_sts = path == "/" && head.fields.iter().any(has_form_type);
     let is_form = head.method.eq_ignore_ascii_case("POST")
         && !head.has_parameter(&["uploads", "uploadid", "delete", "restore", "select"]);
-    let segments = path.split('/').filter(|segment| !segment.is_empty());
+    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
     if is_form
         || is_for_sts
-        || segments.take(2).eq(["minio", "admin"])
+        || matches!(
+            (segments.next(), segments.next()),
+            (Some("minio" | "rustfs"), Some("admin"))
+        )
         || head.has_parameter(&["action", "session"])
     {
         let detail = "the gate does not sign forms, requests for keys, or requests to the store's admin API";

@@ -118,7 +118,11 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     }
                     Ok(Piece::End { consumed, trailers }) => {
                         if !self.client_gone {
-                            self.side.finish(&conn.inbox.filled()[trailers]);
+                            let trailers = &conn.inbox.filled()[trailers];
+                            match self.gate.settings.credentials() {
+                                Some(_) => self.side.finish(&without_cookies(trailers)),
+                                None => self.side.finish(trailers),
+                            }
                         }
                         conn.inbox.consume(consumed);
                         self.settle();
@@ -289,4 +293,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Err(Failure::Reset)
         }
     }
+}
+
+fn without_cookies(trailers: &[u8]) -> Vec<u8> {
+    let lines = trailers.split_inclusive(|byte| *byte == b'\n');
+    let others = lines.filter(|line| !line.to_ascii_lowercase().starts_with(b"set-cookie:"));
+    others.flatten().copied().collect()
 }
