@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use tokio::io::Interest;
 
@@ -15,9 +16,9 @@ use super::{Io, Stream};
 /// The size of a pipe. A larger one would hardly be faster, and a cut would throw more bytes away.
 const PIPE_BYTES: usize = 256 * 1024;
 
-/// How many pipes there may be at once. Other streams use buffers. The kernel gives no more pipes of this
-/// size to a user without privileges.
-static PIPES_MAX: AtomicUsize = AtomicUsize::new(256);
+/// How many pipes there may be at once. Other streams use buffers. This is half of what the kernel gives
+/// to a user without privileges, whose other processes need pipes too.
+static PIPES_MAX: AtomicUsize = AtomicUsize::new(128);
 static PIPES: AtomicUsize = AtomicUsize::new(0);
 
 /// How many empty pipes a core keeps. Making a pipe costs more than moving a piece through it.
@@ -92,14 +93,16 @@ impl SplicePipe {
     pub fn fill(&mut self, from: &Stream, max: usize) -> io::Result<usize> {
         debug_assert!(self.is_empty(), "a full pipe can't be told from a silent peer");
         let read = moved(from, Interest::READABLE, |socket| {
-            splice(
-                socket,
-                None,
-                &self.entrance,
-                None,
-                PIPE_BYTES.min(max),
-                SpliceFlags::NONBLOCK,
-            )
+            let max = PIPE_BYTES.min(max);
+            match splice(socket, None, &self.entrance, None, max, SpliceFlags::NONBLOCK) {
+                // `splice` also stops at an urgent byte of TCP. Only a plain read gets past it.
+                Ok(0) | Err(Errno::AGAIN) => {
+                    let mut byte = [0];
+                    let len = rustix::io::read(socket, &mut byte)?;
+                    rustix::io::write(&self.entrance, &byte[..len])
+                }
+                spliced => spliced,
+            }
         })?;
         self.held = read;
         Ok(read)

@@ -45,7 +45,7 @@ const SPARE: usize = 32;
 const ADMIN_MAX: usize = 256;
 /// A bound for systems without a limit, so that the sums below can't overflow.
 const FILES_MAX: usize = 1 << 30;
-const PIPES_MAX: usize = 256;
+const PIPES_MAX: usize = 128;
 
 impl Shares {
     /// Divides `files_max` files, of which `open` are already open and stay open.

@@ -343,3 +343,44 @@ fn a_connection_reset_by_its_client_in_an_upload_is_noticed() {
     stub.wait(|state| state.incomplete.len() == 1);
     gate.send(put("/orders/1", 34)).is_ok();
 }
+
+#[test]
+fn an_urgent_byte_does_not_end_a_large_body() {
+    let (go_on, has_begun) = channel();
+    let has_begun = std::sync::Mutex::new(has_begun);
+    let backend = RawBackend::start(move |_, mut reader, mut writer| {
+        read_head(&mut reader).unwrap();
+        writer
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n")
+            .unwrap();
+        has_begun.lock().unwrap().recv().unwrap();
+        SockRef::from(&writer).send_out_of_band(b"!").unwrap();
+        writer.write_all(&pattern(100_000)).unwrap();
+    });
+    let gate = long_settle_after().start(backend.port);
+    let mut client = std::net::TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
+    client
+        .write_all(b"GET /orders/1 HTTP/1.0\r\nHost: h\r\n\r\n")
+        .unwrap();
+    let mut answer = vec![0];
+    client.read_exact(&mut answer).unwrap();
+    go_on.send(()).unwrap();
+    client.read_to_end(&mut answer).unwrap();
+    assert!(answer.ends_with(&pattern(100_000)));
+}
+
+#[test]
+fn no_100_continue_is_written_into_an_early_answer() {
+    let backend = RawBackend::start(|_, mut reader, mut writer| {
+        read_head(&mut reader).unwrap();
+        writer
+            .write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 4\r\n\r\nab")
+            .unwrap();
+        // After one second without the backend's 100 Continue, the gate sends its own.
+        std::thread::sleep(Duration::from_millis(1500));
+        writer.write_all(b"cd").unwrap();
+    });
+    let gate = long_settle_after().start(backend.port);
+    let request = "PUT /orders/1 HTTP/1.1\r\nHost: h\r\nFencing-Token: 1\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";
+    assert_eq!(Conn::open(gate.port).send(request).reply().body, b"abcd");
+}

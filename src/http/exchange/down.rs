@@ -169,6 +169,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     fn begin_answer(&mut self, head: &ResponseHead<'_, '_>) -> Progress {
+        self.owes_continue = false;
         if !self.is_sent {
             self.end_request();
         }

@@ -89,6 +89,8 @@ pub struct Exchange<'a, 'k, S> {
     is_sent: bool,
     /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
     stop_sending: bool,
+    /// The backend's socket has been full at least once.
+    was_blocked: bool,
     /// The client waits for a 100, and has not got one.
     owes_continue: bool,
     client_gone: bool,
@@ -173,6 +175,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             commits_at_first_byte: facts.write && (facts.is_partial || gate.commits_at_first_byte()),
             is_sent: false,
             stop_sending: false,
+            was_blocked: false,
             client_gone: false,
             keep_client: facts.keep_alive,
             raise_wait: None,

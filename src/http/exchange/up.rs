@@ -31,7 +31,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             .filter(|from| from.body.payload_ahead() >= SPLICED_MIN)?;
         // The head goes first. Until then the request may move to another connection, with its outbox only.
         if conn.sent() == 0 {
-            return Some(Pulled::Blocked);
+            // If the head has to wait, the body is copied. Unread, it would wake this task again and again.
+            return (!self.was_blocked).then_some(Pulled::Blocked);
         }
         Some(
             match self.spliced.read(
@@ -87,7 +88,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             }
             Sent::All if was_full => self.outbox.grow_for_a_stream(self.side.outbox_max()),
             Sent::All | Sent::Part => {}
-            Sent::Blocked => return Ok(false),
+            Sent::Blocked => {
+                self.was_blocked = true;
+                return Ok(false);
+            }
             Sent::Cut(cut) => return Err(self.cut(cut)),
             Sent::Broken(error) => return self.stop_request(&error),
         }
