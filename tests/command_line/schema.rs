@@ -25,7 +25,8 @@ fn every_example_fits_the_schema() {
     for (path, text) in pages::all() {
         let blocks = pages::blocks(&text)
             .into_iter()
-            .filter(|block| block.language == "yaml");
+            // The files of Kubernetes have their own schema.
+            .filter(|block| block.language == "yaml" && !block.text.contains("apiVersion:"));
         examples.extend(blocks.map(|block| (path.clone(), block.text)));
     }
     assert!(examples.len() > 1);

@@ -132,7 +132,7 @@ fn a_large_write_is_in_flight_from_its_last_byte_on() {
     gate::wait_until("the raise", || gate::waiting(&gate) == 1);
     assert_eq!(gate::fences(&gate)[0]["in_flight"], 1);
     unanswered
-        .write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+        .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         .unwrap();
     old.join().unwrap().unwrap().is_ok();
     new.join().unwrap().unwrap().is_ok();
