@@ -26,6 +26,7 @@ GATE = os.environ.get("FENCEGATE", os.path.join(HERE, "../../target/release/fenc
 HTTP_HOLDERS, REDIS_HOLDERS, SESSION_HOLDERS = 6, 4, 2
 QUIET_SECONDS = 30
 DRAIN_DELAY = 1.0
+CLOSED = "the write has succeeded, and the gate has closed the connection"
 # A faster request never counts as slow, because the machine may be busy with other work.
 SLOW_SECONDS_MIN = 0.25
 
@@ -103,7 +104,7 @@ def http_holder(number, port, report):
             sock = None
             continue
         status, reason, ends = answer
-        why = "the gate has closed the connection" if ends else ""
+        why = CLOSED if ends else ""
         report.put(("http", start, took, why if status < 300 else f"{status} {reason}", raises))
         if ends:
             sock.close()
@@ -470,6 +471,9 @@ def has_allowed_reason(world, start, took, why, raises):
         # New holders are refused while the disk for their marks is full.
         return any(begun <= end and start <= ended for begun, ended in world.full)
     for stopped_at, ended in world.stops:
+        # During a stop, each answer closes its connection.
+        if why == CLOSED and stopped_at <= end and start <= ended:
+            return True
         # The request was sent at the end of drain_delay, or on a session that a stop has ended.
         if stopped_at + DRAIN_DELAY - 0.1 <= end and start <= ended and not why[:1].isdigit():
             return True
