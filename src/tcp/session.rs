@@ -131,9 +131,9 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Runs the session until it ends.
     pub async fn run(mut self) {
-        let mut new_phase = pin!(self.subject.gate.phase.next());
-        // This comes before the first look at the phase, so that no step is missed.
-        new_phase.as_mut().enable();
+        let mut closing = pin!(self.subject.gate.phase.closing());
+        // This comes before the first look at the phase, so that the closing is not missed.
+        closing.as_mut().enable();
         let mut busy = 0;
         loop {
             let moved = match self.step() {
@@ -157,7 +157,7 @@ impl<'a, 'k> Session<'a, 'k> {
                 continue;
             }
             busy = 0;
-            if let Err(stop) = self.wait(new_phase.as_mut()).await {
+            if let Err(stop) = self.wait(closing.as_mut()).await {
                 return self.end(stop);
             }
         }

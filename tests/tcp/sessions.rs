@@ -558,6 +558,20 @@ fn a_stop_ends_quiet_sessions_in_order() {
 }
 
 #[test]
+fn a_session_goes_on_during_drain_delay() {
+    let backend = Backend::start(Manners::default());
+    let gate = tcp(BY_TLV).top("drain_delay: 10m").start(backend.port);
+    let mut client = session(&gate, "a", 1, b"a");
+    backend.wait_for(0, b"a");
+    gate.signal(libc::SIGTERM);
+    gate.wait_for_log("stopping");
+    for count in 2..20 {
+        client.write_all(b"a").unwrap();
+        backend.wait_for(0, &b"a".repeat(count));
+    }
+}
+
+#[test]
 fn a_stop_that_leaves_a_session_behind_is_unclean() {
     let backend = Backend::start(Manners {
         clings: true,

@@ -44,7 +44,7 @@ const FAR: Duration = Duration::from_secs(3600);
 
 impl Session<'_, '_> {
     /// Waits, because no bytes can be moved now.
-    pub(super) async fn wait(&mut self, mut new_phase: Pin<&mut Notified<'_>>) -> Result<(), Stop> {
+    pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), Stop> {
         if let Some(flight) = &self.flight {
             if self.lapse.is_none() {
                 self.lapse = flight.lapse_waiter();
@@ -61,7 +61,7 @@ impl Session<'_, '_> {
         }
         self.stopping = self.subject.gate.phase.is_closed();
         let (deadline, late) = self.deadline();
-        let woken = poll_fn(|cx| self.poll_wait(cx, deadline, late, new_phase.as_mut())).await;
+        let woken = poll_fn(|cx| self.poll_wait(cx, deadline, late, closing.as_mut())).await;
         match (woken, &self.flight) {
             (Woken::Ready, _) | (Woken::Shut | Woken::Disowned, None) => Ok(()),
             (Woken::Shut, Some(flight)) => self.cut(flight.cut()),
@@ -75,7 +75,7 @@ impl Session<'_, '_> {
         cx: &mut Context<'_>,
         deadline: Instant,
         late: Late,
-        new_phase: Pin<&mut Notified<'_>>,
+        closing: Pin<&mut Notified<'_>>,
     ) -> Poll<Woken> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
@@ -97,7 +97,7 @@ impl Session<'_, '_> {
         ready |= !self.outbox.is_empty() && stream.poll_write_ready(cx).is_ready();
         ready |= self.wants_backend() && stream.poll_read_ready(cx).is_ready();
         // The next wait then has another deadline.
-        ready |= !self.stopping && new_phase.poll(cx).is_ready();
+        ready |= !self.stopping && closing.poll(cx).is_ready();
         if ready {
             return Poll::Ready(Woken::Ready);
         }
