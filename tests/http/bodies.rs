@@ -195,7 +195,7 @@ fn large_bodies_pass_both_ways_within_bounded_memory() {
     let mut late = Conn::open(gate.port);
     late.send(ask("GET", "/orders/1").bytes());
     late.read_exactly(1).unwrap();
-    let grown = gate.memory_kib("VmHWM") - before;
+    let grown = gate.growth_kib("VmHWM", before);
     assert!(
         grown < 16 << 10,
         "the gate grew by {grown} KiB for bodies of 64 MiB"

@@ -27,7 +27,7 @@ fn survives<T>(gate: &Gate, attack: impl FnOnce() -> T) -> T {
     let result = attack();
     Client::open(gate.port).send(put("/users/1", 1)).is_ok();
     put("/users/1", 1).send(gate.port).is_ok();
-    let grown = gate.memory_kib("VmHWM") - before;
+    let grown = gate.growth_kib("VmHWM", before);
     assert!(grown < GROWTH_MAX, "the gate grew by {grown} KiB");
     result
 }

@@ -107,7 +107,7 @@ fn an_idle_connection_costs_little_and_thousands_keep_nobody_out() {
         conn.reply().is_ok();
     }
     gate.send(put("/orders/1", 34)).is_ok();
-    let cost = rss_kib(&gate).saturating_sub(before);
+    let cost = gate.growth_kib("VmRSS:", before);
     println!(
         "{count} idle connections: {cost} KiB, {:.2} each",
         cost as f64 / count as f64
@@ -235,7 +235,7 @@ fn a_resource_costs_a_bounded_amount_of_memory() {
         }
     });
     assert_eq!(gate.metric("fencegate_fences", &[]), resources as f64 + 1.0);
-    let cost = rss_kib(&gate).saturating_sub(before) as f64;
+    let cost = gate.growth_kib("VmRSS:", before) as f64;
     println!(
         "{resources} resources: {cost} KiB, {:.2} each, in {:.1?}",
         cost / resources as f64,
@@ -312,7 +312,7 @@ fn a_head_is_taken_up_to_its_bound_and_refused_from_there_on() {
             conn.reply().is(431, "bad-request");
         }
     }
-    let cost = rss_kib(&gate).saturating_sub(before);
+    let cost = gate.growth_kib("VmRSS:", before);
     println!("100 heads without an end: {cost} KiB");
     assert!(cost < 32 * 1024, "{cost} KiB");
     gate.send(of(4096)).is_ok();

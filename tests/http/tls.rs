@@ -814,7 +814,7 @@ fn an_idle_tls_connection_is_small() {
     let _first = open(20);
     let before = gate.memory_kib("VmRSS:");
     let _more = open(100);
-    let each = (gate.memory_kib("VmRSS:") - before) as f64 / 100.0;
+    let each = gate.growth_kib("VmRSS:", before) as f64 / 100.0;
     eprintln!("an idle TLS connection: {each:.1} KiB");
     assert!(each < 64.0, "{each} KiB");
 }

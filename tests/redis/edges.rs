@@ -106,7 +106,7 @@ fn who_is_not_authenticated_can_not_make_the_gate_keep_much() {
         );
         assert_eq!(client.reply(), "END");
     }
-    let kept = gate.memory_kib("VmHWM:") - before;
+    let kept = gate.growth_kib("VmHWM:", before);
     assert!(kept < 8_000, "{kept} KiB");
     // After its login, a client may send a large command, even as its first one.
     let mut client = Client::of(gate.port);

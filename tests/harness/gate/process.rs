@@ -358,6 +358,12 @@ impl Gate {
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 
+    /// By how much that value has grown since it was `before`. Even the peak (`VmHWM`) can fall a little, when
+    /// the kernel takes pages back.
+    pub fn growth_kib(&self, key: &str, before: u64) -> u64 {
+        self.memory_kib(key).saturating_sub(before)
+    }
+
     /// Limits the size of every file that the gate writes. `None` removes the limit.
     pub fn limit_files(&self, bytes: Option<u64>) {
         let limit = libc::rlimit {
