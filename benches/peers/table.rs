@@ -20,7 +20,7 @@ struct Row {
 }
 
 impl Table {
-    /// Adds a row with the processor time for a unit of work, as a ratio to haproxy's median.
+    /// Adds a row with the processor time for a unit of work, as a ratio to haproxy's in the same turn.
     /// Without haproxy, the first proxy takes its place. `work` returns the number of its units.
     pub fn compare(&mut self, case: &str, unit: &str, proxies: &[Proxy], work: impl Fn(&Proxy) -> usize) {
         let costs = in_turns(proxies, |proxy| {
@@ -29,10 +29,13 @@ impl Table {
             (proxy.process.cpu() - before) * 1e6 / units as f64
         });
         let haproxy = proxies.iter().position(|proxy| proxy.candidate.name == "haproxy");
-        let base = median(&costs[haproxy.unwrap_or(0)]);
-        let unit = format!("1.00 = {} µs of CPU a {unit}", number(base));
+        let base = &costs[haproxy.unwrap_or(0)];
+        let unit = format!("1.00 = {} µs of CPU a {unit}", number(median(base)));
+        // The speed of a virtual machine changes within seconds, so only close measurements can be compared.
+        let ratios = |costs: &Vec<f64>| costs.iter().zip(base).map(|(cost, base)| cost / base).collect();
+        let ratios: Vec<Vec<f64>> = costs.iter().map(ratios).collect();
         let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
-        self.add(case, &unit, &candidates, &costs, |cost| cost / base);
+        self.add(case, &unit, &candidates, &ratios, |ratio| *ratio);
     }
 
     /// Adds a row. `results` has the turns of each candidate, and `value` takes the number from a turn.
