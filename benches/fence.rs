@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use fencegate::base::{Token, TokenFormat};
-use fencegate::fence::{Claim, Key, Table};
+use fencegate::fence::{Claim, Key, Table, TableBuilder};
 use fencegate::keeper::{Ask, CurrentKeeper, Keeper, Marks};
 use fencegate::ledger::memory::MemoryLedger;
 use fencegate::observe::Metrics;
@@ -17,14 +17,12 @@ const TOKEN: Token = Token(34);
 
 /// A table with this many marks, and its keys in a random order, so that caches don't help.
 fn table(resources: usize) -> (Table<()>, Vec<Key>) {
-    let table = Table::default();
-    let mut keys: Vec<Key> = (0..resources)
-        .map(|n| table.key(&format!("bucket/{n:08}")))
-        .collect();
-    for key in &keys {
-        table.load(*key, TOKEN);
-    }
-    // Sorted by the key itself, neighbours would be in the same shard.
+    let names = || (0..resources).map(|n| format!("bucket/{n:08}"));
+    let mut builder = TableBuilder::default();
+    names().for_each(|name| builder.load(&name, TOKEN));
+    let table = builder.build();
+    let mut keys: Vec<Key> = names().map(|name| table.key(&name)).collect();
+    // Sorted by the key itself, neighbours would be neighbours in the index too.
     keys.sort_by_cached_key(|key| table.key(&format!("{key:?}")));
     (table, keys)
 }
@@ -61,7 +59,7 @@ fn refusal(c: &mut Criterion) {
 }
 
 fn key(c: &mut Criterion) {
-    let table: Table<()> = Table::default();
+    let (table, _) = table(0);
     let mut group = c.benchmark_group("key");
     for length in [16, 64, 256] {
         let name = "r".repeat(length);

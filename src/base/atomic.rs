@@ -3,7 +3,7 @@
 //! The cfg has a name of its own, because `--cfg loom` would also change tokio.
 
 #[cfg(not(fence_loom))]
-pub use std::sync::atomic::{AtomicU64, Ordering};
+pub use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 #[cfg(fence_loom)]
-pub use loom::sync::atomic::{AtomicU64, Ordering};
+pub use loom::sync::atomic::{AtomicU32, AtomicU64, Ordering};

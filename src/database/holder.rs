@@ -38,7 +38,7 @@ pub struct Holder<'k, D: Dialect> {
     /// The session's resources and tokens.
     scratch: Scratch,
     /// There is one once the session was admitted with its present tokens.
-    watch: Option<SessionWatch>,
+    watch: Option<SessionWatch<'k>>,
     alarm: Alarm,
 }
 

@@ -23,7 +23,7 @@ mod table;
 
 pub use self::core::{Comparison, Core, Effects, Persist, Step};
 pub use self::door::{Claim, Door};
-pub use self::table::{Entry, Key, SharedEntry, Table};
+pub use self::table::{Entry, Held, Key, Table, TableBuilder};
 
 use crate::base::{Moment, Token};
 

@@ -144,12 +144,12 @@ impl ActiveFence {
 }
 
 /// The active state of `fence`. If there is none, it is made from the fence's door.
-pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence) -> &'g mut ActiveFence {
+pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(Core::at_rest(&fence.door))))
 }
 
 /// Takes a sleeper off the fence's list.
-pub fn forget(fence: &Fence, id: SleeperId) {
+pub fn forget(fence: &Fence<'_>, id: SleeperId) {
     let mut slot = fence.active();
     if let Some(active) = slot.as_deref_mut() {
         active.sleepers.retain(|s| s.id != id);

@@ -9,11 +9,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::active::{self, SleeperId, Sleeps};
 use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
-use super::fence_ref::{FenceRef, FenceRefs, leave};
+use super::fence_ref::{FenceRef, FenceRefs};
 use super::flight::Flight;
 use super::lapse_waiters::LapseWaiter;
 use super::{Chores, Fence, Keeper};
-use crate::fence::{self, Arrival, Claim, Effects, Key, Party, Step};
+use crate::fence::{self, Arrival, Claim, Effects, Party, Step};
 use crate::observe::events::Actor;
 
 /// An admitted request.
@@ -63,7 +63,7 @@ impl Keeper {
         self: &'k Arc<Self>,
         ask: &Ask<'_>,
         write: bool,
-        before: Option<&Flight<'_>>,
+        before: Option<&Flight<'k>>,
     ) -> Option<Flight<'k>> {
         if !self.is_owner() {
             return None;
@@ -83,22 +83,24 @@ impl Keeper {
     /// A reference to the fence of an ask, open or not. `None` if the fence doesn't exist yet, and a token
     /// has to raise it.
     #[inline(always)]
-    fn fence_ref(&self, ask: &Ask<'_>) -> Option<FenceRef> {
+    fn fence_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let key = self.table.key(ask.name);
         let fence = match ask.claim {
             Claim::Token(_) => self.table.get(key)?,
-            // A resource without a mark admits writes without a token. If another ask stops the request,
-            // `admit` uses the bare fence.
+            // A resource without a mark admits writes without a token.
             Claim::Without { .. } => self.table.get_or_bare(key),
         };
-        Some(FenceRef::new(fence, ask.claim, key))
+        Some(FenceRef {
+            fence,
+            claim: ask.claim,
+        })
     }
 
     /// A read leaves no trace in the fences.
     fn quick_read<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>]) -> Option<Flight<'k>> {
         let is_open = |ask: &Ask<'_>| {
-            let admits = self.table.admits(self.table.key(ask.name), ask.claim);
-            admits.unwrap_or(ask.is_bare())
+            let fence = self.table.get(self.table.key(ask.name));
+            fence.map_or(ask.is_bare(), |fence| fence.door.admits_at_once(ask.claim))
         };
         match asks {
             [] => Some(Flight::unfenced()),
@@ -133,20 +135,16 @@ impl Keeper {
         write: bool,
         by: Actor,
     ) -> Admission<'k, 'a> {
-        let mut waits: SmallVec<[Wait; 1]> = asks
+        let mut waits: SmallVec<[Wait<'k>; 1]> = asks
             .iter()
             .enumerate()
-            .map(|(index, ask)| {
-                let key = self.table.key(ask.name);
-                Wait {
-                    fence: self.table.get_or_bare(key),
-                    key,
-                    index,
-                    sleeper: None,
-                }
+            .map(|(index, ask)| Wait {
+                fence: self.table.get_or_bare(self.table.key(ask.name)),
+                index,
+                sleeper: None,
             })
             .collect();
-        waits.sort_by_key(|wait| wait.key); // all requests take the fences' locks in this order
+        waits.sort_by_key(|wait| wait.fence.key()); // all requests take the fences' locks in this order
         Admission {
             keeper: self,
             lapse: self.leased.then(|| self.lapse_waiters.enter(self.lapses())),
@@ -169,7 +167,7 @@ pub struct Admission<'k, 'a> {
     /// Wakes the request when ownership lapses, if it can.
     lapse: Option<LapseWaiter>,
     asks: &'a [Ask<'a>],
-    waits: SmallVec<[Wait; 1]>,
+    waits: SmallVec<[Wait<'k>; 1]>,
     wait_limit: &'a WaitLimit,
     /// This request's place in `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
@@ -180,9 +178,8 @@ pub struct Admission<'k, 'a> {
 }
 
 #[derive(Debug)]
-struct Wait {
-    fence: Fence,
-    key: Key,
+struct Wait<'k> {
+    fence: Fence<'k>,
     /// The ask of this fence.
     index: usize,
     sleeper: Option<SleeperId>,
@@ -210,7 +207,7 @@ impl<'k> Admission<'k, '_> {
         };
         for (wait, chores) in self.waits.iter().zip(chores) {
             if chores.raised {
-                self.keeper.remember_raise(wait.key, self.by);
+                self.keeper.remember_raise(wait.fence.key(), self.by);
                 self.keeper.note_raise(self.asks[wait.index].name);
             }
             if let Some(token) = chores.occupied {
@@ -245,7 +242,10 @@ impl<'k> Admission<'k, '_> {
         let fence_refs = self
             .waits
             .drain(..)
-            .map(|wait| FenceRef::new(wait.fence, self.asks[wait.index].claim, wait.key))
+            .map(|wait| FenceRef {
+                fence: wait.fence,
+                claim: self.asks[wait.index].claim,
+            })
             .collect();
         Admitted {
             flight: Flight::new(self.keeper, fence_refs, self.write),
@@ -358,8 +358,5 @@ impl<'k> Admission<'k, '_> {
 impl Drop for Admission<'_, '_> {
     fn drop(&mut self) {
         self.leave();
-        for wait in self.waits.drain(..) {
-            leave(wait.fence, wait.key, self.keeper);
-        }
     }
 }

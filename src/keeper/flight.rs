@@ -25,7 +25,7 @@ pub struct Flight<'k> {
     keeper: Option<&'k Arc<Keeper>>,
     /// How often ownership had lapsed when the request was admitted.
     born: u64,
-    fence_refs: FenceRefs,
+    fence_refs: FenceRefs<'k>,
     kind: Kind,
     committed: bool,
     /// In nanoseconds. The largest number means for ever.
@@ -78,7 +78,7 @@ pub struct Lost<'a> {
 }
 
 impl<'k> Flight<'k> {
-    pub(super) fn new(keeper: &'k Arc<Keeper>, fence_refs: FenceRefs, write: bool) -> Flight<'k> {
+    pub(super) fn new(keeper: &'k Arc<Keeper>, fence_refs: FenceRefs<'k>, write: bool) -> Flight<'k> {
         let kind = match (fence_refs.is_empty(), write) {
             (true, _) => Kind::Free,
             (false, false) => Kind::Read,
@@ -94,12 +94,12 @@ impl<'k> Flight<'k> {
 
     /// For a write that is bound to one fence.
     #[inline(always)]
-    pub(super) fn of_one(keeper: &'k Arc<Keeper>, fence_ref: FenceRef) -> Flight<'k> {
+    pub(super) fn of_one(keeper: &'k Arc<Keeper>, fence_ref: FenceRef<'k>) -> Flight<'k> {
         Flight::of(Some(keeper), Kind::Write, FenceRefs::One(fence_ref))
     }
 
     #[inline(always)]
-    fn of(keeper: Option<&'k Arc<Keeper>>, kind: Kind, fence_refs: FenceRefs) -> Flight<'k> {
+    fn of(keeper: Option<&'k Arc<Keeper>>, kind: Kind, fence_refs: FenceRefs<'k>) -> Flight<'k> {
         if kind == Kind::Write
             && let Some(keeper) = keeper
         {
@@ -138,7 +138,7 @@ impl<'k> Flight<'k> {
 
     /// The reference to the fence, if this is a write that is bound to exactly one.
     #[inline]
-    pub(super) fn only_fence_ref(&self) -> Option<&FenceRef> {
+    pub(super) fn only_fence_ref(&self) -> Option<&FenceRef<'k>> {
         match (&self.fence_refs[..], self.kind) {
             ([fence_ref], Kind::Write) => Some(fence_ref),
             (_, Kind::Free | Kind::Read | Kind::Write) => None,
@@ -167,7 +167,7 @@ impl<'k> Flight<'k> {
         if self.kind == Kind::Read {
             return Ok(());
         }
-        let shut = |fence_ref: &FenceRef| !fence_ref.fence.door.commit(fence_ref.claim());
+        let shut = |fence_ref: &FenceRef| !fence_ref.fence.door.commit(fence_ref.claim);
         if let Some(at) = self.fence_refs.iter().position(shut) {
             self.release(at);
             return Err(self.why_cut(at));
@@ -258,11 +258,11 @@ impl<'k> Flight<'k> {
     /// A registration with the fences, which wakes the task when one of them shuts. It counts as a flight
     /// before or after its commit point, as the flight is now.
     #[must_use]
-    pub fn watch(&self) -> Watch {
+    pub fn watch(&self) -> Watch<'k> {
         let posts = self
             .fence_refs
             .iter()
-            .map(|fence_ref| (Fence::clone(&fence_ref.fence), fence_ref.claim(), None))
+            .map(|fence_ref| (Fence::clone(&fence_ref.fence), fence_ref.claim, None))
             .collect();
         let kind = match self.committed {
             true => Sleeps::Committed,
@@ -287,7 +287,7 @@ impl<'k> Flight<'k> {
 
     fn why_cut(&self, at: usize) -> Cut {
         let fence_ref = &self.fence_refs[at];
-        why_cut(&fence_ref.fence, fence_ref.claim(), at)
+        why_cut(&fence_ref.fence, fence_ref.claim, at)
     }
 
     /// Removes the flight from the counts of its first `n` fences, and advances a raise that waited for the
@@ -335,7 +335,7 @@ impl<'k> Flight<'k> {
             listener: lost.map(|lost| Text::of(lost.listener)),
             rule: lost.and_then(|lost| lost.rule).map(Text::of),
             resource: named.map(|(name, _)| Text::of(name)),
-            token: match (fence_ref.claim(), named) {
+            token: match (fence_ref.claim, named) {
                 (Claim::Token(token), Some((_, format))) => Some(Text::of(format.show(token))),
                 (Claim::Token(_), None) | (Claim::Without { .. }, _) => None,
             },
@@ -357,28 +357,19 @@ impl Drop for Flight<'_> {
         if self.kind == Kind::Write {
             keeper.in_flight.end();
         }
-        if self.fence_refs.iter().any(FenceRef::may_be_bare) {
-            match std::mem::replace(&mut self.fence_refs, FenceRefs::None) {
-                FenceRefs::None => {}
-                FenceRefs::One(fence_ref) => fence_ref.leave(keeper),
-                FenceRefs::Several(fence_refs) => fence_refs
-                    .into_iter()
-                    .for_each(|fence_ref| fence_ref.leave(keeper)),
-            }
-        }
     }
 }
 
 /// A flight's registration with its fences; see [`Flight::watch`].
 #[derive(Debug)]
-pub struct Watch {
-    posts: SmallVec<[(Fence, Claim, Option<SleeperId>); 1]>,
+pub struct Watch<'k> {
+    posts: SmallVec<[(Fence<'k>, Claim, Option<SleeperId>); 1]>,
     kind: Sleeps,
 }
 
-impl Watch {
+impl<'k> Watch<'k> {
     /// The same registration, which doesn't count as a flight.
-    pub(super) fn uncounted(mut self) -> Watch {
+    pub(super) fn uncounted(mut self) -> Watch<'k> {
         self.kind = Sleeps::Session;
         self
     }
@@ -410,7 +401,7 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for Watch<'_> {
     fn drop(&mut self) {
         for (fence, _, sleeper) in self.posts.drain(..) {
             if let Some(id) = sleeper {
@@ -421,7 +412,7 @@ impl Drop for Watch {
 }
 
 /// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
-fn why_cut(fence: &Fence, claim: Claim, at: usize) -> Cut {
+fn why_cut(fence: &Fence<'_>, claim: Claim, at: usize) -> Cut {
     let mut slot = fence.active();
     let highest = match slot.as_deref_mut() {
         Some(active) => {

@@ -46,7 +46,7 @@ use self::tally::Tally;
 use self::timer::Timer;
 use crate::base::clock::wall_ms;
 use crate::base::{Clock, Moment, Reason, Token, TokenFormat};
-use crate::fence::{Effects, Key, Persist, SharedEntry, Step, Table};
+use crate::fence::{Effects, Held, Key, Persist, Step, Table, TableBuilder};
 use crate::ledger::vacant::Vacant;
 use crate::ledger::{Audit, Change, Ledger, Mark, StoreError};
 use crate::observe::events::{Actor, Happening, LastRaise, Text};
@@ -57,7 +57,7 @@ use crate::observe::{Decision, Metrics, events, record};
 const LAST_RAISES_MAX: usize = 100_000;
 
 /// A fence in the keeper's table.
-type Fence = SharedEntry<ActiveFence>;
+type Fence<'k> = Held<'k, ActiveFence>;
 
 /// The state of all fences of this process.
 pub struct Keeper {
@@ -102,7 +102,7 @@ impl Keeper {
         metrics: Arc<Metrics>,
         hold: Duration,
     ) -> Arc<Keeper> {
-        marks.table.load_all(marks.read);
+        let table = marks.0.build();
         let clock = Clock::new();
         let left = hold.saturating_sub(begun.elapsed());
         let hold = if left.is_zero() {
@@ -111,7 +111,7 @@ impl Keeper {
             clock.now().plus(left)
         };
         let keeper = Arc::new(Keeper {
-            table: marks.table,
+            table,
             leased: ledger.is_leased(),
             lapse_waiters: LapseWaiters::default(),
             ledger,
@@ -187,7 +187,7 @@ impl Keeper {
     /// How many fences there are.
     #[must_use]
     pub fn fences(&self) -> usize {
-        self.table.len()
+        self.table.count()
     }
 
     /// How many writes were admitted and have not ended. While writes begin and end, the number may be too
@@ -269,7 +269,7 @@ impl Keeper {
     }
 
     /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
-    fn advance(self: &Arc<Self>, fence: &Fence) {
+    fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
         let effects = active.core.advance(&fence.door, self.clock.now(), self.hold);
@@ -280,7 +280,8 @@ impl Keeper {
     }
 
     /// The ledger's answer to a persist.
-    fn durable(self: &Arc<Self>, fence: &Fence, persist: Persist, answer: &Result<(), StoreError>) {
+    fn durable(self: &Arc<Self>, key: Key, persist: Persist, answer: &Result<(), StoreError>) {
+        let fence = &self.table.get(key).expect("a shut fence stays in the table");
         let now = self.clock.now();
         let mut slot = fence.active();
         let active = slot
@@ -362,18 +363,18 @@ impl Keeper {
     }
 
     /// Does what a transition asked for. The caller holds no lock.
-    fn carry_out(self: &Arc<Self>, fence: &Fence, chores: Chores) {
+    fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, chores: Chores) {
         for waker in chores.wake {
             waker.wake();
         }
         if let Some(at) = chores.timer {
-            self.timer.at(at, Fence::clone(fence));
+            self.timer.at(at, fence.key());
         }
         if let Some((persist, change)) = chores.persist {
-            let (keeper, fence) = (Arc::clone(self), Fence::clone(fence));
+            let (keeper, key) = (Arc::clone(self), fence.key());
             self.ledger.submit(
                 change,
-                Box::new(move |answer| keeper.durable(&fence, persist, &answer)),
+                Box::new(move |answer| keeper.durable(key, persist, &answer)),
             );
         }
     }
@@ -401,16 +402,12 @@ impl std::fmt::Debug for Keeper {
 
 /// The marks that a ledger had at the start, for a new [`Keeper`].
 #[derive(Debug, Default)]
-pub struct Marks {
-    read: Vec<(Key, Token)>,
-    /// Still empty. It makes the keys.
-    table: Table<ActiveFence>,
-}
+pub struct Marks(TableBuilder<ActiveFence>);
 
 impl Marks {
     /// Adds one mark of the ledger.
     pub fn load(&mut self, name: &str, token: Token) {
-        self.read.push((self.table.key(name), token));
+        self.0.load(name, token);
     }
 }
 

@@ -50,7 +50,7 @@ fn compare(marks: &Recent<Token>, asks: &[Ask<'_>], keys: &[Key]) -> Result<Deci
 mod tests {
     use super::{OBSERVED_MAX, Recent, see};
     use crate::base::{Token, TokenFormat};
-    use crate::fence::{Claim, Key, Table};
+    use crate::fence::{Claim, Key, Table, TableBuilder};
     use crate::keeper::{Ask, Refused};
     use crate::observe::Decision;
 
@@ -72,7 +72,7 @@ mod tests {
     impl Watcher {
         fn new() -> Watcher {
             Watcher {
-                table: Table::default(),
+                table: TableBuilder::default().build(),
                 marks: Recent::new(OBSERVED_MAX),
             }
         }

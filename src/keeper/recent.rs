@@ -45,11 +45,11 @@ impl<V: Copy> Recent<V> {
 #[cfg(test)]
 mod tests {
     use super::Recent;
-    use crate::fence::Table;
+    use crate::fence::TableBuilder;
 
     #[test]
     fn the_oldest_entries_are_forgotten_and_used_ones_are_kept() {
-        let table = Table::<()>::default();
+        let table = TableBuilder::<()>::default().build();
         let mut recent = Recent::new(100);
         let used = table.key("used");
         for n in 0..1_000 {

@@ -12,8 +12,8 @@ use super::lapse_waiters::LapseWaiter;
 /// It takes the fences' locks only after they have woken it. Otherwise all sessions of a resource would meet
 /// at one lock for each statement.
 #[derive(Debug)]
-pub struct SessionWatch {
-    fences: Watch,
+pub struct SessionWatch<'k> {
+    fences: Watch<'k>,
     lapse: Option<LapseWaiter>,
     wakeup: Option<Arc<Wakeup>>,
 }
@@ -25,10 +25,10 @@ struct Wakeup {
     task: Waker,
 }
 
-impl SessionWatch {
+impl<'k> SessionWatch<'k> {
     /// For the session that has got this flight.
     #[must_use]
-    pub fn of(flight: &Flight<'_>) -> SessionWatch {
+    pub fn of(flight: &Flight<'k>) -> SessionWatch<'k> {
         SessionWatch {
             fences: flight.watch().uncounted(),
             lapse: flight.lapse_waiter(),

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::{Fence, Keeper};
+use super::Keeper;
 use crate::base::{Clock, Moment};
+use crate::fence::Key;
 
 /// The moments that are still to come.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub struct Timer {
 #[derive(Debug, Default)]
 struct Agenda {
     /// Fences by their moment. The number keeps entries of the same moment apart.
-    due: BTreeMap<(Moment, u64), Fence>,
+    due: BTreeMap<(Moment, u64), Key>,
     next_number: u64,
     stopped: bool,
 }
@@ -45,12 +46,12 @@ impl Timer {
             .expect("a thread can be started at the start of the process");
     }
 
-    /// Advances `fence` at `at`.
-    pub fn at(&self, at: Moment, fence: Fence) {
+    /// Advances the fence of `key` at `at`.
+    pub fn at(&self, at: Moment, key: Key) {
         let mut agenda = self.agenda.lock();
         let number = agenda.next_number;
         agenda.next_number += 1;
-        agenda.due.insert((at, number), fence);
+        agenda.due.insert((at, number), key);
         drop(agenda);
         self.changed.notify_one();
     }
@@ -80,7 +81,7 @@ impl Timer {
 }
 
 enum Next {
-    Due(Fence),
+    Due(Key),
     Nothing,
     Stopped,
 }
@@ -90,7 +91,12 @@ const PATIENCE: Duration = Duration::from_secs(1);
 fn run(keeper: &Weak<Keeper>) {
     while let Some(keeper) = keeper.upgrade() {
         match keeper.timer.next() {
-            Next::Due(fence) => keeper.advance(&fence),
+            Next::Due(key) => {
+                // A fence that has left the table has nothing to continue.
+                if let Some(fence) = keeper.table.get(key) {
+                    keeper.advance(&fence);
+                }
+            }
             Next::Nothing => {}
             Next::Stopped => return,
         }

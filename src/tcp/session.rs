@@ -36,7 +36,7 @@ pub struct Session<'a, 'k> {
     up: Up,
     down: Down,
     /// Wakes this task when a fence of the flight shuts.
-    watch: Option<Watch>,
+    watch: Option<Watch<'k>>,
     /// Whether the flight was committed when `watch` was made.
     watched_as: bool,
     /// Wakes this task when this instance ceases to be the owner.

@@ -80,7 +80,7 @@ pub struct Exchange<'a, 'k, S> {
     /// Hides the gate's credentials in the answer's body.
     mask: Option<Box<Mask>>,
     /// Wakes this task when a fence of the flight shuts.
-    watch: Option<Watch>,
+    watch: Option<Watch<'k>>,
     /// Wakes this task when this instance is no longer the owner.
     lapse: Option<LapseWaiter>,
     /// The write counts as committed from its first byte on.

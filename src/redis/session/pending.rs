@@ -447,14 +447,14 @@ impl<'a> PendingReplies<'a> {
     /// Watches the fences for which this client may delay a raise: those of a command that can still be cut,
     /// or else of one that blocks. If the client takes no replies, also those of the commands that were sent,
     /// once for each resource.
-    pub fn watches(&self, takes_replies: bool) -> SmallVec<[Watch; 1]> {
+    pub fn watches(&self, takes_replies: bool) -> SmallVec<[Watch<'a>; 1]> {
         let next = self.next_unsent().filter(|reply| reply.is_fenced_write());
         let blocked = || {
             self.first()
                 .filter(|reply| self.is_blocked() && reply.is_fenced_write())
         };
-        let watch = |reply: &PendingReply<'_>| reply.request.flight.watch();
-        let mut watches: SmallVec<[Watch; 1]> = next.or_else(blocked).map(watch).into_iter().collect();
+        let watch = |reply: &PendingReply<'a>| reply.request.flight.watch();
+        let mut watches: SmallVec<[Watch<'a>; 1]> = next.or_else(blocked).map(watch).into_iter().collect();
         if !takes_replies {
             let mut seen = HashSet::new();
             let sent = self

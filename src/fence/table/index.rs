@@ -1,0 +1,123 @@
+//! A hash table with the numbers of entries. It uses linear probing, and never removes a number. A reader
+//! takes no lock and writes nothing. `tests/loom/index.rs` checks the orderings.
+
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+
+use crate::base::atomic::{AtomicU32, Ordering};
+
+/// Finds the number of an entry by the entry's hash.
+#[derive(Debug)]
+pub struct Index {
+    /// Each array is twice as large as the one before. The older ones stay, because a reader may still use them.
+    arrays: [OnceLock<Slots>; NUMBER_BITS as usize],
+    /// Which array has all numbers.
+    newest: AtomicU32,
+    /// How many numbers there are. A writer holds this lock.
+    len: Mutex<usize>,
+}
+
+/// A slot is [`EMPTY`], or has a number and some bits of its hash. These bits save most looks at wrong entries.
+#[derive(Debug)]
+struct Slots(Box<[AtomicU32]>);
+
+/// All shards together have room for a billion entries.
+const NUMBER_BITS: u32 = 26;
+const NUMBER_MASK: u32 = (1 << NUMBER_BITS) - 1;
+const EMPTY: u32 = u32::MAX;
+const SLOTS_MIN: usize = 4;
+
+impl Index {
+    /// An empty index that takes so many numbers, and some more, before it grows.
+    pub fn with_room_for(numbers: usize) -> Index {
+        let mut arrays: [OnceLock<Slots>; _] = Default::default();
+        arrays[0] = Slots::new(SLOTS_MIN.max(numbers + numbers / 2)).into();
+        Index {
+            arrays,
+            newest: AtomicU32::new(0),
+            len: Mutex::new(0),
+        }
+    }
+
+    /// Calls `check` for each number that may have this hash, and returns the first result.
+    #[inline]
+    pub fn find<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
+        let slots = self.newest();
+        let mut at = slots.first(hash);
+        loop {
+            // Pairs with the store in `Slots::put`: a reader that sees a number also sees its entry.
+            let slot = slots.0[at].load(Ordering::Acquire);
+            if slot == EMPTY {
+                return None;
+            }
+            if slot & !NUMBER_MASK == tag(hash)
+                && let Some(found) = check(slot & NUMBER_MASK)
+            {
+                return Some(found);
+            }
+            at = slots.next(at);
+        }
+    }
+
+    /// Adds a number. `hash_of` must know this number and all earlier ones.
+    pub fn add(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
+        assert!(
+            number < NUMBER_MASK,
+            "the table has no room for more than a billion resources"
+        );
+        let mut len = self.len.lock();
+        *len += 1;
+        // A fifth of the slots stays empty, so that each search ends soon.
+        if *len * 5 > self.newest().0.len() * 4 {
+            self.grow(&hash_of);
+        }
+        self.newest().put(number, hash_of(number));
+    }
+
+    #[inline]
+    fn newest(&self) -> &Slots {
+        // Pairs with the store in `grow`: a reader that sees a new array also sees all numbers in it.
+        let newest = self.newest.load(Ordering::Acquire);
+        self.arrays[newest as usize]
+            .get()
+            .expect("an array is made before it becomes the newest")
+    }
+
+    fn grow(&self, hash_of: impl Fn(u32) -> u64) {
+        let (old, next) = (self.newest(), self.newest.load(Ordering::Relaxed) + 1);
+        let new = self.arrays[next as usize].get_or_init(|| Slots::new(2 * old.0.len()));
+        let slots = old.0.iter().map(|slot| slot.load(Ordering::Relaxed));
+        for number in slots.filter(|slot| *slot != EMPTY).map(|slot| slot & NUMBER_MASK) {
+            new.put(number, hash_of(number));
+        }
+        self.newest.store(next, Ordering::Release);
+    }
+}
+
+impl Slots {
+    fn new(len: usize) -> Slots {
+        Slots((0..len).map(|_| AtomicU32::new(EMPTY)).collect())
+    }
+
+    /// Scales the upper half of the hash to the array's length, which need not be a power of two.
+    fn first(&self, hash: u64) -> usize {
+        (((hash >> 32) * self.0.len() as u64) >> 32) as usize
+    }
+
+    fn next(&self, at: usize) -> usize {
+        if at + 1 == self.0.len() { 0 } else { at + 1 }
+    }
+
+    fn put(&self, number: u32, hash: u64) {
+        let mut at = self.first(hash);
+        while self.0[at].load(Ordering::Relaxed) != EMPTY {
+            at = self.next(at);
+        }
+        self.0[at].store(tag(hash) | number, Ordering::Release);
+    }
+}
+
+fn tag(hash: u64) -> u32 {
+    hash as u32 & !NUMBER_MASK
+}
