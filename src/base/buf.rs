@@ -1,7 +1,7 @@
 //! A byte buffer that is filled at its end and consumed from its front, and a store of spare memory for such
 //! buffers.
 
-use parking_lot::Mutex;
+use std::cell::RefCell;
 
 /// The first size of a buffer. It grows only where a connection needs more.
 pub const BUF_MIN: usize = 8 * 1024;
@@ -9,43 +9,16 @@ pub const BUF_MIN: usize = 8 * 1024;
 /// client that reads nothing would take more than 256 KiB, the buffers of TLS included.
 pub const BUF_MAX: usize = 160 * 1024;
 
-/// Memory that the connections of one core share, so that an idle connection holds none. Only that core takes
-/// the lock, so it never waits.
-#[derive(Debug, Default)]
-pub struct Spare(Mutex<Vec<Vec<u8>>>);
+thread_local! {
+    /// Memory that the connections of one core share. So an idle connection holds none, and a busy one gets
+    /// memory that is still in the processor's cache.
+    static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+}
 
 /// How many spare buffers a core keeps.
 const SPARE_MAX: usize = 256;
 /// A buffer that has grown is kept only while there are fewer spare ones than this.
 const SPARE_LARGE_MAX: usize = 8;
-
-impl Spare {
-    /// Gives memory to the buffer of a connection that has something to read.
-    pub fn lend(&self, buf: &mut Buf) {
-        if buf.capacity() == 0 {
-            let room = self.0.lock().pop();
-            buf.put_room(room.unwrap_or_else(|| Vec::with_capacity(BUF_MIN)));
-        }
-    }
-
-    /// Takes the memory of an empty buffer back. A buffer that holds bytes keeps its memory.
-    pub fn take_back(&self, buf: &mut Buf) {
-        if buf.capacity() == 0 || !buf.is_empty() {
-            return;
-        }
-        let mut room = buf.take_room();
-        room.clear();
-        let mut spare = self.0.lock();
-        let spare_max = if room.capacity() > BUF_MIN {
-            SPARE_LARGE_MAX
-        } else {
-            SPARE_MAX
-        };
-        if spare.len() < spare_max {
-            spare.push(room);
-        }
-    }
-}
 
 /// Bytes that were received and are not consumed yet.
 #[derive(Debug, Default)]
@@ -137,6 +110,23 @@ impl Buf {
         self.data.capacity()
     }
 
+    /// Takes spare memory of this core, if the buffer has no memory.
+    #[inline]
+    pub fn take_spare(&mut self) {
+        if self.capacity() == 0 {
+            let room = SPARE.with_borrow_mut(Vec::pop);
+            self.put_room(room.unwrap_or_else(|| Vec::with_capacity(BUF_MIN)));
+        }
+    }
+
+    /// Gives the memory of an empty buffer to this core. A buffer that holds bytes keeps its memory.
+    #[inline]
+    pub fn release(&mut self) {
+        if self.capacity() > 0 && self.is_empty() {
+            keep_spare(self.take_room());
+        }
+    }
+
     /// Takes the memory out of an empty buffer.
     pub fn take_room(&mut self) -> Vec<u8> {
         debug_assert!(self.is_empty());
@@ -150,6 +140,20 @@ impl Buf {
         self.data = room;
         self.start = 0;
     }
+}
+
+fn keep_spare(mut room: Vec<u8>) {
+    let spare_max = match room.capacity() {
+        ..=BUF_MIN => SPARE_MAX,
+        large if large <= BUF_MAX => SPARE_LARGE_MAX,
+        _ => 0,
+    };
+    room.clear();
+    SPARE.with_borrow_mut(|spare| {
+        if spare.len() < spare_max {
+            spare.push(room);
+        }
+    });
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ pub mod secret;
 pub mod time;
 pub mod token;
 
-pub use buf::{Buf, Spare};
+pub use buf::Buf;
 pub use cert::ClientCert;
 pub use clock::{Clock, Moment};
 pub use idle::Idle;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::link::{ClientLink, End};
 use super::{Database, Dialect};
 use crate::admission::{self, Asks, Refusal, Terms, asks};
-use crate::base::{Buf, ClientCert, Reason, Spare};
+use crate::base::{Buf, ClientCert, Reason};
 use crate::gate::{CurrentGate, Gate, GateOnCore, Origin, read_proxy_header};
 use crate::keeper::{Cut, Flight, Keeper, Lost, SessionWatch};
 use crate::net::{Alarm, Stream};
@@ -74,10 +74,6 @@ impl<'k, D: Dialect> Holder<'k, D> {
     #[must_use]
     pub fn gate(&self) -> &Arc<Gate<Database<D>>> {
         &self.serving.gate
-    }
-
-    pub(super) fn spare(&self) -> &Spare {
-        &self.serving.core.spare
     }
 
     // ---- the login

@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 pub use self::holder::Holder;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
-use crate::base::{Idle, Spare};
+use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::rules::database::DatabaseRules;
@@ -75,7 +75,6 @@ pub struct Database<D>(PhantomData<D>);
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
-    spare: Spare,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -106,7 +105,6 @@ impl<D: Dialect> Protocol for Database<D> {
     fn core(gate: &Gate<Self>) -> Core {
         Core {
             pool: gate.pool().without_tls(),
-            spare: Spare::default(),
         }
     }
 

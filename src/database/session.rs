@@ -96,7 +96,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             return Ok(());
         }
         let client = &mut self.link.client;
-        self.holder.spare().lend(&mut client.inbox);
+        client.inbox.take_spare();
         match client.stream.try_read(&mut client.inbox, usize::MAX) {
             Ok(0) => self.has_quit = true,
             Ok(len) => grow_after(len, &mut client.inbox),
@@ -173,7 +173,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         let Link {
             server, conversation, ..
         } = &mut self.link;
-        self.holder.spare().lend(&mut server.inbox);
+        server.inbox.take_spare();
         match server.read() {
             Ok(0) => return Err(End::unreachable("the server has closed it")),
             Ok(len) => grow_after(len, &mut server.inbox),
@@ -260,7 +260,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             &mut self.link.server.inbox,
             &mut self.outbox,
         ] {
-            self.holder.spare().take_back(buffer);
+            buffer.release();
         }
         self.poll_wait(cx)
     }

@@ -72,7 +72,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     type Settings: Debug + Send + Sync + 'static;
     /// The rules of a listener.
     type Rules: Rules;
-    /// What each core keeps for a gate: idle connections, spare buffers.
+    /// What each core keeps for a gate, for example idle connections.
     type Core: Debug + Send + Sync + 'static;
 
     /// Checks the keys of a listener. `None` means that a problem was reported.

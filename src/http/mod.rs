@@ -28,7 +28,7 @@ pub use self::answer::Answer;
 pub use self::client::Peer;
 use self::client::Workspace;
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Settings, Upgrades};
-use crate::base::{Idle, Spare};
+use crate::base::Idle;
 use crate::config::{Configured, Credentials, Listener, Reader};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
 use crate::net::Watched;
@@ -78,7 +78,6 @@ impl Protocol for Http {
     fn core(gate: &Gate) -> Core {
         Core {
             pool: gate.pool(),
-            spare: Arc::default(),
             spaces: Mutex::default(),
         }
     }
@@ -121,7 +120,6 @@ impl Protocol for Http {
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
-    spare: Arc<Spare>,
     /// Spare workspaces for streams of HTTP/2.
     #[expect(clippy::vec_box, reason = "they are lent, and moved as a pointer")]
     spaces: Mutex<Vec<Box<Workspace>>>,
@@ -136,7 +134,7 @@ impl Core {
     }
 
     fn take_space_back(&self, mut space: Box<Workspace>) {
-        space.leave(&self.spare);
+        space.leave();
         let mut spaces = self.spaces.lock();
         if spaces.len() < SPACES_MAX {
             spaces.push(space);

@@ -66,7 +66,7 @@ impl Subject<'_> {
         }
         let flight = flight.settles_after(gate.listener.upstream.settle_after);
         let keeper = gate.current_keeper.get();
-        let conn = admission::connect(&self.core.pool, &flight, raised, &self.scratch, &keeper).await?;
+        let conn = admission::connect(self.pool, &flight, raised, &self.scratch, &keeper).await?;
         Ok((flight, conn))
     }
 

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use self::opening::{Failed, Opening};
 pub use self::settings::{Limits, ProxyProtocol, Settings, TcpKeys};
 use crate::admission::Refusal;
-use crate::base::{Idle, Spare};
+use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader};
 use crate::gate::{self, Asked, CurrentGate, Origin, Protocol};
 use crate::net::Stream;
@@ -39,7 +39,7 @@ impl Protocol for Tcp {
     type Keys = TcpKeys;
     type Settings = Settings;
     type Rules = TcpRule;
-    type Core = Core;
+    type Core = Pool;
 
     fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>> {
         settings::check(reader, keys)
@@ -57,11 +57,8 @@ impl Protocol for Tcp {
         explain::explain(listener, settings, asked)
     }
 
-    fn core(gate: &Gate) -> Core {
-        Core {
-            pool: gate.pool(),
-            spare: Spare::default(),
-        }
+    fn core(gate: &Gate) -> Pool {
+        gate.pool()
     }
 
     /// A session ends under the gate that it began with.
@@ -97,23 +94,16 @@ impl Gate {
     }
 }
 
-/// What one core keeps for one gate.
-#[derive(Debug)]
-pub struct Core {
-    pool: Pool,
-    spare: Spare,
-}
-
 /// What is known of a session besides its bytes.
 struct Subject<'a> {
     gate: &'a Arc<Gate>,
-    core: &'a Core,
+    pool: &'a Pool,
     who: Origin,
     /// The resources that the session names, and their tokens.
     scratch: Scratch,
 }
 
-async fn serve(gate: &Arc<Gate>, core: &Core, socket: TcpStream, peer: SocketAddr, idle: &Idle) {
+async fn serve(gate: &Arc<Gate>, pool: &Pool, socket: TcpStream, peer: SocketAddr, idle: &Idle) {
     // No session has begun: a stop may end the connection at any moment.
     idle.rest();
     if gate.phase.is_closed() {
@@ -129,7 +119,7 @@ async fn serve(gate: &Arc<Gate>, core: &Core, socket: TcpStream, peer: SocketAdd
             let scratch = Scratch::default();
             let subject = Subject {
                 gate,
-                core,
+                pool,
                 who,
                 scratch,
             };

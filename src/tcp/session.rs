@@ -187,7 +187,7 @@ impl<'a, 'k> Session<'a, 'k> {
             return Ok(false);
         };
         flight.check().map_err(Stop::Cut)?;
-        match self.outbox.read_client(client, &self.subject.core.spare) {
+        match self.outbox.read_client(client) {
             Ok(0) => {
                 self.up = Up::Ending;
                 Ok(true)
@@ -252,7 +252,7 @@ impl<'a, 'k> Session<'a, 'k> {
         if self.client.is_none() {
             self.reply.clear();
         }
-        match self.reply.read_backend(&mut self.conn, &self.subject.core.spare) {
+        match self.reply.read_backend(&mut self.conn) {
             Ok(0) => {
                 let settles = matches!(self.up, Up::Ended(_));
                 self.down = Down::Ended { settles };
@@ -374,8 +374,8 @@ impl<'a, 'k> Session<'a, 'k> {
             client.forgive();
             client.close();
         }
-        self.outbox.rest(&self.subject.core.spare);
-        self.reply.rest(&self.subject.core.spare);
+        self.outbox.rest();
+        self.reply.rest();
     }
 
     /// Breaks the session off.

@@ -20,7 +20,7 @@ use super::request::{Facts, refuse_upgrade};
 use super::side::{ClientSide, Next};
 use super::{Core, Errors, Gate, Settings};
 use crate::admission::Refusal;
-use crate::base::{Buf, ClientCert, Reason, Spare};
+use crate::base::{Buf, ClientCert, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::net::Alarm;
 use crate::rules::{self, Judgement, Rule, Scratch, why};
@@ -68,10 +68,10 @@ pub struct Workspace {
 
 impl Workspace {
     /// Makes it ready for another client.
-    pub fn leave(&mut self, spare: &Spare) {
+    pub fn leave(&mut self) {
         self.own = None;
         self.outbox.clear();
-        spare.take_back(&mut self.outbox);
+        self.outbox.release();
     }
 }
 
@@ -236,7 +236,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             }
         };
         outbox.clear();
-        self.core.spare.lend(outbox);
+        outbox.take_spare();
         let forwarded = Forwarded {
             client_ip: &self.peer.ip,
             proto: if self.peer.secure { "https" } else { "http" },

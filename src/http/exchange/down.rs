@@ -54,7 +54,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     && let Some(reply) = self.side.straight() =>
             {
                 // A client that reads slowly should hold one buffer, not two.
-                self.core.spare.take_back(&mut conn.inbox);
+                conn.inbox.release();
                 let before = reply.len();
                 let read = conn.read_into(reply, usize::try_from(left).unwrap_or(usize::MAX));
                 if let Ok(1..) = read {
@@ -63,7 +63,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 read
             }
             _ => {
-                self.core.spare.lend(&mut conn.inbox);
+                conn.inbox.take_spare();
                 conn.read()
             }
         });
@@ -230,7 +230,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let Some(mut conn) = conn.filter(|conn| reusable && conn.inbox.is_empty()) else {
             return;
         };
-        self.core.spare.take_back(&mut conn.inbox);
+        conn.inbox.release();
         if bound {
             conn.bind();
             conn.rest(now);

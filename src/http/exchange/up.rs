@@ -118,6 +118,6 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) fn return_outbox(&mut self) {
         self.spliced = Spliced::default();
         self.outbox.clear();
-        self.core.spare.take_back(self.outbox);
+        self.outbox.release();
     }
 }

@@ -62,7 +62,7 @@ impl Connection<'_> {
                 }
                 _ => {}
             }
-            self.side.spare.lend(&mut self.side.inbox);
+            self.side.inbox.take_spare();
             match self.side.stream.try_read(&mut self.side.inbox, READ_MAX) {
                 Ok(1..) => begun = begun.or_else(|| Some(Instant::now())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -75,7 +75,7 @@ impl Connection<'_> {
     /// the connection has to end.
     async fn rest(&mut self, deadline: Instant) -> bool {
         for buf in [&mut self.side.inbox, &mut self.space.outbox, &mut self.side.reply] {
-            self.side.spare.take_back(buf);
+            buf.release();
         }
         self.side.stream.rest(true);
         self.idle.rest();

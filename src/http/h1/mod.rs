@@ -35,7 +35,7 @@ pub async fn serve(
     idle: &Idle,
 ) -> Option<(Stream, Buf)> {
     let mut connection = Connection {
-        side: Http1Side::new(stream, Arc::clone(&serving.core.spare)),
+        side: Http1Side::new(stream),
         serving,
         idle,
         space: Workspace::default(),
@@ -86,7 +86,7 @@ impl Connection<'_> {
     /// The next request falls under a new configuration.
     fn change_gate(&mut self, serving: Arc<GateOnCore<Http>>) {
         if serving.gate.listener.upstream.url != self.serving.gate.listener.upstream.url {
-            self.space.leave(&self.side.spare);
+            self.space.leave();
         }
         self.serving = serving;
     }

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::io::{self, Write as _};
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::super::Gate;
@@ -11,8 +10,8 @@ use super::super::request::Facts;
 use super::super::side::{ClientSide, Pulled, Wire};
 use super::super::spliced::{Spliced, Unread};
 use super::upload::Upload;
+use crate::base::Buf;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
-use crate::base::{Buf, Spare};
 use crate::net::Stream;
 use crate::wire::http1::{
     Framing, ResponseHead, ResponseOptions, Version, write_chunk, write_last_chunk, write_response_head,
@@ -31,7 +30,6 @@ pub struct Http1Side {
     pub reply: Buf,
     /// The piece of the answer that follows `reply`.
     spliced: Spliced,
-    pub spare: Arc<Spare>,
     /// The inbox begins with the head of the current request, of this length. Zero once the head was dropped.
     head_len: usize,
     /// `None` while the head is judged.
@@ -43,13 +41,12 @@ pub struct Http1Side {
 
 impl Http1Side {
     /// A connection that has carried no request.
-    pub fn new(stream: Stream, spare: Arc<Spare>) -> Http1Side {
+    pub fn new(stream: Stream) -> Http1Side {
         Http1Side {
             stream,
             inbox: Buf::default(),
             reply: Buf::default(),
             spliced: Spliced::default(),
-            spare,
             head_len: 0,
             upload: None,
             version: Version::V11,
@@ -65,7 +62,7 @@ impl Http1Side {
     }
 
     fn write_head(&mut self, head: &ResponseHead<'_, '_>, close: bool, body: Framing) {
-        self.spare.lend(&mut self.reply);
+        self.reply.take_spare();
         let client = self.version;
         let options = ResponseOptions { client, close, body };
         write_response_head(self.reply.end(), head, options);
@@ -87,7 +84,7 @@ impl ClientSide for Http1Side {
         let upload = self.upload.insert(upload);
         upload.feed(&mut self.inbox, outbox, settings)?;
         if self.inbox.capacity() > 2 * BUF_MIN {
-            self.spare.take_back(&mut self.inbox);
+            self.inbox.release();
         }
         Ok(())
     }
@@ -114,7 +111,7 @@ impl ClientSide for Http1Side {
         let read = if is_straight {
             self.stream.try_read(outbox, straight)
         } else {
-            self.spare.lend(&mut self.inbox);
+            self.inbox.take_spare();
             self.stream.try_read(&mut self.inbox, usize::MAX)
         };
         match read {
@@ -171,7 +168,7 @@ impl ClientSide for Http1Side {
     }
 
     fn proceed(&mut self) {
-        self.spare.lend(&mut self.reply);
+        self.reply.take_spare();
         let out = self.reply.end();
         out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
     }
@@ -185,7 +182,7 @@ impl ClientSide for Http1Side {
 
     fn straight(&mut self) -> Option<&mut Buf> {
         matches!(self.framing, Framing::Length(_)).then(|| {
-            self.spare.lend(&mut self.reply);
+            self.reply.take_spare();
             &mut self.reply
         })
     }
@@ -216,7 +213,7 @@ impl ClientSide for Http1Side {
 
     fn say(&mut self, reply: Reply, keep: bool) {
         self.reply.clear();
-        self.spare.lend(&mut self.reply);
+        self.reply.take_spare();
         let out = self.reply.end();
         // Writing to memory doesn't fail.
         let _ = write!(out, "HTTP/1.1 {}\r\n", reply.status);

@@ -285,7 +285,7 @@ async fn serve_stream(
     let limits = &gate.settings.keys.limits;
     let (parts, body) = request.into_parts();
     let mut head = Buf::default();
-    core.spare.lend(&mut head);
+    head.take_spare();
     let written = match has_fragment {
         true => Err(Answer::bad_request(400, "the target has a fragment")),
         false => head::write_head(head.end(), &parts, body.is_end_stream()),
@@ -295,7 +295,7 @@ async fn serve_stream(
     // The head of a refused request doesn't tell whether a body follows.
     let framing = written.as_ref().copied().unwrap_or(Framing::Chunked);
     let mut refused = written.err().or_else(|| is_too_large.then(Answer::too_large));
-    let mut side = Http2Side::new(head, framing, body, respond, share, Arc::clone(&core.spare));
+    let mut side = Http2Side::new(head, framing, body, respond, share);
     if refused.is_none() && framing == Framing::Length(0) {
         match tokio::time::timeout(limits.header_timeout, side.await_empty_body()).await {
             Ok(true) => {}

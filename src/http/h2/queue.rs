@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::base::{Buf, Spare};
+use crate::base::Buf;
 
 /// The bytes of one stream that the h2 crate has not sent yet.
 #[derive(Debug, Default)]
@@ -24,7 +24,6 @@ struct State {
 pub struct Piece {
     bytes: Buf,
     queue: Arc<Queue>,
-    spare: Arc<Spare>,
 }
 
 impl Queue {
@@ -62,13 +61,12 @@ impl Queue {
 }
 
 impl Piece {
-    /// Adds a piece to the queue. Its memory goes back to `spare` afterwards.
-    pub fn new(bytes: Buf, queue: &Arc<Queue>, spare: &Arc<Spare>) -> Piece {
+    /// Adds a piece to the queue. Its memory goes back to the core afterwards.
+    pub fn new(bytes: Buf, queue: &Arc<Queue>) -> Piece {
         queue.0.lock().waiting += bytes.len();
         Piece {
             bytes,
             queue: Arc::clone(queue),
-            spare: Arc::clone(spare),
         }
     }
 }
@@ -95,6 +93,6 @@ impl Drop for Piece {
             self.queue.leave(self.bytes.len());
             self.bytes.clear();
         }
-        self.spare.take_back(&mut self.bytes);
+        self.bytes.release();
     }
 }

@@ -18,8 +18,8 @@ use super::super::side::{ClientSide, Pulled};
 use super::head::is_of_the_connection;
 use super::queue::{Piece, Queue};
 use super::share::{BUFFER_OF_MANY, Share};
+use crate::base::Buf;
 use crate::base::buf::BUF_MIN;
-use crate::base::{Buf, Spare};
 use crate::wire::http1::{
     Framing, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
 };
@@ -51,7 +51,6 @@ pub struct Http2Side {
     end: Option<HeaderMap>,
     queue: Arc<Queue>,
     share: Arc<Share>,
-    spare: Arc<Spare>,
 }
 
 /// How far the request's body has come.
@@ -85,7 +84,6 @@ impl Http2Side {
         body: RecvStream,
         respond: SendResponse<Piece>,
         share: Arc<Share>,
-        spare: Arc<Spare>,
     ) -> Http2Side {
         Http2Side {
             head,
@@ -107,7 +105,6 @@ impl Http2Side {
             end: None,
             queue: Arc::default(),
             share,
-            spare,
         }
     }
 
@@ -148,7 +145,7 @@ impl Http2Side {
         while matches!(self.upload, Upload::Coming) && !self.is_gone {
             match ready!(self.body.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    self.spare.lend(&mut self.inbox);
+                    self.inbox.take_spare();
                     self.inbox.end().extend_from_slice(&data);
                     self.left = self.left.saturating_sub(data.len() as u64);
                     if self.body.is_end_stream() {
@@ -190,7 +187,7 @@ impl Http2Side {
             outbox.end().extend_from_slice(self.inbox.filled());
             self.inbox.clear();
         }
-        self.spare.take_back(&mut self.inbox);
+        self.inbox.release();
         self.share.received.fetch_add(len as u64, Ordering::Relaxed);
         // It fails only for more bytes than have come.
         let _released = self.body.flow_control().release_capacity(len);
@@ -227,7 +224,7 @@ impl ClientSide for Http2Side {
 
     fn forget_head(&mut self) {
         self.head.clear();
-        self.spare.take_back(&mut self.head);
+        self.head.release();
     }
 
     fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer> {
@@ -320,12 +317,12 @@ impl ClientSide for Http2Side {
         if self.reply.capacity() == 0 && self.reply_room > BUF_MIN {
             self.reply.put_room(Vec::with_capacity(self.reply_room));
         }
-        self.spare.lend(&mut self.reply);
+        self.reply.take_spare();
         Some(&mut self.reply)
     }
 
     fn put(&mut self, payload: &[u8]) {
-        self.spare.lend(&mut self.reply);
+        self.reply.take_spare();
         self.reply.end().extend_from_slice(payload);
     }
 
@@ -374,7 +371,7 @@ impl ClientSide for Http2Side {
             if self.reply.len() == self.reply.capacity() {
                 self.reply_room = (2 * self.reply.len()).min(self.share.buffer_max());
             }
-            let piece = Piece::new(std::mem::take(&mut self.reply), &self.queue, &self.spare);
+            let piece = Piece::new(std::mem::take(&mut self.reply), &self.queue);
             stream.send_data(piece, is_last).map_err(io::Error::other)?;
         }
         if let Some(trailers) = trailers {

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use crate::base::{Buf, Spare};
+use crate::base::Buf;
 use crate::keeper::Flight;
 use crate::net::{SplicePipe, Stream};
 use crate::upstream::{Conn, Sent};
@@ -44,28 +44,28 @@ impl RelayBuf {
     }
 
     /// Gives the buffer back, if it is empty.
-    pub fn rest(&mut self, spare: &Spare) {
+    pub fn rest(&mut self) {
         if self.is_empty() {
             (self.pipe, self.without) = (None, false);
-            spare.take_back(&mut self.buf);
+            self.buf.release();
         }
     }
 
     /// One read from a client. All earlier bytes must have been taken.
-    pub fn read_client(&mut self, client: &mut Stream, spare: &Spare) -> io::Result<usize> {
+    pub fn read_client(&mut self, client: &mut Stream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(client, usize::MAX);
         }
-        spare.lend(&mut self.buf);
+        self.buf.take_spare();
         client.try_read(&mut self.buf, usize::MAX)
     }
 
     /// The same from the backend.
-    pub fn read_backend(&mut self, conn: &mut Conn, spare: &Spare) -> io::Result<usize> {
+    pub fn read_backend(&mut self, conn: &mut Conn) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(conn.stream(), usize::MAX);
         }
-        spare.lend(&mut self.buf);
+        self.buf.take_spare();
         conn.read_into(&mut self.buf, usize::MAX)
     }
 

@@ -56,8 +56,8 @@ impl Session<'_, '_> {
             }
         }
         if self.resting {
-            self.outbox.rest(&self.subject.core.spare);
-            self.reply.rest(&self.subject.core.spare);
+            self.outbox.rest();
+            self.reply.rest();
         }
         self.stopping = self.subject.gate.phase.is_closed();
         let (deadline, late) = self.deadline();
