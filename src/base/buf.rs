@@ -46,6 +46,12 @@ impl Buf {
         self.len() == 0
     }
 
+    /// Whether the memory has no room at its end.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.data.len() == self.data.capacity()
+    }
+
     /// Removes `n` bytes from the front.
     pub fn consume(&mut self, n: usize) {
         debug_assert!(n <= self.len());

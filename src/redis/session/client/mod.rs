@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 pub use self::profile::{Profile, TooMany, Transaction, outdated};
 use crate::base::Buf;
-use crate::base::buf::{BUF_MAX, BUF_MIN};
+use crate::base::buf::BUF_MIN;
 use crate::net::{Alarm, Stream, linger};
 use crate::wire::resp::{ProtocolError, Read, Requests, write_command};
 
@@ -101,17 +101,23 @@ impl Client {
 
     /// Reads from the socket, if there is room. True if bytes or an end have come.
     pub fn read(&mut self) -> bool {
-        if !self.wants_input() {
-            return false;
+        let mut has_come = false;
+        // Until the socket has no more, so that a whole pipeline leaves by one system call.
+        while self.wants_input() {
+            self.input.make_room();
+            match self.stream.try_read(&mut self.input.bytes, usize::MAX) {
+                Ok(0) => self.input.has_ended = true,
+                Ok(_) => self.input.needs_more = false,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(_broken) => self.is_gone = true,
+            }
+            has_come = true;
+            if !self.input.bytes.is_full() {
+                break;
+            }
         }
-        self.input.make_room();
-        match self.stream.try_read(&mut self.input.bytes, usize::MAX) {
-            Ok(0) => self.input.has_ended = true,
-            Ok(_) => self.input.needs_more = false,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
-            Err(_broken) => self.is_gone = true,
-        }
-        true
+        self.input.bytes.release();
+        has_come
     }
 
     fn wants_input(&self) -> bool {
@@ -124,6 +130,7 @@ impl Client {
     /// Adds bytes of a reply.
     pub fn reply(&mut self, bytes: &[u8]) {
         if !self.is_gone {
+            self.replies.take_spare();
             self.replies.tail().extend_from_slice(bytes);
         }
     }
@@ -149,9 +156,7 @@ impl Client {
         if self.is_gone {
             self.replies.clear();
         }
-        if self.replies.is_empty() && self.replies.capacity() > BUF_MAX {
-            drop(self.replies.take_room());
-        }
+        self.replies.release();
         moved
     }
 
@@ -267,6 +272,7 @@ impl Input {
 
     fn make_room(&mut self) {
         let bytes = &mut self.bytes;
+        bytes.take_spare();
         if bytes.len() >= STREAM_AT && bytes.end().spare_capacity_mut().len() < BUF_MIN {
             // It grows by a half, so that the bytes are copied a few times at most, and little memory is
             // unused.
@@ -303,10 +309,7 @@ impl Input {
 
     pub fn consume(&mut self, len: usize) {
         self.bytes.consume(len);
-        if self.bytes.is_empty() && self.bytes.capacity() > BUF_MAX {
-            // This memory was for a large command. The client may never send another one.
-            drop(self.bytes.take_room());
-        }
+        self.bytes.release();
     }
 }
 

@@ -15,7 +15,6 @@ use std::time::Instant;
 use self::subscriptions::Subscriptions;
 use super::pending::{PendingReply, ReplyKind};
 use crate::base::Buf;
-use crate::base::buf::BUF_MAX;
 use crate::redis::command::SubscriptionKind;
 use crate::rules::redis::Table;
 use crate::upstream::{Conn, QueuedRequest, Sent};
@@ -121,6 +120,7 @@ impl Server {
             self.taken_at = Some(Instant::now());
         }
         if !self.has_ended {
+            self.outbox.take_spare();
             write(self.outbox.tail());
         }
         begins..self.end()
@@ -156,9 +156,7 @@ impl Server {
     ) -> Option<Sent> {
         let conn = self.conn.as_mut().filter(|_| !self.outbox.is_empty())?;
         let sent = conn.send_queued(unsent, &mut self.outbox);
-        if self.outbox.is_empty() && self.outbox.capacity() > BUF_MAX {
-            drop(self.outbox.take_room());
-        }
+        self.outbox.release();
         Some(sent)
     }
 
@@ -196,7 +194,8 @@ impl Server {
         let Some(conn) = &mut self.conn else {
             return Err(io::ErrorKind::WouldBlock.into());
         };
-        let read = conn.read()?;
+        conn.inbox.take_spare();
+        let read = conn.read().inspect_err(|_| conn.inbox.release())?;
         self.heard_at = Some(Instant::now());
         Ok(read)
     }
