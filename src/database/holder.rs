@@ -236,7 +236,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// # Errors
     /// The session may not run a statement.
     pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
-        if self.current_gate.has_changed(&self.serving) {
+        if self.serving.is_replaced() {
             self.follow_reload();
         }
         let (Ok(Access::Fenced), Some(index)) = (self.access, self.rule) else {

@@ -16,6 +16,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -238,12 +239,24 @@ pub struct GateOnCore<P: Protocol> {
     pub gate: Arc<Gate<P>>,
     /// The core's part.
     pub core: Arc<P::Core>,
+    /// Only the core's own thread reads and writes this.
+    is_replaced: AtomicBool,
 }
 
 impl<P: Protocol> GateOnCore<P> {
     fn new(gate: Arc<Gate<P>>) -> Arc<GateOnCore<P>> {
         let core = Arc::new(P::core(&gate));
-        Arc::new(GateOnCore { gate, core })
+        Arc::new(GateOnCore {
+            gate,
+            core,
+            is_replaced: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether a new configuration has replaced this gate.
+    #[must_use]
+    pub fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::Relaxed)
     }
 }
 
@@ -268,12 +281,6 @@ impl<P: Protocol> CurrentGate<P> {
     #[must_use]
     pub fn get(&self) -> Arc<GateOnCore<P>> {
         self.0.load_full()
-    }
-
-    /// Whether a new configuration has replaced the gate `serving`.
-    #[must_use]
-    pub fn has_changed(&self, serving: &Arc<GateOnCore<P>>) -> bool {
-        !Arc::ptr_eq(&self.0.load(), serving)
     }
 }
 
@@ -441,6 +448,7 @@ impl<P: Protocol> Part for CorePart<P> {
             .downcast::<Gate<P>>()
             .expect("a listener that speaks another protocol gets a part of its own");
         let before = self.current_gate.0.swap(GateOnCore::new(gate));
+        before.is_replaced.store(true, Ordering::Relaxed);
         self.replaced.lock().push(Arc::downgrade(&before));
     }
 

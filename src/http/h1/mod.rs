@@ -44,7 +44,7 @@ pub async fn serve(
     let next = loop {
         let head = connection.next_head(is_first).await;
         is_first = false;
-        if current_gate.has_changed(&connection.serving) {
+        if connection.serving.is_replaced() {
             connection.change_gate(current_gate.get());
         }
         let mut client = Client {

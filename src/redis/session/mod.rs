@@ -202,7 +202,7 @@ impl<'a> Session<'a> {
     /// old configuration stays, because the connection stays with its server. But a connection with the gate's
     /// credentials must not outlive the configuration that allowed them.
     fn is_replaced(&self) -> bool {
-        self.current_gate.has_changed(self.serving)
+        self.serving.is_replaced()
             && !self.is_ending
             && (self.gate.settings.credentials().is_some()
                 || self.current_gate.get().gate.listener.upstream.url == self.gate.listener.upstream.url)
