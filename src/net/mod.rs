@@ -8,6 +8,7 @@ mod duplex;
 pub mod linger;
 mod session;
 mod splice_pipe;
+mod syscalls;
 mod tls;
 
 use std::future::{pending, poll_fn};
@@ -165,15 +166,7 @@ impl Stream {
         match &mut self.0 {
             Io::Tcp(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
-                let asked = room.min(max);
-                let read = socket.try_read_buf(&mut end.limit(asked))?;
-                if read < asked {
-                    // The kernel has no more. The runtime is told so, and the next read costs no system call.
-                    // Bytes that arrive from here on are a new event of the kernel's, and the end of the
-                    // peer's side is never forgotten.
-                    let _cleared = socket.try_io(Interest::READABLE, would_block);
-                }
-                Ok(read)
+                syscalls::recv(socket, end, room.min(max))
             }
             Io::Unix(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
@@ -191,7 +184,7 @@ impl Stream {
     /// Those of the socket, `WouldBlock` among them.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.0 {
-            Io::Tcp(socket) => socket.try_write(bytes),
+            Io::Tcp(socket) => syscalls::send(socket, bytes),
             Io::Unix(socket) => socket.try_write(bytes),
             Io::Tls(session) => session.try_write(bytes),
         }

@@ -5,15 +5,14 @@
 //! a record that it has only in part.
 
 use std::cell::RefCell;
-use std::io::{self, BufRead, Read as _, Write as _};
+use std::io::{self, BufRead, Write as _};
 use std::task::{Context, Poll, ready};
 
+use rustix::buffer::spare_capacity;
 use rustls::{CommonState, Connection};
-use socket2::SockRef;
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::would_block;
+use super::{syscalls, would_block};
 use crate::base::Buf;
 use crate::base::buf::BUF_MAX;
 
@@ -47,7 +46,7 @@ pub struct Session {
 
 thread_local! {
     /// The buffer into which a core reads. What rustls doesn't take at once is copied to the session.
-    static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_MAX]);
+    static READ: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_MAX));
     /// The buffer in which a core's records are made. If the socket doesn't take all of them at once, the
     /// session keeps it.
     static WRITE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -226,21 +225,18 @@ impl Session {
     /// socket has ended, which is not TLS's own end.
     fn fill(&mut self, ask: Ask) -> io::Result<usize> {
         READ.with_borrow_mut(|buf| {
+            buf.clear();
             let read = match ask {
-                Ask::Runtime => self.socket.try_read(buf)?,
-                Ask::Kernel => (&*SockRef::from(&self.socket)).read(buf)?,
+                Ask::Runtime => syscalls::recv(&self.socket, buf, READ_MAX)?,
+                Ask::Kernel => rustix::io::read(&self.socket, spare_capacity(buf))?,
             };
             if read == 0 {
                 // So that rustls can tell an end in order from one that was cut off.
                 self.tls.read_tls(&mut io::empty())?;
                 return Ok(0);
             }
-            if read < buf.len() {
-                // As for plain sockets: the kernel has no more, and the next read costs no system call.
-                let _cleared = self.socket.try_io(Interest::READABLE, would_block);
-            }
-            let taken = self.decrypt(&buf[..read])?;
-            self.raw.end().extend_from_slice(&buf[taken..read]);
+            let taken = self.decrypt(buf)?;
+            self.raw.end().extend_from_slice(&buf[taken..]);
             Ok(read)
         })
     }
@@ -307,7 +303,7 @@ impl Session {
 
     /// One system call.
     fn push(&mut self) -> io::Result<()> {
-        let taken = self.socket.try_write(self.out.filled())?;
+        let taken = syscalls::send(&self.socket, self.out.filled())?;
         self.out.consume(taken);
         if self.out.is_empty() {
             WRITE.set(self.out.take_room());

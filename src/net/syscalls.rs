@@ -1,0 +1,33 @@
+//! Reads and writes a TCP socket by direct system calls. The C library's functions would add two atomic
+//! operations to each call, so that a thread can be cancelled (`cargo bench --bench peers -- redis-p1-`).
+
+use std::io;
+
+use rustix::net::{RecvFlags, SendFlags};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+/// Appends at most `max` bytes to `bytes`, which must have room for them.
+pub fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
+    let len = socket.try_io(Interest::READABLE, || {
+        let room = &mut bytes.spare_capacity_mut()[..max];
+        let ((filled, _), _) = rustix::net::recv(socket, room, RecvFlags::empty())?;
+        Ok(filled.len())
+    })?;
+    // SAFETY: the kernel has filled so many bytes at the start of the spare capacity.
+    unsafe { bytes.set_len(bytes.len() + len) };
+    if len < max {
+        // The kernel has no more. The runtime is told so, and the next read costs no system call. Bytes that
+        // arrive from here on are a new event of the kernel's, and the end of the peer's side is never
+        // forgotten.
+        let _cleared = socket.try_io(Interest::READABLE, super::would_block);
+    }
+    Ok(len)
+}
+
+/// Sends from the front of `bytes`.
+pub fn send(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    socket.try_io(Interest::WRITABLE, || {
+        Ok(rustix::net::send(socket, bytes, SendFlags::NOSIGNAL)?)
+    })
+}
