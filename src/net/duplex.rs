@@ -45,12 +45,13 @@ impl AsyncRead for Duplex {
                 // Without a copy in between.
                 return Pin::new(socket).poll_read(cx, out);
             }
+            inbox.take_spare();
             match stream.try_read(inbox, usize::MAX) {
                 Ok(0) => return Poll::Ready(Ok(())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     // An idle connection needs no buffer.
-                    *inbox = Buf::default();
+                    inbox.release();
                     ready!(stream.poll_read_ready(cx));
                 }
                 Err(error) => return Poll::Ready(Err(error)),

@@ -57,7 +57,7 @@ impl State {
             self.out.consume(taken);
         }
         // An idle connection holds no buffer.
-        self.out = Buf::default();
+        self.out.release();
         Pin::new(&mut self.io).poll_flush(cx)
     }
 }
@@ -85,6 +85,7 @@ impl AsyncWrite for Socket {
         if state.out.len() >= COLLECTED_MAX {
             ready!(state.poll_send(cx))?;
         }
+        state.out.take_spare();
         let before = state.out.len();
         let out = state.out.tail();
         pieces.iter().for_each(|piece| out.extend_from_slice(piece));
