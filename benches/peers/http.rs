@@ -51,10 +51,14 @@ pub fn measure(table: &mut Table) {
         for proxy in &proxies {
             load.prepare(proxy, requests(proxy));
         }
-        table.compare(name, "request", &proxies, |proxy| {
+        let work = |proxy: &Proxy| {
             load.run(proxy, requests(proxy));
             requests(proxy)
-        });
+        };
+        match load.setup.large_bodies {
+            true => table.compare(name, "request", &proxies, work),
+            false => table.compare_in_slices(name, "request", &proxies, work),
+        }
     }
 }
 

@@ -32,9 +32,13 @@ impl Process {
 
     /// Asks for a graceful shutdown, and waits for it.
     pub fn stop(mut self) {
-        // SAFETY: the call gets no pointer.
-        unsafe { libc::kill(self.0.id().cast_signed(), libc::SIGTERM) };
+        self.signal(libc::SIGTERM);
         wait_until("a graceful shutdown", || self.has_ended());
+    }
+
+    pub fn signal(&self, signal: libc::c_int) {
+        // SAFETY: the call gets no pointer.
+        unsafe { libc::kill(self.0.id().cast_signed(), signal) };
     }
 
     fn has_ended(&mut self) -> bool {

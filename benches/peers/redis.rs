@@ -45,7 +45,7 @@ pub fn measure(table: &mut Table) {
             );
         }
         let commands = if pipeline == 1 { 20_000 } else { 160_000 };
-        table.compare(name, "command", &proxies, |proxy| {
+        table.compare_in_slices(name, "command", &proxies, |proxy| {
             benchmark(proxy.port, case, commands);
             commands
         });

@@ -1,6 +1,8 @@
 //! Runs the turns of a case, and prints the results as a Markdown table.
 
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use crate::cores;
 use crate::options::{Candidate, Product, turns};
@@ -23,15 +25,39 @@ impl Table {
     /// Adds a row with the processor time for a unit of work, as a ratio to haproxy's in the same turn.
     /// Without haproxy, the first proxy takes its place. `work` returns the number of its units.
     pub fn compare(&mut self, case: &str, unit: &str, proxies: &[Proxy], work: impl Fn(&Proxy) -> usize) {
-        let costs = in_turns(proxies, |proxy| {
-            let before = proxy.process.cpu();
-            let units = work(proxy);
-            (proxy.process.cpu() - before) * 1e6 / units as f64
-        });
+        self.add_ratios(
+            case,
+            unit,
+            proxies,
+            &in_turns(proxies, |proxy| cost(proxy, &work)),
+        );
+    }
+
+    /// As [`Table::compare`], but with much less noise: see [`in_slices`]. A stopped proxy must not block the
+    /// backend.
+    pub fn compare_in_slices(
+        &mut self,
+        case: &str,
+        unit: &str,
+        proxies: &[Proxy],
+        work: impl Fn(&Proxy) -> usize + Sync,
+    ) {
+        let turns: Vec<_> = (0..turns())
+            .map(|_| in_slices(proxies, |proxy| cost(proxy, &work)))
+            .collect();
+        let costs_of = |at: usize| turns.iter().map(|turn| turn[at]).collect();
+        self.add_ratios(
+            case,
+            unit,
+            proxies,
+            &(0..proxies.len()).map(costs_of).collect::<Vec<_>>(),
+        );
+    }
+
+    fn add_ratios(&mut self, case: &str, unit: &str, proxies: &[Proxy], costs: &[Vec<f64>]) {
         let haproxy = proxies.iter().position(|proxy| proxy.candidate.name == "haproxy");
         let base = &costs[haproxy.unwrap_or(0)];
         let unit = format!("1.00 = {} µs of CPU a {unit}", number(median(base)));
-        // The speed of a virtual machine changes within seconds, so only close measurements can be compared.
         let ratios = |costs: &Vec<f64>| costs.iter().zip(base).map(|(cost, base)| cost / base).collect();
         let ratios: Vec<Vec<f64>> = costs.iter().map(ratios).collect();
         let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
@@ -105,6 +131,38 @@ pub fn in_turns<S, T>(subjects: &[S], mut measure: impl FnMut(&S) -> T) -> Vec<V
         }
     }
     results
+}
+
+/// Measures all proxies at the same time, but lets only one of them run at any moment. The speed of a virtual
+/// machine changes within a second, and in this way each proxy meets the same changes.
+fn in_slices(proxies: &[Proxy], measure: impl Fn(&Proxy) -> f64 + Sync) -> Vec<f64> {
+    const SLICE: Duration = Duration::from_millis(25);
+    let signal_all = |signal| proxies.iter().for_each(|proxy| proxy.process.signal(signal));
+    signal_all(libc::SIGSTOP);
+    thread::scope(|scope| {
+        let loads: Vec<_> = proxies
+            .iter()
+            .map(|proxy| scope.spawn(|| measure(proxy)))
+            .collect();
+        // The clients start meanwhile. Otherwise they would slow the first proxy's load down.
+        thread::sleep(4 * SLICE);
+        while loads.iter().any(|load| !load.is_finished()) {
+            for (proxy, _) in proxies.iter().zip(&loads).filter(|(_, load)| !load.is_finished()) {
+                proxy.process.signal(libc::SIGCONT);
+                thread::sleep(SLICE);
+                proxy.process.signal(libc::SIGSTOP);
+            }
+        }
+        signal_all(libc::SIGCONT);
+        loads.into_iter().map(|load| load.join().unwrap()).collect()
+    })
+}
+
+/// The microseconds of processor time for a unit of work.
+fn cost(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
+    let before = proxy.process.cpu();
+    let units = work(proxy);
+    (proxy.process.cpu() - before) * 1e6 / units as f64
 }
 
 fn cell(values: &[f64]) -> String {
