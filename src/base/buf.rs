@@ -88,17 +88,22 @@ impl Buf {
 
     /// The end to read into, and the free space there: at least a quarter of [`BUF_MIN`]. A full buffer
     /// doubles, up to `max` bytes.
+    #[inline]
     pub fn room(&mut self, max: usize) -> (&mut Vec<u8>, usize) {
         if self.data.capacity() - self.data.len() < BUF_MIN / 4 {
-            self.drop_consumed();
+            self.make_room(max);
         }
+        let room = self.data.capacity() - self.data.len();
+        (&mut self.data, room)
+    }
+
+    fn make_room(&mut self, max: usize) {
+        self.drop_consumed();
         if self.data.capacity() - self.data.len() < BUF_MIN / 4 {
             let wanted = (self.data.capacity() * 2).clamp(BUF_MIN, max.max(BUF_MIN));
             self.data
                 .reserve_exact(wanted.saturating_sub(self.data.len()).max(BUF_MIN / 4));
         }
-        let room = self.data.capacity() - self.data.len();
-        (&mut self.data, room)
     }
 
     /// Doubles an empty buffer, up to `max` bytes, because the last read filled it completely.

@@ -57,7 +57,7 @@ impl Phase {
     /// Whether no new request is begun.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.closed_at().is_some()
+        self.closed_ms.load(Ordering::SeqCst) != 0
     }
 
     /// Since when no new request is begun.
@@ -70,11 +70,11 @@ impl Phase {
     }
 
     /// Ends at the next step. Call it before looking at the state, or a step in between is missed.
-    pub fn next(&self) -> Notified<'_> {
+    fn next(&self) -> Notified<'_> {
         self.told.notified()
     }
 
-    /// As [`Phase::next`], but only for [`Phase::close`].
+    /// Ends at [`Phase::close`]. Call it before looking at the state, or a close in between is missed.
     pub fn closing(&self) -> Notified<'_> {
         self.closing.notified()
     }

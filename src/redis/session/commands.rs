@@ -81,7 +81,7 @@ impl<'a> Session<'a> {
     }
 
     /// Whether another command may be taken, or more of the present one.
-    fn may_take(&self) -> bool {
+    pub(super) fn may_take(&self) -> bool {
         let input = &self.client.input;
         // The rest of a command does not have to wait for earlier replies.
         let is_free = input.progress != Progress::Commands || !self.pending.ends_with_barrier();

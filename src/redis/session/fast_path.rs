@@ -34,7 +34,10 @@ impl Session<'_> {
         if !is_usual {
             return false;
         }
-        let (begins, room) = (self.server.end(), self.server.room());
+        let (begins, room) = (
+            self.server.end(),
+            self.server.room().min(self.client.input.bytes().len()),
+        );
         let mut at = 0;
         while at < room
             && !self.pending.is_full()
@@ -180,7 +183,11 @@ impl Session<'_> {
 
     /// Settles short replies that have come whole. False: there was none, and nothing has changed.
     pub(super) fn settle_short_replies(&mut self) -> bool {
-        let Some(bytes) = self.server.plain_replies().filter(|_| !self.client.is_gone) else {
+        let Some(bytes) = self
+            .server
+            .plain_replies()
+            .filter(|bytes| !bytes.is_empty() && !self.client.is_gone)
+        else {
             return false;
         };
         let heard_at = self.server.heard_at.unwrap_or_else(Instant::now);

@@ -4,8 +4,9 @@
 //! client still has to get, and `server/` sends requests and reads replies. [`Session::run`] connects them.
 //! `commands.rs` takes a command, `connection.rs` and `judge.rs` decide about it, `replies.rs` handles its
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
-//! one step for the usual commands.
+//! one step for the usual commands, and `calm.rs` is the loop around that step.
 
+mod calm;
 mod client;
 mod commands;
 mod connection;
@@ -187,7 +188,10 @@ impl<'a> Session<'a> {
             if self.pending.is_unblocking() {
                 self.unblock().await?;
             } else if !(took_commands || relayed && self.may_go_on()) {
-                self.wait().await?;
+                match self.is_calm() {
+                    true => self.serve_calm().await?,
+                    false => self.wait().await?,
+                }
                 busy_turns = 0;
                 continue;
             }

@@ -33,7 +33,7 @@ impl<'a> Session<'a> {
     }
 
     /// The server has closed the connection. If no reply was to come, the client's connection ends in order.
-    fn server_left(&mut self) -> Result<(), End> {
+    pub(super) fn server_left(&mut self) -> Result<(), End> {
         if self.pending.awaits_server() || !self.server.is_between_replies() {
             return Err(End::Lost(Reason::UpstreamFailed));
         }

@@ -42,8 +42,7 @@ impl Session<'_> {
         if is_resting && gate.phase.is_closed() {
             return Err(End::Order);
         }
-        let idle_timeout = gate.settings.keys.limits.idle_timeout.filter(|_| is_resting);
-        let idle_until = idle_timeout.map(|timeout| Instant::now() + timeout);
+        let idle_until = self.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
         let mut closed = pin!(gate.phase.closed());
         let closes = |cx: &mut Context<'_>| match is_blocked {
@@ -171,8 +170,14 @@ impl Session<'_> {
         }
     }
 
+    /// Until when a client that is idle from now on has to send a command.
+    pub(super) fn idle_deadline(&self) -> Option<Instant> {
+        let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
+        idle_timeout.map(|timeout| Instant::now() + timeout)
+    }
+
     /// Until when the server has to send or to take something.
-    fn reply_deadline(&self) -> Option<Instant> {
+    pub(super) fn reply_deadline(&self) -> Option<Instant> {
         let first = self.pending.first()?;
         let since = match (first.sent, &first.kind) {
             (None, _) if self.server.has_requests() => self.server.taken_at?,

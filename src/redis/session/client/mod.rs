@@ -120,6 +120,12 @@ impl Client {
         has_come
     }
 
+    /// Whether the client is still there, and no byte from it or for it waits.
+    pub fn is_calm(&self) -> bool {
+        let input = &self.input;
+        input.is_empty() && input.is_idle() && !input.has_ended && self.has_all_replies() && !self.is_gone
+    }
+
     fn wants_input(&self) -> bool {
         let room = self.input.bytes.len() < STREAM_AT || self.input.needs_more;
         room && !self.input.has_ended && !self.is_gone

@@ -92,6 +92,11 @@ impl Server {
         self.conn.is_some()
     }
 
+    /// Whether the connection is open, and no byte from it or for it waits.
+    pub fn is_calm(&self) -> bool {
+        self.plain_replies().is_some_and(<[u8]>::is_empty) && !self.has_requests()
+    }
+
     pub fn connect(&mut self, conn: Conn) {
         self.conn = Some(conn);
     }
@@ -257,6 +262,7 @@ impl Server {
     pub fn consume(&mut self, len: usize) {
         if let Some(conn) = &mut self.conn {
             conn.inbox.consume(len);
+            conn.inbox.release();
         }
     }
 

@@ -1,0 +1,89 @@
+//! A session is *calm* while no byte waits in the gate, and only plain replies are to come. That is nearly
+//! always so. Then no fence needs to be watched, and one short loop serves the usual commands
+//! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the calm, and the session's main loop takes over.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context, Poll};
+
+use super::{End, Session};
+use crate::base::Reason;
+
+impl Session<'_> {
+    #[inline]
+    pub(super) fn is_calm(&self) -> bool {
+        self.client.is_calm()
+            && self.server.is_calm()
+            && self.pending.is_calm()
+            && !self.is_ending
+            && !self.serving.is_replaced()
+            && !self.gate.phase.is_closed()
+    }
+
+    /// Serves the session for as long as it is calm.
+    pub(super) async fn serve_calm(&mut self) -> Result<(), End> {
+        let mut is_resting = false;
+        let mut idle_until = self.idle_deadline();
+        poll_fn(|cx| {
+            if std::mem::take(&mut is_resting) && !self.idle.wake() {
+                // The task is about to be ended, and no command has begun.
+                return Poll::Ready(Err(End::Order));
+            }
+            let (mut has_replies, mut has_commands) = (true, true);
+            // The runtime calls no socket ready once this task has had its share of time.
+            loop {
+                if self.pending.poll_lapsed(cx).is_ready() {
+                    return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
+                }
+                if !self.is_calm() {
+                    return Poll::Ready(Ok(()));
+                }
+                // A socket that was not ready will wake this task, so it is not asked again.
+                has_replies = has_replies && self.relay_short_replies(cx)?;
+                has_commands = has_commands && self.relay_usual_commands(cx);
+                if !has_replies && !has_commands {
+                    break;
+                }
+                idle_until = self.idle_deadline();
+            }
+            is_resting = self.pending.is_empty();
+            let (deadline, end) = match is_resting {
+                true => (idle_until, End::Order),
+                false => (self.reply_deadline(), End::Lost(Reason::UpstreamTimeout)),
+            };
+            if deadline.is_some_and(|deadline| self.alarm.poll(cx, deadline).is_ready()) {
+                return Poll::Ready(Err(end));
+            }
+            if is_resting {
+                self.idle.rest();
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// False if the server has sent nothing.
+    fn relay_short_replies(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+        if !self.server.is_ready(true, cx) {
+            return Ok(false);
+        }
+        match self.server.read() {
+            Ok(1..) => {
+                self.settle_short_replies();
+                self.give_replies()?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Ok(0) | Err(_) => self.server_left()?,
+        }
+        Ok(true)
+    }
+
+    /// False if the client has sent nothing.
+    fn relay_usual_commands(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_ready = self.client.is_ready(true, cx);
+        if is_ready && self.client.read() && self.may_take() && self.take_usual_commands() {
+            self.send_requests();
+        }
+        is_ready
+    }
+}
