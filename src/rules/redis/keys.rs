@@ -232,8 +232,10 @@ impl KeyTemplate {
 }
 
 fn push_readable(bytes: &[u8], into: &mut String) {
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return into.push_str(text);
+    // For a short key, this check is much faster than one for UTF-8 (`cargo bench --bench peers -- redis-p16`).
+    if bytes.is_ascii() {
+        // SAFETY: ASCII is valid UTF-8.
+        return into.push_str(unsafe { std::str::from_utf8_unchecked(bytes) });
     }
     for chunk in bytes.utf8_chunks() {
         into.push_str(chunk.valid());

@@ -2,7 +2,7 @@
 //! their words are keys. If the server doesn't say it, the answer here is that the keys are unknown. It is
 //! never a guess.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use smallvec::SmallVec;
 
@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Table {
     /// The commands with short names, which are most of them: see [`packed`].
-    short: BTreeMap<u64, Command>,
+    short: HashMap<u64, Command, foldhash::fast::FixedState>,
     long: Named,
 }
 
