@@ -253,9 +253,12 @@ impl Served {
         // The request keeps this gate to its end.
         let serving = self.current_gate.get();
         let (peer, share) = (Arc::clone(&self.peer), Arc::clone(&self.share));
-        let stream = serve_stream(serving, peer, share, request, respond, has_fragment);
-        // Boxed, because `spawn` moves the future several times.
-        self.streams.spawn(Box::pin(stream));
+        // The future is large. It is built in a box, so that nothing copies it (`cargo bench --bench peers -- h2`).
+        let stream = Box::write(
+            Box::new_uninit(),
+            serve_stream(serving, peer, share, request, respond, has_fragment),
+        );
+        self.streams.spawn(Box::into_pin(stream));
         self.share.running.store(self.streams.len(), Ordering::Relaxed);
     }
 
