@@ -44,7 +44,7 @@ pub fn measure(table: &mut Table) {
                 "{stale}"
             );
         }
-        let commands = if pipeline == 1 { 20_000 } else { 160_000 };
+        let commands = if pipeline == 1 { 40_000 } else { 480_000 };
         table.compare_in_slices(name, "command", &proxies, |proxy| {
             benchmark(proxy.port, case, commands);
             commands

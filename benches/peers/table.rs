@@ -136,7 +136,7 @@ pub fn in_turns<S, T>(subjects: &[S], mut measure: impl FnMut(&S) -> T) -> Vec<V
 /// Measures all proxies at the same time, but lets only one of them run at any moment. The speed of a virtual
 /// machine changes within a second, and in this way each proxy meets the same changes.
 fn in_slices(proxies: &[Proxy], measure: impl Fn(&Proxy) -> f64 + Sync) -> Vec<f64> {
-    const SLICE: Duration = Duration::from_millis(25);
+    const SLICE: Duration = Duration::from_millis(50);
     let signal_all = |signal| proxies.iter().for_each(|proxy| proxy.process.signal(signal));
     signal_all(libc::SIGSTOP);
     thread::scope(|scope| {
@@ -145,7 +145,7 @@ fn in_slices(proxies: &[Proxy], measure: impl Fn(&Proxy) -> f64 + Sync) -> Vec<f
             .map(|proxy| scope.spawn(|| measure(proxy)))
             .collect();
         // The clients start meanwhile. Otherwise they would slow the first proxy's load down.
-        thread::sleep(4 * SLICE);
+        thread::sleep(2 * SLICE);
         while loads.iter().any(|load| !load.is_finished()) {
             for (proxy, _) in proxies.iter().zip(&loads).filter(|(_, load)| !load.is_finished()) {
                 proxy.process.signal(libc::SIGCONT);
