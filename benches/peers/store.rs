@@ -26,6 +26,13 @@ pub fn measure(table: &mut Table) {
         table.add("raises", "raises/s", &builds, &rates, |(raises, _)| *raises);
         table.add(
             "raises",
+            "serial fdatasyncs/s of the disk",
+            &builds,
+            &rates,
+            |(_, syncs)| *syncs,
+        );
+        table.add(
+            "raises",
             "raises for each serial fdatasync",
             &builds,
             &rates,
