@@ -138,6 +138,15 @@ impl Buf {
         }
     }
 
+    /// As [`Buf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
+    /// will probably need that size again, and another connection could hold all of it for one byte.
+    #[inline]
+    pub fn release_unless_grown(&mut self) {
+        if !(BUF_MIN + 1..=BUF_MAX).contains(&self.capacity()) {
+            self.release();
+        }
+    }
+
     /// Takes the memory out of an empty buffer.
     pub fn take_room(&mut self) -> Vec<u8> {
         debug_assert!(self.is_empty());
@@ -203,6 +212,17 @@ mod tests {
             }
         }
         assert!(buf.capacity() < 4_000, "{}", buf.capacity());
+    }
+
+    #[test]
+    fn grown_memory_does_not_go_to_the_next_connection() {
+        for (size, kept) in [(BUF_MIN, 0), (BUF_MAX, BUF_MAX), (BUF_MAX + 1, 0)] {
+            let (mut first, mut next) = (Buf::default(), Buf::default());
+            first.put_room(Vec::with_capacity(size));
+            first.release_unless_grown();
+            next.take_spare();
+            assert_eq!((first.capacity(), next.capacity()), (kept, BUF_MIN));
+        }
     }
 
     #[test]

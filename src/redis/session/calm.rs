@@ -30,7 +30,7 @@ impl Session<'_> {
                 return Poll::Ready(Err(End::Order));
             }
             let (mut has_replies, mut has_commands) = (true, true);
-            // The runtime calls no socket ready once this task has had its share of time.
+            // This loop is bounded: when the task has used its budget, the runtime reports no socket as ready.
             loop {
                 if self.pending.poll_lapsed(cx).is_ready() {
                     return Poll::Ready(Err(End::Lost(Reason::NotOwner)));

@@ -116,7 +116,7 @@ impl Client {
                 break;
             }
         }
-        self.input.bytes.release();
+        self.input.bytes.release_unless_grown();
         has_come
     }
 
@@ -162,7 +162,7 @@ impl Client {
         if self.is_gone {
             self.replies.clear();
         }
-        self.replies.release();
+        self.replies.release_unless_grown();
         moved
     }
 
@@ -315,7 +315,7 @@ impl Input {
 
     pub fn consume(&mut self, len: usize) {
         self.bytes.consume(len);
-        self.bytes.release();
+        self.bytes.release_unless_grown();
     }
 }
 

@@ -161,7 +161,7 @@ impl Server {
     ) -> Option<Sent> {
         let conn = self.conn.as_mut().filter(|_| !self.outbox.is_empty())?;
         let sent = conn.send_queued(unsent, &mut self.outbox);
-        self.outbox.release();
+        self.outbox.release_unless_grown();
         Some(sent)
     }
 
@@ -200,7 +200,7 @@ impl Server {
             return Err(io::ErrorKind::WouldBlock.into());
         };
         conn.inbox.take_spare();
-        let read = conn.read().inspect_err(|_| conn.inbox.release())?;
+        let read = conn.read().inspect_err(|_| conn.inbox.release_unless_grown())?;
         self.heard_at = Some(Instant::now());
         Ok(read)
     }
@@ -262,7 +262,7 @@ impl Server {
     pub fn consume(&mut self, len: usize) {
         if let Some(conn) = &mut self.conn {
             conn.inbox.consume(len);
-            conn.inbox.release();
+            conn.inbox.release_unless_grown();
         }
     }
 
