@@ -611,6 +611,8 @@ fn a_blocking_pop_is_ended_also_after_the_server_has_closed_what_was_idle() {
         // These are the connections of both clients, and the connection that sends CLIENT LIST.
         server.client().ask("CLIENT LIST").matches("id=").count() == 3
     });
+    // Otherwise the server may close the unblocked client as idle before it replies. That leaves a doubt.
+    assert_eq!(server.client().ask("CONFIG SET timeout 0"), "+OK");
     let begun = Instant::now();
     assert_eq!(new.ask("SET orders:1 a"), "+OK");
     assert!(begun.elapsed() < PATIENCE / 2, "{}", gate.log());
