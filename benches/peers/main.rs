@@ -5,6 +5,9 @@
 //! the backend run on the other cores. Most cases measure the processor time of the proxy's process, with its
 //! time in the kernel. Each fence must refuse a stale token, or the bench stops.
 //!
+//! For Redis and for small HTTP requests, the proxies also alternate within a turn, every 50 ms. That removes
+//! most of the noise. It adds some cost to each proxy, so these ratios may be a little too close to 1.
+//!
 //! - Words after `--` select the cases whose names contain them, for example `h2` or `put-1m`.
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
