@@ -174,8 +174,9 @@ fn start_mariadb(port: u16, folder: &Path) -> Process {
     );
     fs::write(folder.join("users.sql"), sql).unwrap();
     let path = folder.display();
-    let options =
-        format!("--no-defaults --datadir={path}/data --innodb-log-file-size=8M --skip-name-resolve");
+    let options = format!(
+        "--no-defaults --datadir={path}/data --tmpdir={path} --innodb-log-file-size=8M --skip-name-resolve"
+    );
     output(server_command("/usr/bin/mariadb-install-db", &options, folder).arg("--skip-test-db"));
     let options = format!(
         "{options} --bind-address=127.0.0.1 --port={port} --socket={path}/socket --init-file={path}/users.sql"

@@ -73,9 +73,11 @@ impl Service {
         let folder = folder();
         let (data, socket) = (folder.path().join("data"), folder.path().join("socket"));
         let users = folder.path().join("users.sql");
+        // At its start, MariaDB deletes all temporary tables in this folder, also those of other servers.
+        let own_tmpdir = format!("--tmpdir={}", folder.path().display());
         let mut install = as_nobody("/usr/bin/mariadb-install-db");
         ran(install
-            .args(["--no-defaults", "--skip-test-db", SMALL_LOG])
+            .args(["--no-defaults", "--skip-test-db", SMALL_LOG, &own_tmpdir])
             .arg(format!("--datadir={}", data.display())));
         copy_for_server(files, &data);
         let text = format!(
@@ -92,7 +94,7 @@ impl Service {
                 .arg(format!("--datadir={}", data.display()))
                 .arg(format!("--socket={}", socket.display()))
                 .arg(format!("--init-file={}", users.display()))
-                .arg(SMALL_LOG)
+                .args([SMALL_LOG, &own_tmpdir])
                 .args(options);
             server
         };
@@ -276,7 +278,9 @@ fn as_nobody(program: &str) -> Command {
 
 #[track_caller]
 fn ran(command: &mut Command) {
-    assert!(command.status().unwrap().success(), "{command:?}");
+    let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = piped.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
 fn is_root() -> bool {
