@@ -288,6 +288,7 @@ fn after_a_crash() -> (S3, Gate, TempDir) {
     // If the start fails because a port is taken, the harness tries again. The short timeout ends such a gate
     // at once.
     let mut gate = setup.top("shutdown_timeout: 1s").start(store.port);
+    gate.raise("bucket/orders", 34);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "v").unwrap();
     let url = format!("http://127.0.0.1:{}/orders/a", gate.port);

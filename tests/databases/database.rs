@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::client::{Client, Login, Protocol, text};
-use crate::harness::gate::{Conn, Front, Gate, PATIENCE, Pki, Setup, wait_until};
+use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program, remove_at_exit};
 use crate::harness::relay::Relay;
 
@@ -218,10 +218,7 @@ pub fn insert(n: u64) -> String {
 /// Raises the mark of `db` as an operator, and waits until it is saved.
 #[track_caller]
 pub fn raise(gate: &Gate, token: u64) {
-    let body = format!(r#"{{"resource":"db","token":"{token}"}}"#);
-    let head = "POST /api/v1/fences/raise HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json";
-    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    assert_eq!(Conn::open(gate.admin).send(request).reply().status, 200);
+    gate.raise("db", token);
 }
 
 /// The standard output of a program, or all its output if it fails.

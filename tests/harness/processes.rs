@@ -1,6 +1,7 @@
 //! Signals to processes that a test has started.
 
 use std::fmt::Display;
+use std::time::{Duration, Instant};
 
 /// Sends a signal to a process, or to the process group `-pid`.
 ///
@@ -14,7 +15,22 @@ pub fn send_signal(pid: i32, signal: i32) {
 /// Like [`send_signal`], for a process that may have ended already. False if there is no such process.
 pub fn try_signal(pid: i32, signal: i32) -> bool {
     // SAFETY: `kill` uses no memory of this process.
-    unsafe { libc::kill(pid, signal) == 0 }
+    let is_sent = unsafe { libc::kill(pid, signal) == 0 };
+    // One thread gets SIGSTOP. The others run on until that thread has had its turn.
+    let end = Instant::now() + Duration::from_secs(5);
+    while signal == libc::SIGSTOP && has_active_thread(pid) && Instant::now() < end {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    is_sent
+}
+
+fn has_active_thread(pid: i32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    threads
+        .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok())
+        .any(|stat| !stat.contains(") T") && !stat.contains(") Z"))
 }
 
 /// Whether the process exists and has not exited.

@@ -214,17 +214,18 @@ fn pausing_backend() -> (u16, std::sync::mpsc::Sender<()>) {
     let port = listener.local_addr().unwrap().port();
     let (resume, resumed) = channel();
     std::thread::spawn(move || {
-        let (stream, _) = listener.accept().unwrap();
-        let mut reader = std::io::BufReader::with_capacity(8192, stream.try_clone().unwrap());
-        let mut writer = stream;
-        while let Ok(Some(request)) = read_head(&mut reader) {
-            resumed.recv_timeout(gate::PATIENCE).unwrap();
-            let body = gate::read_rest(&mut reader, &request).unwrap();
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nGot: {}\r\n\r\n",
-                body.len()
-            );
-            writer.write_all(answer.as_bytes()).unwrap();
+        for stream in listener.incoming().map(Result::unwrap) {
+            let mut reader = std::io::BufReader::with_capacity(8192, stream.try_clone().unwrap());
+            let mut writer = stream;
+            while let Ok(Some(request)) = read_head(&mut reader) {
+                resumed.recv_timeout(gate::PATIENCE).unwrap();
+                let body = gate::read_rest(&mut reader, &request).unwrap();
+                let answer = format!(
+                    "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nGot: {}\r\n\r\n",
+                    body.len()
+                );
+                writer.write_all(answer.as_bytes()).unwrap();
+            }
         }
     });
     (port, resume)
@@ -239,12 +240,16 @@ fn an_upload_in_many_chunks_outlives_a_backend_that_pauses() {
     for size in [
         600_000, 900_000, 1_200_000, 1_500_000, 2_000_000, 3_000_000, 5_000_000,
     ] {
-        let request = ask("PUT", "/orders/1").token(33).body(pattern(size)).chunked(500);
+        let request = ask("PUT", "/orders/1")
+            .token(33)
+            .body(pattern(size))
+            .chunked(500)
+            .bytes();
         let mut conn = Conn::open(gate.port);
         let mut writer = conn.stream.try_clone().unwrap();
         let (sender, received) = channel();
         let upload = std::thread::spawn(move || {
-            let sent = writer.write_all(&request.bytes());
+            let sent = writer.write_all(&request);
             sender.send(()).unwrap();
             sent
         });

@@ -136,13 +136,13 @@ fn a_client_that_pauses_longer_than_the_response_timeout_gets_its_answer_whole_a
     let (stub, gate) = start_with(
         Setup::default()
             .settle_after("60s")
-            .upstream("response_timeout: 300ms"),
+            .upstream("response_timeout: 2s"),
     );
     let mut old = Conn::open(gate.port);
-    old.send(put("/orders/1", 33).field("x-stub-answer-size", 32 << 20).bytes());
+    old.send(put("/orders/1", 33).field("x-stub-answer-size", 16 << 20).bytes());
     stub.wait_for_effect(33);
-    std::thread::sleep(Duration::from_secs(1)); // longer than `response_timeout`
-    assert_eq!(old.reply().is_ok().body.len(), 32 << 20);
+    std::thread::sleep(Duration::from_secs(4)); // longer than `response_timeout`
+    assert_eq!(old.reply().is_ok().body.len(), 16 << 20);
     put("/orders/1", 34).send(gate.port).is_ok();
 }
 

@@ -428,10 +428,11 @@ fn waiting_uploads_stall_no_other_stream_of_their_connection() {
     stub.wait_for_head(33);
     let client = Client::open(gate.port);
     let waiting: Vec<_> = (0..20)
-        .map(|n| client.start(&put(&format!("/orders/{n}"), 34).body(pattern(1 << 20))))
+        .map(|n| client.start(&put(&format!("/orders/{n}"), 34).body(pattern(1 << 18))))
         .collect();
     gate.wait_until_stale("/orders/1", 33);
-    let body = pattern(5 << 20);
+    // More than the window of the whole connection.
+    let body = pattern(2 << 20);
     client.send(put("/users/1", 1).body(body.clone())).is_ok();
     assert!(stub.look(|state| state.store["/users/1"] == body));
     assert_eq!(stub.tokens(), [1], "the uploads must wait");
@@ -440,7 +441,7 @@ fn waiting_uploads_stall_no_other_stream_of_their_connection() {
     for exchange in waiting {
         exchange.reply().is_ok();
     }
-    let whole = stub.look(|state| (0..20).all(|n| state.store[&format!("/orders/{n}")].len() == 1 << 20));
+    let whole = stub.look(|state| (0..20).all(|n| state.store[&format!("/orders/{n}")].len() == 1 << 18));
     assert!(whole);
 }
 

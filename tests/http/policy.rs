@@ -110,6 +110,7 @@ fn a_refused_head_has_no_body_and_its_connection_goes_on() {
 fn a_request_that_may_be_tried_again_says_so_in_s3_too() {
     let (stub, gate) =
         start_with(Setup::rules(&rule_with(RULE, "drain_timeout: 50ms")).listener("errors: s3"));
+    gate.raise("bucket/orders", 33);
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let reply = gate.send(put("/orders/1", 34));
@@ -118,6 +119,7 @@ fn a_request_that_may_be_tried_again_says_so_in_s3_too() {
     assert!(reply.field("retry-after").is_some());
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();
+    gate.raise("bucket/orders", 34);
     let lost = gate.send(put("/orders/1", 34).field("x-stub-drop", "never"));
     lost.is(502, "upstream-failed");
     assert_eq!(element(&lost, "Code"), "InternalError");

@@ -170,6 +170,11 @@ fn run(front: Front, rounds: usize) {
         *port = gate.port;
     }
     gate::sleep_until(Instant::now() + Duration::from_secs(pause));
+    // A slow machine needs longer for a run that means something.
+    let end = Instant::now() + 6 * gate::PATIENCE;
+    while shared.accepted.load(Ordering::Relaxed) <= 100 && Instant::now() < end {
+        std::thread::sleep(Duration::from_millis(100));
+    }
     shared.stop.store(true, Ordering::Relaxed);
     let failed = holders
         .into_iter()

@@ -221,18 +221,19 @@ fn nobody_can_flood_the_log() {
         "{} bytes for {written} lines",
         log.len()
     );
-    let summary = log
+    // On a slow machine, the flood lasts for several summaries.
+    let mut summed_up = 0;
+    for summary in log
         .lines()
-        .find(|line| line.contains("refused again and again"))
-        .unwrap();
-    for words in [
-        &*format!("times={}", 400 - written),
-        "client=127.0.0.1",
-        "seconds=",
-        "missing-token",
-    ] {
-        assert!(summary.contains(words), "{words}: {summary}");
+        .filter(|line| line.contains("refused again and again"))
+    {
+        for words in ["client=127.0.0.1", "seconds=", "missing-token"] {
+            assert!(summary.contains(words), "{words}: {summary}");
+        }
+        let times = summary.split(' ').find_map(|word| word.strip_prefix("times="));
+        summed_up += times.unwrap().parse::<usize>().unwrap();
     }
+    assert_eq!(written + summed_up, 400);
 }
 
 #[test]

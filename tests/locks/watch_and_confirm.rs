@@ -78,18 +78,8 @@ fn a_command_confirms_a_term_and_its_failure_ends_none() {
     let term = gate.folder.path().join("term-docs");
     std::fs::write(&term, "7").unwrap();
     let detail = write(&gate, 8).is(403, "unknown-token").json()["detail"].to_string();
-    let mut explain = Command::new(program());
-    explain.args([
-        "explain",
-        "-c",
-        "fencegate.yaml",
-        "PUT",
-        "/docs/a",
-        "-H",
-        "Fencing-Token: 8",
-    ]);
-    let explained = explain.current_dir(gate.folder.path()).output().unwrap().stdout;
-    assert!(detail.contains("locks/docs") && String::from_utf8_lossy(&explained).contains("locks/docs"));
+    let explained = gate.explain(&["PUT", "/docs/a", "-H", "Fencing-Token: 8"]);
+    assert!(detail.contains("locks/docs") && explained.contains("locks/docs"));
     write(&gate, 7).is_ok();
     std::fs::remove_file(&term).unwrap();
     write(&gate, 9).is(503, "store-unavailable");

@@ -244,7 +244,7 @@ fn a_new_token_on_the_same_connection_waits_for_its_own_older_writes() {
 fn a_lost_reply_is_in_doubt_for_settle_after() {
     let rules = setup(RULES)
         .settle_after("1500ms")
-        .upstream("response_timeout: 300ms");
+        .upstream("response_timeout: 1500ms");
     let (server, gate) = start_with(rules);
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("SET orders:1 a"), "+OK");

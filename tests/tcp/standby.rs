@@ -29,19 +29,6 @@ fn is_active(gate: &Gate) -> bool {
     (reply.status, reply.json()["role"].as_str()) == (200, Some("active"))
 }
 
-/// Pauses the gate with SIGSTOP, and waits until all its threads have stopped.
-#[track_caller]
-fn pause(gate: &Gate) {
-    gate.signal(libc::SIGSTOP);
-    wait_until("a pause of every thread", || {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", gate.pid())).unwrap();
-        threads.flatten().all(|thread| {
-            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-            stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" T"))
-        })
-    });
-}
-
 /// Two gates in front of one backend. The first one is the owner. Its connection to etcd can be blocked.
 struct Pair {
     _etcd: Etcd,
@@ -91,7 +78,7 @@ fn a_stopped_owner_that_is_woken_sends_nothing_more_of_its_sessions() {
     let (backend, pair) = Pair::tcp(Manners::default());
     let mut old = session(&pair.first, "a", 5, b"old");
     backend.wait_for(0, b"old");
-    pause(&pair.first);
+    pair.first.signal(libc::SIGSTOP);
     // These bytes wait in the socket of the paused owner.
     old.write_all(b"late").unwrap();
     pair.wait_for_take_over();
@@ -193,7 +180,7 @@ fn a_stopped_owner_that_is_woken_sends_nothing_of_its_pipelines_and_transactions
     wait_until("a half-sent value", || {
         server.client().ask("CLIENT LIST").contains("qbuf=1")
     });
-    pause(&pair.first);
+    pair.first.signal(libc::SIGSTOP);
     for _ in 0..20 {
         old.send_all(&["PING", "RPUSH orders:1 5"]);
     }

@@ -351,6 +351,26 @@ impl Gate {
         }
     }
 
+    /// Raises a mark as an operator. A client's raise can fail on a busy disk if `drain_timeout` is short.
+    #[track_caller]
+    pub fn raise(&self, resource: &str, token: u64) {
+        self.try_raise(resource, token, "20s").is_ok();
+    }
+
+    pub fn try_raise(&self, resource: &str, token: u64, timeout: &str) -> Reply {
+        let body = format!(r#"{{"resource":"{resource}","token":"{token}","timeout":"{timeout}"}}"#);
+        let head = "POST /api/v1/fences/raise HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json";
+        let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        super::Conn::open(self.admin).send(request).reply()
+    }
+
+    /// What `fencegate explain` prints for the gate's configuration.
+    pub fn explain(&self, arguments: &[&str]) -> String {
+        let mut explain = Command::new(program());
+        explain.args(["explain", "-c", "fencegate.yaml"]).args(arguments);
+        String::from_utf8(explain.current_dir(self.folder.path()).output().unwrap().stdout).unwrap()
+    }
+
     /// A value in KiB from `/proc/PID/status`.
     pub fn memory_kib(&self, key: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();

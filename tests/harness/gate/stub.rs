@@ -301,8 +301,7 @@ fn send(writer: &mut impl Write, shared: &Shared, request: &Request, mut body: V
         return writer.write_all(head.as_bytes());
     }
     let Some(name) = request.field("x-stub-body-hold") else {
-        body.splice(0..0, head.bytes());
-        return writer.write_all(&body);
+        return writer.write_all(&[head.as_bytes(), &body].concat());
     };
     let (first, second) = body.split_at(body.len() / 2);
     writer.write_all(head.as_bytes())?;
