@@ -1,6 +1,7 @@
-//! Real lock services, each with its own folder and port, and a stub of Consul.
+//! Real lock services, each with its own folder and port.
 
 mod consul;
+mod consul_stub;
 
 use std::fs;
 use std::net::TcpStream;
