@@ -227,6 +227,23 @@ fn a_store_that_fails_is_told_and_raises_are_done_when_it_takes_them_again() {
 }
 
 #[test]
+fn a_store_that_fails_while_it_is_idle_comes_back_without_a_raise() {
+    let backend = Backend::start();
+    let gate = Gate::start(&backend, "file", &[OBJECTS]);
+    // The store syncs its file once more shortly after each commit. The fault has to begin before that.
+    let has_failed = (1..500).any(|token| {
+        gate.put("/a", &token.to_string());
+        gate.let_the_store_fail(true);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        let has_failed = gate.get("/readyz").json()["store"] == "failing";
+        gate.let_the_store_fail(false);
+        has_failed
+    });
+    assert!(has_failed);
+    gate.wait_for_store("ok");
+}
+
+#[test]
 fn a_second_reset_is_refused_while_the_first_waits_and_the_first_goes_on() {
     let backend = Backend::start();
     let gate = Gate::start(&backend, "file", &[OBJECTS]);

@@ -112,9 +112,7 @@ impl Writer {
                     let _ = reply.send(self.close(clean));
                 }
                 Some(Job::Stop) => break,
-                None if !self.shared.marked.load(Ordering::Relaxed) => {
-                    let _still_full = self.commit(self.marker, &[]);
-                }
+                None if self.needs_commit() => self.batch(Vec::new()),
                 None => self.carry_witness(),
             }
         }
@@ -124,10 +122,16 @@ impl Writer {
         }
     }
 
+    /// Whether the thread has to try a commit without waiting for a raise: to mark this run, or to open the
+    /// store again. Operators and reloads need to read it.
+    fn needs_commit(&self) -> bool {
+        !self.shared.marked.load(Ordering::Relaxed) || self.down.is_some()
+    }
+
     /// The next job, or `None` if none came for so long that there is other work to do.
     fn wait(&self, jobs: &Receiver<Job>) -> Option<Job> {
-        let patience = if !self.shared.marked.load(Ordering::Relaxed) {
-            MARK_PAUSE
+        let patience = if self.needs_commit() {
+            RETRY_PAUSE
         } else if self.witness_pending {
             QUIET
         } else {
@@ -362,7 +366,7 @@ const BATCH_MAX: usize = 4096;
 /// If no job comes for so long after a commit, its witness is synced, so that the next raise doesn't have to
 /// wait for that.
 const QUIET: Duration = Duration::from_millis(20);
-/// How often a run that could not be marked tries it again.
-const MARK_PAUSE: Duration = Duration::from_secs(1);
+/// The time between two tries, while [`Writer::needs_commit`].
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
