@@ -3,6 +3,9 @@
 //!
 //! The client reads the pair after it took the lock, and uses it only if the key still belongs to its
 //! session. So the pair can't be a successor's: the key would belong to the successor's session.
+//!
+//! A plain write to the key starts its count again. The next holder then makes the key anew, because its number
+//! may have been given out before.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -62,6 +65,17 @@ struct Entry {
     number: Option<Number>,
     /// The index of Consul's state. A question can wait for a later index.
     index: Option<u64>,
+    /// The key's `CreateIndex`, `ModifyIndex` and `LockIndex`; 0 if there is no key.
+    created: u64,
+    modified: u64,
+    locks: u64,
+}
+
+impl Entry {
+    /// Whether no earlier holder can have had this number. `before` was read before the lock was taken.
+    fn has_new_number(&self, before: &Entry) -> bool {
+        self.created != before.created || (1..self.locks).contains(&before.locks)
+    }
 }
 
 impl ConsulLock {
@@ -152,7 +166,11 @@ impl ConsulLock {
         let path = format!("{}?consistent", self.key);
         let answer = self.ask("GET", &path, String::new(), Duration::ZERO).await?;
         let value: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let count = |name: &str| value[0][name].as_u64().unwrap_or(0);
         Ok(Entry {
+            created: count("CreateIndex"),
+            modified: count("ModifyIndex"),
+            locks: count("LockIndex"),
             session: value[0]["Session"].as_str().unwrap_or_default().to_owned(),
             number: number_of(&value[0]),
             index: index_of(&answer),
@@ -210,11 +228,18 @@ impl LockClient for ConsulLock {
                 }
                 asked_at => asked_at?,
             };
+            let before = self.read().await?;
             let acquired = self
                 .put(&format!("{}?acquire={session}", self.key), owner())
                 .await?;
             let entry = self.read().await?;
             if acquired.body().trim_ascii() == b"true" && entry.session == session {
+                if entry.number.is_some() && !entry.has_new_number(&before) {
+                    // With `cas`, a late request can't delete a successor's key.
+                    let path = format!("{}?cas={}", self.key, entry.modified);
+                    self.ask("DELETE", &path, String::new(), Duration::ZERO).await?;
+                    continue;
+                }
                 let number = entry
                     .number
                     .ok_or_else(|| Trouble::Refused("Consul shows no number for the key".into()))?;

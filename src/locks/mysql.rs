@@ -272,13 +272,14 @@ const RELEASE: &str = "DO RELEASE_LOCK(?)";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
     (name VARBINARY(255) PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, connection BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
-/// Names of locks are the same in capital and in small letters.
-const FIRST: &str = "INSERT IGNORE INTO fencegate_locks VALUES (LOWER(?), 0, 0)";
+/// MySQL ignores the letter case in the names of locks, and MariaDB doesn't. Only MySQL runs `/*!50700 … */`.
+const FIRST: &str = "INSERT IGNORE INTO fencegate_locks VALUES (/*!50700 LOWER */(?), 0, 0)";
 const COUNT: &str = "UPDATE fencegate_locks SET connection = CONNECTION_ID(), \
-    epoch = LAST_INSERT_ID(GREATEST(epoch + 1, FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000))) WHERE name = LOWER(?)";
+    epoch = LAST_INSERT_ID(GREATEST(epoch + 1, FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000))) WHERE name = /*!50700 LOWER */(?)";
 /// The last number, if the connection that it was given to still holds the lock.
 const HOLDER: &str =
-    "SELECT epoch FROM fencegate_locks WHERE name = LOWER(?) AND connection = IS_USED_LOCK(?)";
+    "SELECT epoch FROM fencegate_locks WHERE name = /*!50700 LOWER */(?) AND connection = IS_USED_LOCK(?)";
 
 /// The last number, and whether the connection that it was given to still holds the lock.
-const STATE: &str = "epoch, connection <=> IS_USED_LOCK(?) FROM fencegate_locks WHERE name = LOWER(?)";
+const STATE: &str =
+    "epoch, connection <=> IS_USED_LOCK(?) FROM fencegate_locks WHERE name = /*!50700 LOWER */(?)";

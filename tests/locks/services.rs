@@ -313,6 +313,21 @@ fn zookeeper_gives_locks() {
 }
 
 #[test]
+fn mariadb_counts_the_holders_of_names_in_another_case_apart() {
+    let service = Service::mariadb();
+    let locks = ["docs", "Docs"].map(|name| Lock {
+        url: format!("mysql://me@127.0.0.1:{}/app?lock={name}", service.port),
+        ttl: "30s",
+    });
+    for (lock, holder) in locks.iter().zip(locks.each_ref().map(Holder::start)) {
+        let (_, printed) = lock.run(&["--try"], "true");
+        let number = holder.words[0].clone();
+        assert_eq!(holder.finish(), 0);
+        assert!(printed.contains(&number), "{printed}");
+    }
+}
+
+#[test]
 fn consul_gives_locks() {
     let service = Consul::start();
     let lock = Lock {
@@ -327,6 +342,12 @@ fn consul_gives_locks() {
         before < lock.number(),
         "the number must grow after the key was deleted"
     );
+    let before = lock.number();
+    ask("PUT", "/v1/kv/jobs/nightly")
+        .body("a note")
+        .send(service.port)
+        .is_ok();
+    assert!(before < lock.number(), "the number must grow after a plain write");
     assert_silence_ends_the_job(&lock, || service.stop(true));
 }
 
