@@ -93,14 +93,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
     Ok(ExitCode::from(code))
 }
 
-/// The protocol of a URL, and its usual port.
+/// The protocol of a URL, and the port that its clients use if the URL has none.
 fn protocol(url: &str) -> Result<(Protocol, u16), String> {
+    let port_in = |name| variable(name).and_then(|port| port.parse().ok());
     Ok(match url.split("://").next().unwrap_or_default() {
         "http" => (Protocol::Http, 80),
         "https" => (Protocol::Http, 443),
         "redis" => (Protocol::Redis, 6379),
-        "postgres" | "postgresql" => (Protocol::Postgres, 5432),
-        "mysql" | "mariadb" => (Protocol::Mysql, 3306),
+        "postgres" | "postgresql" => (Protocol::Postgres, port_in("PGPORT").unwrap_or(5432)),
+        "mysql" | "mariadb" => (Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306)),
         "tcp" => (Protocol::Tcp, 0),
         "s3" => {
             return Err(
@@ -150,7 +151,7 @@ impl Probe<'_> {
                 | ErrorKind::HostUnreachable
                 | ErrorKind::NetworkUnreachable
                 | ErrorKind::PermissionDenied => Verdict::Closed(format!(
-                    "this host can't connect: {error}. A wrong port or a stopped store looks the same"
+                    "this host can't connect to {address}: {error}. A wrong port or a stopped store looks the same"
                 )),
                 _ => error.into(),
             }));

@@ -43,6 +43,13 @@ fn http_is_tried_with_the_password_and_a_file_that_stays_is_named() {
     );
 }
 
+#[test]
+fn a_store_that_wants_another_kind_of_login_is_not_closed() {
+    let nginx = Nginx::with("add_header WWW-Authenticate 'Digest realm=dav' always; return 401;");
+    let url = format!("http://me:s3cret@127.0.0.1:{}", nginx.port);
+    says(&bypass(&url, &[]), "can't tell", "kind of login");
+}
+
 #[cfg(feature = "demo")]
 #[test]
 fn s3_is_tried_with_the_keys_of_the_job() {
@@ -111,6 +118,12 @@ fn a_postgres_user_that_can_only_change_existing_tables_is_open() {
         )
     };
     says(&attempt("me", server.port), "open", "rolled back");
+    let variables = [("PGPASSWORD", PASSWORD), ("PGPORT", &server.port.to_string())];
+    says(
+        &bypass("postgres://me@127.0.0.1/app", &variables),
+        "open",
+        "rolled back",
+    );
     says(&attempt("me:wrong", server.port), "can't tell", "password");
     assert_eq!(
         psql(
@@ -127,6 +140,13 @@ fn a_postgres_user_that_can_only_change_existing_tables_is_open() {
     );
     for (sql, verdict, why) in [
         ("GRANT SELECT ON orders TO job", "closed", "no table"),
+        ("CREATE SCHEMA own AUTHORIZATION job", "open", "schema own"),
+        (
+            "DROP SCHEMA own; ALTER USER job CREATEROLE",
+            "can't tell",
+            "CREATEROLE",
+        ),
+        ("ALTER USER job NOCREATEROLE", "closed", "no table"),
         (
             "CREATE FUNCTION wipe() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'DELETE FROM orders'",
             "can't tell",
@@ -169,6 +189,8 @@ fn a_mysql_user_that_can_only_change_existing_tables_or_needs_tls_is_open() {
         GRANT UPDATE (n, m) ON app.orders TO narrow IDENTIFIED BY 's3cret';
         GRANT INSERT ON `a%`.* TO wide IDENTIFIED BY 's3cret';
         GRANT ALL ON app.* TO secure IDENTIFIED BY 's3cret' REQUIRE SSL;
+        GRANT SELECT ON app.* TO sly IDENTIFIED BY 's3cret';
+        GRANT UPDATE ON mysql.* TO sly;
         CREATE ROLE writers WITH ADMIN member;\n";
     let pki = Pki::new();
     let files = ["server.pem", "server.key"].map(|name| pki.path(name));
@@ -186,6 +208,7 @@ fn a_mysql_user_that_can_only_change_existing_tables_or_needs_tls_is_open() {
     says(&attempt("narrow", server.port), "open", "UPDATE");
     says(&attempt("wide", server.port), "open", "INSERT");
     says(&attempt("secure", server.port), "open", "DROP TABLE");
+    says(&attempt("sly", server.port), "can't tell", "UPDATE");
     says(&attempt("member", server.port), "can't tell", "writers");
     let gate = database_gate("mysql", "connection_attribute: fencing_token").start(server.port);
     assert_is_gate(&attempt("me", gate.port));

@@ -109,12 +109,30 @@ impl<'p> File<'p> {
             (_, Some(_)) if url.path().is_empty() && !url.host().contains(".s3.") => {
                 Verdict::Unknown(format!("{text}. Name the bucket in the URL's path"))
             }
-            (401 | 403, None | Some("AccessDenied" | "InvalidAccessKeyId" | "AllAccessDisabled")) => {
-                Verdict::Closed(text)
+            (401, None) if self.offers_other_login(answer) => Verdict::Unknown(format!(
+                "{text}. The store offers a kind of login that was not tried; try a write with the job's own client"
+            )),
+            (401, None) | (401 | 403, Some("InvalidAccessKeyId")) => {
+                Verdict::Closed(format!("{text}. Mistyped credentials look the same"))
             }
+            (401 | 403, None | Some("AccessDenied" | "AllAccessDisabled")) => Verdict::Closed(text),
             (404 | 409, _) => Verdict::Unknown(format!("{text}. Name a folder or a bucket that exists")),
             _ => Verdict::Unknown(text),
         }
+    }
+
+    /// Whether the refusal offers another kind of login than the one that was tried, such as Digest.
+    fn offers_other_login(&self, refusal: &Response<Bytes>) -> bool {
+        let Login::Field(sent) = &self.login else {
+            return false;
+        };
+        let scheme = |text: &[u8]| {
+            text.split(|byte| *byte == b' ')
+                .next()
+                .map(<[u8]>::to_ascii_lowercase)
+        };
+        let mut offers = refusal.headers().get_all("www-authenticate").iter();
+        offers.any(|offer| scheme(offer.as_bytes()) != scheme(sent.as_bytes()))
     }
 
     /// In a bucket with versions, a DELETE without the version would only hide the file.

@@ -91,8 +91,12 @@ fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
         .map(str::trim)
         .filter(|right| !READS.contains(right))
         .collect();
-    if rights.is_empty() || !covers(scope, database) {
+    if rights.is_empty() {
         return None;
+    }
+    if !covers(scope, database) {
+        // The database `mysql` holds the grants.
+        return covers(scope, "mysql").then_some(unclear);
     }
     Some(match rights.iter().find(|right| WRITES.contains(right)) {
         Some(right) => Verdict::Open(format!(

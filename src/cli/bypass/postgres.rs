@@ -73,6 +73,16 @@ async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
             "the user can log in and may change {table}. Nothing was written"
         )));
     }
+    if let Some(schema) = first(SCHEMA).await? {
+        return Ok(Verdict::Open(format!(
+            "the user can log in and may create or drop tables in the schema {schema}. Nothing was written"
+        )));
+    }
+    if let Some(role) = first(GRANTOR).await? {
+        return Ok(Verdict::Unknown(format!(
+            "the role {role} has CREATEROLE, so the user may be able to give itself more rights"
+        )));
+    }
     Ok(match first(DEFINER).await? {
         Some(function) => Verdict::Unknown(format!(
             "the user may call {function}, which runs with the rights of its owner"
@@ -106,6 +116,11 @@ const WRITABLE: &str = "SELECT c.oid::regclass::text FROM pg_class c, pg_roles r
     AND c.oid <> 'pg_catalog.pg_settings'::regclass AND c.relpersistence <> 't'
     AND (c.relowner = r.oid OR has_table_privilege(r.oid, c.oid, 'DELETE, TRUNCATE')
         OR has_any_column_privilege(r.oid, c.oid, 'INSERT, UPDATE')) LIMIT 1";
+/// A schema in which the user may create tables. Its owner may also drop the tables of others.
+const SCHEMA: &str = "SELECT n.nspname::text FROM pg_namespace n, pg_roles r
+    WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND (n.nspowner = r.oid OR has_schema_privilege(r.oid, n.oid, 'CREATE')) LIMIT 1";
+/// A role of the user that may grant other roles.
+const GRANTOR: &str = "SELECT rolname::text FROM pg_roles WHERE pg_has_role(session_user, oid, 'MEMBER') AND rolcreaterole LIMIT 1";
 /// A function that could write in the user's place.
 const DEFINER: &str = "SELECT p.oid::regproc::text FROM pg_proc p, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND p.prosecdef AND has_function_privilege(r.oid, p.oid, 'EXECUTE') LIMIT 1";
