@@ -60,6 +60,12 @@ impl<L: Send + Sync + 'static> Credentials<L> {
         self.allow.as_ref().is_none_or(|allow| allow.fits(client))
     }
 
+    /// The clients that may use the credentials; `None` for all.
+    #[must_use]
+    pub fn clients(&self) -> Option<&Allow> {
+        self.allow.as_ref()
+    }
+
     /// The files, for the task that reads them again.
     #[must_use]
     pub fn watched(&self) -> Arc<dyn Watched> {

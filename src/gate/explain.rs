@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use crate::config::{Listener, LockService};
-use crate::rules::{Missing, Mode, RuleTerms, Scratch, Unfit};
+use crate::config::{EXCLUDED_CLIENT, Listener, LockService};
+use crate::rules::{Allow, Missing, Mode, RuleTerms, Scratch, Unfit};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
 #[derive(Clone, Debug)]
@@ -49,6 +49,23 @@ impl Lines {
     /// Adds what happens to a session that its rule has judged.
     pub fn add_session_decision(&mut self, rule: &RuleTerms, judged: Result<(), Unfit>) {
         self.add("decision", &decide(rule, judged));
+    }
+
+    /// Adds whether the client may use the gate's credentials. False if it is refused for its address. A
+    /// question has no certificate, so the need for one is only noted.
+    pub fn add_client(&mut self, allow: Option<&Allow>, from: IpAddr) -> bool {
+        let Some(allow) = allow else { return true };
+        let is_allowed = allow.fits_address(from);
+        if !is_allowed {
+            self.add("from", &format!("{from} (set another address with --from)"));
+            self.add("decision", &format!("refused (not-allowed): {EXCLUDED_CLIENT}"));
+        } else if allow.client_cert.is_some() {
+            self.add(
+                "client",
+                "needs a certificate that upstream.credentials.allow names",
+            );
+        }
+        is_allowed
     }
 
     /// Adds the locks that guard the resources among the findings.

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use super::Settings;
 use super::answer::Answer;
 use super::request::refuse_upgrade;
-use crate::config::Listener;
+use crate::config::{Credentials, Listener};
 use crate::gate::{Asked, Lines};
 use crate::rules::why::{came, origin, why};
 use crate::rules::{Judgement, Missing, Mode, Reads, Request, Rule, Scratch, Sender, is_field_name};
@@ -43,7 +43,8 @@ fn describe(settings: &Settings, asked: &Asked, head: &str, with_url: &str, line
     let mut storage = HeaderStorage::new();
     match read(settings, head, &mut storage) {
         Ok(head) => {
-            if judge(settings, asked, &head, lines) {
+            let clients = settings.credentials().and_then(Credentials::clients);
+            if lines.add_client(clients, asked.from) && judge(settings, asked, &head, lines) {
                 note_changes(&head, with_url, lines);
             }
         }

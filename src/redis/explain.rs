@@ -8,7 +8,7 @@ use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
 use super::{Settings, control_for_people};
-use crate::config::Listener;
+use crate::config::{Credentials, Listener};
 use crate::gate::{Asked, Lines};
 use crate::rules::redis::{Act, Carrier, Identity, NoToken, Notes, Table, Touched, Verdict};
 use crate::rules::{Missing, Mode, Sender};
@@ -29,10 +29,13 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             .map_err(|NoToken| format!("{token:?} is not a token that a rule of this listener reads"))?;
         identity.apply(&change);
     }
+    let mut lines = Lines::about(listener);
+    if !lines.add_client(settings.credentials().and_then(Credentials::clients), asked.from) {
+        return Ok(lines.0);
+    }
     let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
     let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
     if let Some(decision) = refusal.as_deref().or(super::command::explain(&words)) {
-        let mut lines = Lines::about(listener);
         lines.add("decision", decision);
         return Ok(lines.0);
     }
@@ -41,7 +44,6 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let written = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     let name = command.map_or(&*written, |command| &command.name);
     let Kind { write, undeclared } = Kind::of(command, &keys);
-    let mut lines = Lines::about(listener);
     let kind = match (write, command) {
         (true, Some(_)) => "a write",
         (false, _) => "no write",

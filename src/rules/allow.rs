@@ -49,14 +49,19 @@ impl Allow {
     /// Whether this client may present tokens.
     #[must_use]
     pub fn fits(&self, from: &Sender<'_>) -> bool {
-        // A socket of both families shows an IPv4 address as an IPv6 one.
-        let ip = from.ip.to_canonical();
-        let near = self.cidr.is_empty() || self.cidr.iter().any(|net| net.contains(&ip));
         let known = self
             .client_cert
             .as_ref()
             .is_none_or(|pattern| from.cert.is_some_and(|cert| pattern.fits(cert)));
-        near && known
+        known && self.fits_address(from.ip)
+    }
+
+    /// Whether the address is in one of the networks.
+    #[must_use]
+    pub fn fits_address(&self, ip: std::net::IpAddr) -> bool {
+        // A socket of both families shows an IPv4 address as an IPv6 one.
+        let ip = ip.to_canonical();
+        self.cidr.is_empty() || self.cidr.iter().any(|net| net.contains(&ip))
     }
 }
 

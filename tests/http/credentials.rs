@@ -137,6 +137,10 @@ fn allow_covers_requests_without_a_token_and_rules_that_observe() {
             gate.send(request).is(403, "not-allowed");
         }
         assert_eq!(gate.send(ask("GET", "/")).status, unmatched);
+        for (from, is_refused) in [("127.0.0.1", true), ("10.0.0.1", false)] {
+            let explained = gate.explain(&["--from", from, "GET", "/b/k"]);
+            assert_eq!(explained.contains("not-allowed"), is_refused, "{explained}");
+        }
     }
 }
 

@@ -137,5 +137,6 @@ fn a_reload_takes_the_login_from_open_connections() {
             "NOAUTH"
         };
         until(|| Client::of(gate.port).ask("PING").contains(refusal));
+        assert_eq!(gate.explain(&["PING"]).contains("not-allowed"), keeps_credentials);
     }
 }
