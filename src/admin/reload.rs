@@ -22,9 +22,11 @@ pub struct Reload {
 /// What a new configuration has changed.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug, Default)]
 pub struct Reloaded {
+    /// The file that the gate has read.
+    pub file: String,
     /// The keys whose values have changed.
     pub changed: Vec<String>,
-    /// Warnings about the new configuration, with file, line and column.
+    /// Warnings about the new configuration.
     pub warnings: Vec<String>,
     /// The listeners whose requests are also fenced under earlier names.
     pub old_names: Vec<String>,

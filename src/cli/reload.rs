@@ -30,7 +30,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             reply.value["detail"].as_str().unwrap_or_default()
         )));
     }
-    print(&report(&reply.error_for_status()?.value))
+    print(&report(&reply.error_for_status()?.value))?;
+    if arguments.forget_old_names {
+        print("requests are now fenced only under the present names of their resources")?;
+    }
+    Ok(())
 }
 
 /// The gate looks through all stored marks, which takes seconds if there are millions.
@@ -43,7 +47,8 @@ fn report(reloaded: &Value) -> String {
     };
     let changed = texts("changed").join(", ");
     let mut lines = vec![if changed.is_empty() {
-        "nothing has changed".to_owned()
+        let file = plain(reloaded["file"].as_str().unwrap_or("its configuration"));
+        format!("the gate has read {file} again; nothing has changed in it")
     } else {
         format!("new requests use the new configuration; changed: {changed}")
     }];

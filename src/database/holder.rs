@@ -205,13 +205,15 @@ impl<'k, D: Dialect> Holder<'k, D> {
         (self.scratch, self.watch) = (scratch, None);
     }
 
-    /// Takes the rules of a new configuration, unless they are for another server.
-    fn follow_reload(&mut self) {
-        let current = self.current_gate.get();
-        if current.gate.listener.upstream.url == self.gate().listener.upstream.url {
-            self.serving = current;
-            self.judge();
-        }
+    /// The listener's gate of this moment.
+    pub(super) fn latest_gate(&self) -> Arc<GateOnCore<Database<D>>> {
+        self.current_gate.get()
+    }
+
+    /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
+    pub(super) fn has_new_rules(&self) -> bool {
+        self.serving.is_replaced()
+            && self.latest_gate().gate.listener.upstream.url == self.gate().listener.upstream.url
     }
 
     // ---- the fences
@@ -236,8 +238,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// # Errors
     /// The session may not run a statement.
     pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
-        if self.serving.is_replaced() {
-            self.follow_reload();
+        if self.has_new_rules() {
+            self.serving = self.latest_gate();
+            self.judge();
         }
         let (Ok(Access::Fenced), Some(index)) = (self.access, self.rule) else {
             return self.pass_unfenced();

@@ -63,8 +63,14 @@ impl<'k, D: Dialect> Session<'k, D> {
         // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
         let _has_closed = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
         loop {
-            if let Err(end) = self.turn().await {
-                return end;
+            // The same for the next reload.
+            let latest = self.holder.latest_gate();
+            let mut replacing = pin!(latest.replacing());
+            let _is_replaced = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
+            while !latest.is_replaced() {
+                if let Err(end) = self.turn().await {
+                    return end;
+                }
             }
         }
     }
@@ -80,6 +86,11 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.settle();
         if self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
             return Err(End::Over);
+        }
+        if self.needs_new_fences() {
+            Box::pin(self.holder.admit(&self.link.client.stream))
+                .await?
+                .settle();
         }
         self.moved_at = Instant::now();
         poll_fn(|cx| self.poll_wait(cx)).await
@@ -118,7 +129,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                     }
                     let piece = &self.link.client.inbox.filled()[..len];
                     self.link.conversation.send(piece);
-                    self.outbox.tail().extend_from_slice(piece);
+                    self.outbox.end().extend_from_slice(piece);
                     self.link.client.inbox.consume(len);
                 }
                 Upcoming::ForGate(len) => {
@@ -218,6 +229,12 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
     }
 
+    /// An open transaction falls under new rules without waiting for its client, which may be paused.
+    /// Otherwise a new holder could not end it, and would wait for its row locks.
+    fn needs_new_fences(&self) -> bool {
+        self.link.conversation.in_transaction() && self.is_idle() && self.holder.has_new_rules()
+    }
+
     fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
         if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
@@ -236,7 +253,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                 "this listener is stopping; connect again",
             )));
         }
-        if self.poll_sockets(cx) {
+        if self.poll_sockets(cx) || self.needs_new_fences() {
             return Poll::Ready(Ok(()));
         }
         let idle_timeout = gate.settings.limits.idle_timeout;

@@ -24,6 +24,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 pub use self::explain::{Asked, Lines};
 pub use self::origin::{Origin, read_proxy_header};
@@ -33,7 +34,7 @@ use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Sect
 use crate::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
-use crate::rules::{Mode, RuleTerms, Rules, take_over};
+use crate::rules::{Mode, Renaming, RuleTerms, Rules, take_over};
 use crate::upstream::{self, Amiss, Pool, Slots};
 
 /// A configuration from whose listeners gates can be made.
@@ -241,6 +242,7 @@ pub struct GateOnCore<P: Protocol> {
     pub core: Arc<P::Core>,
     /// Only the core's own thread reads and writes this.
     is_replaced: AtomicBool,
+    replacing: Notify,
 }
 
 impl<P: Protocol> GateOnCore<P> {
@@ -250,6 +252,7 @@ impl<P: Protocol> GateOnCore<P> {
             gate,
             core,
             is_replaced: AtomicBool::new(false),
+            replacing: Notify::new(),
         })
     }
 
@@ -257,6 +260,11 @@ impl<P: Protocol> GateOnCore<P> {
     #[must_use]
     pub fn is_replaced(&self) -> bool {
         self.is_replaced.load(Ordering::Relaxed)
+    }
+
+    /// Ends when a new configuration replaces this gate, if that has not happened yet.
+    pub fn replacing(&self) -> impl Future<Output = ()> {
+        self.replacing.notified()
     }
 }
 
@@ -370,7 +378,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
 
     fn renames(&self, before: &dyn Settings) -> bool {
         let before = before.as_any().downcast_ref::<P::Settings>();
-        before.is_some_and(|before| P::rules(&self.0).renames(P::rules(before)))
+        before.is_some_and(|before| P::rules(&self.0).renaming(P::rules(before)) == Renaming::Renamed)
     }
 
     fn credentials(&self) -> Option<Arc<dyn Watched>> {
@@ -449,6 +457,7 @@ impl<P: Protocol> Part for CorePart<P> {
             .expect("a listener that speaks another protocol gets a part of its own");
         let before = self.current_gate.0.swap(GateOnCore::new(gate));
         before.is_replaced.store(true, Ordering::Relaxed);
+        before.replacing.notify_waiters();
         self.replaced.lock().push(Arc::downgrade(&before));
     }
 

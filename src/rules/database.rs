@@ -9,8 +9,8 @@ use super::request::{Scratch, Unfit};
 use super::source::only;
 use super::template::{Piece, split};
 use super::{
-    Action, AnyRule, Fenced, Former, Missing, Policy, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
-    TokenPattern, allow,
+    Action, AnyRule, Fenced, Former, Missing, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape,
+    ShapePart, TokenPattern, allow, former,
 };
 use crate::base::{Reason, TokenFormat};
 
@@ -148,10 +148,8 @@ impl DatabaseRules {
         }
         rule.claim(login, scratch)?;
         for earlier in self.former.iter().filter_map(|rules| rules.rule_of(login)) {
-            for fence in &earlier.fences {
-                if let Ok(name) = earlier.resource(fence, login) {
-                    scratch.add_former(&name, fence.format, None);
-                }
+            if earlier.enforces() {
+                scratch.add_former(&earlier.readable_claims(login));
             }
         }
         allow::check(rule.allow.as_ref(), from, scratch)?;
@@ -196,22 +194,8 @@ impl Rules for DatabaseRules {
         &self.former
     }
 
-    fn renames(&self, before: &Self) -> bool {
-        before
-            .rules
-            .iter()
-            .filter(|old| old.action == Action::Fence)
-            .any(|old| {
-                let last = self.rules.iter().position(|new| new.covers(old));
-                let takers = &self.rules[..last.map_or(self.rules.len(), |last| last + 1)];
-                takers.iter().any(|new| {
-                    let had_these_sessions = |earlier: &DatabaseRule| earlier.covers(new);
-                    new.action == Action::Fence
-                        && new.may_meet(old)
-                        && new.naming() != old.naming()
-                        && !before.rules[..old.index].iter().any(had_these_sessions)
-                })
-            })
+    fn renaming(&self, before: &Self) -> Renaming {
+        former::renaming(&self.rules, &before.rules)
     }
 }
 
@@ -233,6 +217,22 @@ impl AnyRule for DatabaseRule {
     fn covers(&self, later: &Self) -> bool {
         let same_case = self.fold_case || !later.fold_case || self.database == "*";
         same_case && fits(&self.database, &later.database) && fits(&self.user, &later.user)
+    }
+
+    fn may_meet(&self, other: &Self) -> bool {
+        let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
+        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
+            && meet(&self.user, &other.user)
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        (
+            self.fold_case,
+            self.fences
+                .iter()
+                .map(|fence| &fence.resource)
+                .collect::<Vec<_>>(),
+        )
     }
 }
 
@@ -268,20 +268,6 @@ impl DatabaseRule {
         self.database == "*" && self.user == "*"
     }
 
-    /// False only if no login can match both rules.
-    fn may_meet(&self, other: &Self) -> bool {
-        let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
-        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
-            && meet(&self.user, &other.user)
-    }
-
-    fn naming(&self) -> (bool, Vec<&Naming>) {
-        (
-            self.fold_case,
-            self.fences.iter().map(|fence| &fence.resource).collect(),
-        )
-    }
-
     fn tokens<'a>(&self, login: &'a Login) -> impl Iterator<Item = Sent<'a>> {
         self.fences
             .iter()
@@ -294,9 +280,13 @@ impl DatabaseRule {
 
     fn claim(&self, login: &Login, scratch: &mut Scratch) -> Result<(), Unfit> {
         for (index, (fence, token)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
-            let start = scratch.names.len();
-            scratch.names.push_str(&self.resource(fence, login)?);
-            scratch.hold(start, index, fence.format, fence.max_step);
+            scratch.add(
+                &self.resource(fence, login)?,
+                None,
+                index,
+                fence.format,
+                fence.max_step,
+            );
             let malformed = |detail| Unfit::claim(index, Reason::MalformedToken, detail);
             scratch.claims[index].token = match token {
                 Sent::Nothing if self.missing == Missing::Deny => {
@@ -308,6 +298,23 @@ impl DatabaseRule {
             };
         }
         merge(self.missing, scratch)
+    }
+
+    /// The names and tokens that this rule can read, even if it would refuse the session.
+    fn readable_claims(&self, login: &Login) -> Scratch {
+        let mut claims = Scratch::default();
+        for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
+            if let Ok(name) = self.resource(fence, login) {
+                claims.add(
+                    &name,
+                    sent.token(fence.format),
+                    index,
+                    fence.format,
+                    fence.max_step,
+                );
+            }
+        }
+        claims
     }
 
     fn resource(&self, fence: &DatabaseFence, login: &Login) -> Result<String, Unfit> {

@@ -89,7 +89,7 @@ impl RuleSet {
 
     /// Reads the path in a header field into the scratch, and returns the request as if it were for that
     /// path. `None` if the request doesn't have the field.
-    fn read_second_path<'a>(
+    pub(super) fn read_second_path<'a>(
         &self,
         asked: &Asked<'a>,
         field: &str,

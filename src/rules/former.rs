@@ -6,11 +6,23 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::Rules;
+use super::{AnyRule, Rules};
 
-/// The earlier rules that gave requests other names. They are set once, before the first request.
+/// The rules of earlier configurations, each with what became of its names. They are set once, before the
+/// first request.
 #[derive(Debug)]
-pub struct Former<R>(OnceLock<Box<[Arc<R>]>>);
+pub struct Former<R>(OnceLock<Vec<(Arc<R>, Renaming)>>);
+
+/// What new rules do with the requests that earlier rules fenced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Renaming {
+    /// They fence all of them under the same names.
+    Same,
+    /// They may fence only some of them. A later configuration could fence the others under new names.
+    Fewer,
+    /// They may fence some of them under other names.
+    Renamed,
+}
 
 impl<R> Default for Former<R> {
     fn default() -> Self {
@@ -19,33 +31,58 @@ impl<R> Default for Former<R> {
 }
 
 impl<R> Former<R> {
-    /// The earlier rules.
+    /// The earlier rules that gave requests other names. Each request has to be named by them too.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<R>> {
-        self.0.get().into_iter().flatten()
+        let renamed = self.all().iter().filter(|(_, names)| *names == Renaming::Renamed);
+        renamed.map(|(rules, _)| rules)
     }
 
-    /// Whether there are no earlier rules.
+    /// Whether no earlier rules gave requests other names.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.get().is_none()
+        self.iter().next().is_none()
+    }
+
+    fn all(&self) -> &[(Arc<R>, Renaming)] {
+        self.0.get().map_or(&[], Vec::as_slice)
     }
 }
 
-/// Makes `before`, and the earlier rules that it had, the earlier rules of `rules`. Rules that give requests
-/// the same names as `rules` are left out, because each set of earlier rules has to name every request once
-/// more.
+/// Gives `rules` the earlier rules of `before`. `before` itself joins them only if it knows names that would
+/// otherwise be lost, so reloads between the same few files don't make the list grow.
 pub fn take_over<R: Rules>(rules: &R, before: &Arc<R>) {
-    let mut kept: Vec<Arc<R>> = Vec::new();
-    for earlier in before.former().iter().chain([before]) {
-        let is_known = kept
-            .iter()
-            .any(|known| !known.renames(earlier) && !earlier.renames(known));
-        if rules.renames(earlier) && !is_known {
-            kept.push(Arc::clone(earlier));
+    let known = before.former().all().iter().map(|(earlier, _)| earlier);
+    let lacks_names = |other: &R| other.renaming(before) != Renaming::Same;
+    let is_needed = lacks_names(rules) && known.clone().all(|earlier| lacks_names(earlier));
+    let all = known.chain(is_needed.then_some(before));
+    let all = all.map(|earlier| (Arc::clone(earlier), rules.renaming(earlier)));
+    // This fails only if the same rules replace themselves. Then their earlier rules are set already.
+    let _same_rules = rules.former().0.set(all.collect());
+}
+
+/// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
+pub(super) fn renaming<R: AnyRule>(after: &[R], before: &[R]) -> Renaming {
+    // No request of a rule gets past the first rule of the other list that covers it.
+    let cover_in = |rules: &[R], rule: &R| rules.iter().position(|other| other.covers(rule));
+    let covers_before: Vec<_> = after.iter().map(|new| cover_in(before, new)).collect();
+    let mut found = Renaming::Same;
+    for old in before.iter().filter(|old| old.enforces()) {
+        let cover = cover_in(after, old);
+        if cover.is_none() {
+            found = Renaming::Fewer;
+        }
+        let takers = after.iter().filter(|new| {
+            cover.is_none_or(|last| new.index <= last)
+                && covers_before[new.index].is_none_or(|last| old.index <= last)
+                && new.may_meet(old)
+        });
+        for new in takers {
+            if !new.enforces() {
+                found = Renaming::Fewer;
+            } else if new.naming() != old.naming() {
+                return Renaming::Renamed;
+            }
         }
     }
-    if !kept.is_empty() {
-        // This fails only if the same rules replace themselves. Then their earlier rules are set already.
-        let _same_rules = rules.former().0.set(kept.into());
-    }
+    found
 }

@@ -66,28 +66,11 @@ impl Denial<'_> {
 impl RuleSet {
     /// Finds the rule, the resources and the tokens of a request.
     pub fn judge<'r>(&'r self, request: &Request<'_>, scratch: &mut Scratch) -> Judgement<'r> {
-        let judged = self.judge_alone(request, scratch);
-        if !self.former.is_empty() && matches!(judged, Ok(Judgement::Fenced { .. })) {
-            self.add_former_names(request, scratch);
-        }
-        judged.unwrap_or_else(Judgement::Refused)
+        self.try_judge(request, scratch)
+            .unwrap_or_else(Judgement::Refused)
     }
 
-    /// Adds the names that the request had under earlier rules, with the token that those rules read, or else
-    /// the present one.
-    fn add_former_names(&self, request: &Request<'_>, scratch: &mut Scratch) {
-        let mut then = Scratch::default();
-        for rules in self.former.iter() {
-            // Only the names matter here, not whether the earlier rules would refuse the request.
-            let _judged = rules.judge_alone(request, &mut then);
-            for claim in then.claims() {
-                scratch.add_former(claim.resource, claim.format, claim.token);
-            }
-        }
-    }
-
-    /// Judges the request by these rules, without those of earlier configurations.
-    fn judge_alone<'r>(
+    fn try_judge<'r>(
         &'r self,
         request: &Request<'_>,
         scratch: &mut Scratch,
@@ -130,13 +113,14 @@ impl RuleSet {
         if write && (special.destination || rule.has_second_path()) {
             self.check_second_paths(&asked, found, special.destination, scratch)?;
         }
-        match rule.read_tokens(&asked, scratch) {
-            Ok(()) => Ok(Judgement::Fenced { rule, write }),
-            Err(unfit) => Err(Denial {
-                claim: unfit.claim,
-                ..deny(unfit.reason, unfit.detail, found)
-            }),
+        rule.read_tokens(&asked, scratch).map_err(|unfit| Denial {
+            claim: unfit.claim,
+            ..deny(unfit.reason, unfit.detail, found)
+        })?;
+        if !self.former.is_empty() && rule.enforces() {
+            self.add_former_names(rule, &asked, scratch)?;
         }
+        Ok(Judgement::Fenced { rule, write })
     }
 
     /// How each rule and a request fit together, in order; empty if the path is ambiguous. For explanations.

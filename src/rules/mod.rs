@@ -22,6 +22,7 @@ mod path;
 mod pattern;
 mod query;
 pub mod redis;
+mod renamed;
 mod request;
 mod shape;
 mod source;
@@ -38,7 +39,7 @@ use std::time::Duration;
 
 pub use allow::{Allow, CertPattern};
 pub use condition::{Conditions, HostPattern, ValuePattern};
-pub use former::{Former, take_over};
+pub use former::{Former, Renaming, take_over};
 pub use guard::LockNames;
 pub use judge::{Denial, Judgement};
 pub use kinds::{Fenced, Kinds, Misfits};
@@ -150,6 +151,11 @@ pub struct RuleTerms {
 }
 
 impl RuleTerms {
+    /// Whether the rule compares tokens with the durable marks.
+    fn enforces(&self) -> bool {
+        self.action == Action::Fence && self.mode == Mode::Enforce
+    }
+
     /// Whether the rule refuses all requests of this client.
     fn excludes(&self, from: &Sender<'_>) -> bool {
         self.lends_credentials && self.allow.as_ref().is_some_and(|allow| !allow.fits(from))
@@ -173,6 +179,14 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 
     /// Whether `later` can never match, because this rule takes or refuses all of its requests.
     fn covers(&self, later: &Self) -> bool;
+
+    /// False only if no request can match both rules.
+    fn may_meet(&self, _other: &Self) -> bool {
+        true
+    }
+
+    /// Two rules with an equal naming give a request the same resources.
+    fn naming(&self) -> impl PartialEq;
 }
 
 /// The rules of one listener, of any protocol.
@@ -188,8 +202,8 @@ pub trait Rules: Sized {
     /// The rules of earlier configurations that gave requests other names.
     fn former(&self) -> &Former<Self>;
 
-    /// Whether a request that these rules compare could have another name under the rules `before`.
-    fn renames(&self, before: &Self) -> bool;
+    /// What these rules do with the requests that the rules `before` fenced.
+    fn renaming(&self, before: &Self) -> Renaming;
 }
 
 /// What a rule does with writes.
@@ -273,12 +287,8 @@ impl Rules for RuleSet {
         &self.former
     }
 
-    fn renames(&self, before: &RuleSet) -> bool {
-        let is_renamed = |old: &Rule| {
-            let taker = self.rules.iter().find(|new| new.path.meets(&old.path));
-            old.action == Action::Fence && taker.is_some_and(|new| new.naming() != old.naming())
-        };
-        before.rules.iter().any(is_renamed)
+    fn renaming(&self, before: &Self) -> Renaming {
+        former::renaming(&self.rules, &before.rules)
     }
 }
 
@@ -303,25 +313,19 @@ impl AnyRule for Rule {
             && (self.fold_case || !later.fold_case)
             && self.path.covers(&later.path)
     }
+
+    fn may_meet(&self, other: &Rule) -> bool {
+        self.path.meets(&other.path)
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        let fences = self.fences.iter();
+        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
+        (self.path.as_str(), self.fold_case, names.collect::<Vec<_>>())
+    }
 }
 
 impl Rule {
-    /// Which requests the rule takes, and how it names their resources.
-    fn naming(&self) -> impl PartialEq {
-        let names = self
-            .fences
-            .iter()
-            .map(|fence| (fence.resource.as_str(), &fence.path_from));
-        let names: Vec<_> = names.collect();
-        (
-            self.path.as_str(),
-            &self.methods,
-            &self.conditions,
-            self.fold_case,
-            names,
-        )
-    }
-
     /// Whether the rule takes reads. If it would compare none, a later rule can take them: so if it denies,
     /// or if all of its fences are for second paths, which reads don't have.
     fn takes_reads(&self) -> bool {

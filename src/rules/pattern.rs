@@ -115,7 +115,7 @@ impl Pattern {
     /// Whether some path could match both patterns.
     pub(super) fn meets(&self, other: &Pattern) -> bool {
         let differ = |pair: (&Segment, &Segment)| match pair {
-            (Segment::Literal(a), Segment::Literal(b)) => !a.eq_ignore_ascii_case(b),
+            (Segment::Literal(a), Segment::Literal(b)) => !folds_to_same(a, b),
             (Segment::Capture(_), _) | (_, Segment::Capture(_)) => false,
         };
         let same_length = self.takes_rest || other.takes_rest || self.segments.len() == other.segments.len();

@@ -182,23 +182,49 @@ impl Scratch {
         });
     }
 
-    /// Adds a claim for a name that the request had under earlier rules, unless there is one already. Its
-    /// token is `token`, or that of the first claim if `token` is `None`.
-    pub(super) fn add_former(&mut self, name: &str, format: TokenFormat, token: Option<Token>) {
-        let first = self.claims.first().filter(|first| first.format.same_kind(format));
-        let Some(mut former) = first.cloned() else {
-            return;
-        };
-        if self.claims().any(|present| present.resource == name) {
-            return;
-        }
-        if token.is_some() {
-            (former.token, former.format) = (token, format);
-        }
+    /// Adds a claim whose token is known.
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        token: Option<Token>,
+        fence: usize,
+        format: TokenFormat,
+        max_step: Option<u64>,
+    ) {
         let start = self.names.len();
         self.names.push_str(name);
-        former.name = start..self.names.len();
-        self.claims.push(former);
+        self.claims.push(StoredClaim {
+            name: start..self.names.len(),
+            token,
+            format,
+            max_step,
+            fence,
+        });
+    }
+
+    /// Adds the claims that earlier rules make for this request, if their names are not claimed yet. Where
+    /// those rules find no token, the claim gets the token of the claim that has replaced it.
+    pub(super) fn add_former(&mut self, earlier: &Scratch) {
+        for old in earlier.claims() {
+            if self.has_claim_for(old.resource) {
+                continue;
+            }
+            // Only a new name can replace it. The token of a fence that has stayed comes from another lock.
+            let successor = self
+                .claims()
+                .filter(|new| new.format.same_kind(old.format) && !earlier.has_claim_for(new.resource))
+                .min_by_key(|new| new.fence != old.fence);
+            let (token, Claim { fence, max_step, .. }) = match successor {
+                Some(new) => (old.token.or(new.token), new),
+                None if old.token.is_some() => (old.token, old),
+                None => continue,
+            };
+            self.add(old.resource, token, fence, old.format, max_step);
+        }
+    }
+
+    fn has_claim_for(&self, resource: &str) -> bool {
+        self.claims().any(|claim| claim.resource == resource)
     }
 
     pub(super) fn clear(&mut self) {

@@ -8,6 +8,7 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use super::query::{self, Field, Plus};
 use super::request::{Request, split_target};
+use crate::base::{Token, TokenFormat};
 
 /// Where the token of a fence comes from.
 #[derive(Clone, Debug)]
@@ -42,6 +43,16 @@ pub enum Sent<'a> {
     One(Cow<'a, [u8]>),
     /// Something that can't be a single token, and why.
     Odd(&'static str),
+}
+
+impl Sent<'_> {
+    /// The token, if this is exactly one of this format.
+    pub(super) fn token(&self, format: TokenFormat) -> Option<Token> {
+        match self {
+            Sent::One(text) => format.parse(text).ok(),
+            Sent::Nothing | Sent::Odd(_) => None,
+        }
+    }
 }
 
 impl TokenSource {

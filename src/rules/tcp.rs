@@ -4,12 +4,14 @@
 //! A session that names no resource is always refused, because a raise could not know whether it has to wait
 //! for the session.
 
-use std::iter;
 use std::ops::Deref;
+use std::{iter, slice};
 
 use super::claims::{MISSING, merge, parse};
 use super::request::{Scratch, Unfit};
-use super::{AnyRule, Fenced, Former, Missing, RuleTerms, Rules, Sender, Shape, ShapePart, allow};
+use super::{
+    AnyRule, Fenced, Former, Missing, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, allow, former,
+};
 use crate::base::{Reason, Token, TokenFormat};
 
 /// The rule that all sessions of a listener fall under.
@@ -82,6 +84,13 @@ impl AnyRule for TcpRule {
     fn covers(&self, _later: &TcpRule) -> bool {
         true
     }
+
+    fn naming(&self) -> impl PartialEq {
+        self.fences
+            .iter()
+            .map(|fence| &fence.resource)
+            .collect::<Vec<_>>()
+    }
 }
 
 impl Rules for TcpRule {
@@ -97,10 +106,8 @@ impl Rules for TcpRule {
         &self.former
     }
 
-    fn renames(&self, before: &TcpRule) -> bool {
-        let (new, old) = (self.fences.iter(), before.fences.iter());
-        new.map(|fence| &fence.resource)
-            .ne(old.map(|fence| &fence.resource))
+    fn renaming(&self, before: &Self) -> Renaming {
+        former::renaming(slice::from_ref(self), slice::from_ref(before))
     }
 }
 
@@ -134,23 +141,25 @@ impl TcpRule {
         scratch.clear();
         for (index, fence) in self.fences.iter().enumerate() {
             let name = fence.resource.name(opening)?;
-            let start = scratch.names.len();
-            scratch.names.push_str(name);
-            scratch.hold(start, index, fence.format, fence.max_step);
+            scratch.add(name, None, index, fence.format, fence.max_step);
         }
-        let read = self.read_tokens(opening, scratch);
-        self.add_former_names(opening, scratch);
-        read?;
+        self.read_tokens(opening, scratch)?;
+        for earlier in self.former.iter() {
+            scratch.add_former(&earlier.readable_claims(opening));
+        }
         allow::check(self.allow.as_ref(), from, scratch)
     }
 
-    /// Adds the names that the session had under earlier rules, with the token that it presents now.
-    fn add_former_names(&self, opening: &Opening<'_>, scratch: &mut Scratch) {
-        for fence in self.former.iter().flat_map(|rule| &rule.fences) {
+    /// The names and tokens that this rule can read, even if it would refuse the session.
+    fn readable_claims(&self, opening: &Opening<'_>) -> Scratch {
+        let mut claims = Scratch::default();
+        for (index, fence) in self.fences.iter().enumerate() {
             if let Ok(name) = fence.resource.name(opening) {
-                scratch.add_former(name, fence.format, None);
+                let token = fence.read_token(opening).unwrap_or_default();
+                claims.add(name, token, index, fence.format, fence.max_step);
             }
         }
+        claims
     }
 
     fn read_tokens(&self, opening: &Opening<'_>, scratch: &mut Scratch) -> Result<(), Unfit> {

@@ -59,16 +59,35 @@ pub fn replaced_by<'l>(
     all: &[One],
     before: impl Iterator<Item = &'l Listener> + Clone,
 ) -> Option<usize> {
-    let is_gone = |old: &Listener| all.iter().all(|one| one.listener.name != old.name);
     let mut same_name = before.clone();
     let mut same_address = before;
     same_name
         .position(|old| old.name == listener.name && old.protocol == listener.protocol)
         .or_else(|| {
             same_address.position(|old| {
-                old.bind == listener.bind && old.protocol == listener.protocol && is_gone(old)
+                old.bind == listener.bind && old.protocol == listener.protocol && is_gone(old, all)
             })
         })
+}
+
+/// Which of the old listeners `before` hands its names for resources over to `listener`. It is the replaced
+/// one, or else a removed listener with the same backend: its clients may come to the new address now.
+pub fn predecessor<'l>(
+    listener: &Listener,
+    all: &[One],
+    mut before: impl Iterator<Item = &'l Listener> + Clone,
+) -> Option<usize> {
+    replaced_by(listener, all, before.clone()).or_else(|| {
+        before.position(|old| {
+            old.upstream.url == listener.upstream.url
+                && old.protocol == listener.protocol
+                && is_gone(old, all)
+        })
+    })
+}
+
+fn is_gone(old: &Listener, all: &[One]) -> bool {
+    all.iter().all(|one| one.listener.name != old.name)
 }
 
 impl Listeners {
@@ -106,8 +125,10 @@ impl Listeners {
         let mut before = std::mem::take(&mut self.open);
         for one in all {
             let listeners = before.iter().map(|open| &*open.listener);
+            let gate =
+                predecessor(&one.listener, all, listeners.clone()).map(|at| Arc::clone(&before[at].gate));
             let earlier = replaced_by(&one.listener, all, listeners).map(|at| before.swap_remove(at));
-            let open = self.open(one, earlier, shutdown_timeout, forget_old_names);
+            let open = self.open(one, earlier, gate.as_deref(), shutdown_timeout, forget_old_names);
             self.open.push(open);
         }
         for gone in before {
@@ -149,6 +170,7 @@ impl Listeners {
         &mut self,
         one: &One,
         before: Option<Open>,
+        predecessor: Option<&dyn AnyGate>,
         shutdown_timeout: Duration,
         forget_old_names: bool,
     ) -> Open {
@@ -163,9 +185,7 @@ impl Listeners {
             shutdown_timeout,
             forget_old_names,
         };
-        let gate = one
-            .settings
-            .gate(&one.listener, &context, before.as_ref().map(|open| &*open.gate));
+        let gate = one.settings.gate(&one.listener, &context, predecessor);
         let id = match before {
             Some(open) => {
                 self.cores.tell(|| Message::Replace(open.id, Arc::clone(&gate)));

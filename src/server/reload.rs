@@ -1,13 +1,14 @@
 //! Checks whether a running gate can take a new configuration, and logs what has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::listeners::replaced_by;
+use super::listeners::{predecessor, replaced_by};
 use crate::admin::{NotReloaded, Reloaded};
 use crate::gate::Config;
 use crate::keeper::Keeper;
@@ -54,9 +55,10 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .into_iter()
         .chain(check_kinds(before, after).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
+    lines.extend(warnings(before, after));
     for one in &after.listeners {
         let listeners = before.listeners.iter().map(|old| &*old.listener);
-        let earlier = replaced_by(&one.listener, &after.listeners, listeners);
+        let earlier = predecessor(&one.listener, &after.listeners, listeners);
         if earlier.is_some_and(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload, requests are fenced under the earlier names too, until \
@@ -66,6 +68,41 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         }
     }
     lines
+}
+
+/// The changes after which an old holder could still write.
+pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
+    let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
+        !after.listeners.iter().any(|new| {
+            new.listener.upstream.url == old.upstream.url
+                && replaced_by(&new.listener, &after.listeners, iter::once(*old)).is_some()
+        })
+    });
+    let left_behind = left_behind.map(|old| {
+        format!(
+            "listener {}: sessions that are open to {} keep the earlier rules until they end",
+            old.name, old.upstream
+        )
+    });
+    left_behind.chain(weakened_rules(before, after)).collect()
+}
+
+/// A warning for each rule that only observes a resource which was protected before.
+fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
+    let weakened = after.fences().filter(|new| {
+        let mut enforced = before.fences().filter(|old| old.mode == Mode::Enforce);
+        new.mode == Mode::Observe
+            && enforced.any(|old| old.shape.overlaps(&new.shape, old.fold_case || new.fold_case))
+    });
+    weakened
+        .map(|new| {
+            format!(
+                "rule {:?} now only observes {:?}: old holders can write there again",
+                new.rule,
+                new.shape.as_str()
+            )
+        })
+        .collect()
 }
 
 /// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.

@@ -201,12 +201,10 @@ impl Running {
         let loaded = tokio::task::spawn_blocking(move || (source.load)(&source.path)).await;
         let outcome = match loaded {
             Ok(Ok((config, warnings))) => {
-                self.take(config, forget_old_names)
-                    .await
-                    .map(|reloaded| Reloaded {
-                        warnings: warnings.iter().map(ToString::to_string).collect(),
-                        ..reloaded
-                    })
+                let warnings = warnings.iter().map(ToString::to_string);
+                let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
+                let taken = self.take(config, forget_old_names).await;
+                taken.map(|reloaded| Reloaded { warnings, ..reloaded })
             }
             Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
             Err(error) => Err(NotReloaded(error.to_string())),
@@ -254,6 +252,7 @@ impl Running {
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         self.config = config;
         Ok(Reloaded {
+            file: self.source.path.display().to_string(),
             changed,
             old_names,
             warnings: Vec::new(),

@@ -11,6 +11,7 @@ use crate::harness::pages::{blocks, page};
 
 for_both!(
     open_session_falls_under_reloaded_rules,
+    paused_transaction_falls_under_reloaded_rules,
     statement_from_before_a_reload_is_stopped,
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
     raise_and_refusal_appear_in_metrics_and_events,
@@ -25,6 +26,18 @@ fn open_session_falls_under_reloaded_rules(db: &Database) {
     gate.reload();
     db.refuses(tokenless.ask(&insert(0)), "missing-token");
     old.run(&insert(33));
+    db.holder(&gate, 34);
+    assert!(db.final_writes().is_empty());
+    db.refuses(old.ask("COMMIT"), "stale-token");
+}
+
+fn paused_transaction_falls_under_reloaded_rules(db: &Database) {
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let mut old = db.holder(&gate, 33);
+    old.run(&format!("BEGIN; {}", insert(33)));
+    gate.reload();
+    gate.setup = db.setup("");
+    gate.reload();
     db.holder(&gate, 34);
     assert!(db.final_writes().is_empty());
     db.refuses(old.ask("COMMIT"), "stale-token");

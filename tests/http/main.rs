@@ -17,6 +17,7 @@ mod policy;
 mod probe;
 mod random_holders;
 mod reload;
+mod renamed;
 mod rules;
 mod standby;
 mod staying_up;

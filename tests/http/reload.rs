@@ -5,7 +5,9 @@ use crate::harness::redis;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use crate::harness::gate::{Conn, Gate, Setup, Stub, ask, free_ports, program, put};
+use crate::harness::gate::{
+    Conn, Gate, RULE, Setup, Stub, ask, free_ports, program, put, rule_with, start_with,
+};
 
 /// Replaces `from` in the gate's configuration file. Fails if it is not there.
 #[track_caller]
@@ -243,4 +245,37 @@ fn a_redis_connection_goes_on_with_its_token_and_state_under_new_rules() {
     );
     let info = client.ask("CLIENT INFO");
     assert!(info.contains(" db=3 "), "{info}");
+}
+
+#[test]
+fn an_unchanged_file_renames_nothing_even_if_its_rules_overlap() {
+    let special = r#"
+      - { name: special, match: { path: "/a/{*key}" }, resource: a, token: { header: Fencing-Token } }"#;
+    let (_stub, gate) = start_with(Setup::rules(&format!("{special}{RULE}")));
+    let report = reload_ok(&gate);
+    assert!(
+        report.contains("fencegate.yaml again") && !report.contains("earlier"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_reload_warns_where_old_holders_can_still_write() {
+    let (_stub, gate) = start_with(Setup::rules(&rule_with(RULE, "mode: enforce")));
+    change(&gate, "enforce", "observe");
+    assert!(reload_ok(&gate).contains("now only observes"));
+    change(&gate, "http://127.0.0.1", "http://localhost");
+    assert!(reload_ok(&gate).contains("keep the earlier rules"));
+}
+
+#[test]
+fn a_new_listener_gets_the_old_names_of_a_removed_one_with_the_same_backend() {
+    let (_stub, gate) = start_with(Setup::default());
+    gate.send(put("/b/k", 34)).is_ok();
+    let port = free_ports().0;
+    change(&gate, "name: store", "name: files");
+    change(&gate, &format!(":{}", gate.port), &format!(":{port}"));
+    change(&gate, "bucket/{bucket}", "share/{bucket}");
+    reload_ok(&gate);
+    put("/b/k", 33).send(port).is(412, "stale-token");
 }

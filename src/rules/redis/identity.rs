@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use super::RedisRules;
+use super::{RedisFence, RedisRules};
 use crate::base::Token;
 use crate::rules::{Sent, TokenPattern};
 
@@ -68,6 +68,13 @@ impl Identity {
     #[must_use]
     pub fn presents(&self, slot: usize) -> Presented {
         self.presented.get(slot).copied().unwrap_or_default()
+    }
+
+    /// The token that a fence of earlier rules finds in the connection's texts.
+    pub(super) fn token_for(&self, fence: &RedisFence) -> Option<Token> {
+        let mut latest_first = self.texts.iter().rev();
+        latest_first
+            .find_map(|(carrier, text)| find(*carrier, fence.pattern.as_ref(), text).token(fence.format))
     }
 
     /// Replaces the tokens by those of a new text.

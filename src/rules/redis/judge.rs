@@ -34,6 +34,12 @@ pub struct Key<'a> {
     pub write: bool,
 }
 
+/// Stands for the key of a write that has none.
+pub(super) const NO_KEY: Key<'static> = Key {
+    name: b"",
+    write: true,
+};
+
 /// The result of [`RedisRules::judge`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
@@ -71,17 +77,11 @@ impl RedisRules {
             None if act.write => self.judge_keyless(act, notes),
             _ => keys.clone().try_for_each(|key| self.judge_key(act, key, notes)),
         };
-        if let Err(denial) = judged {
-            return Verdict::Refused(denial);
+        match judged.and_then(|()| self.add_former_names(act, keys, notes)) {
+            Err(denial) => Verdict::Refused(denial),
+            Ok(()) if notes.claims.is_empty() => Verdict::Pass,
+            Ok(()) => Verdict::Fenced,
         }
-        if notes.claims.is_empty() {
-            return Verdict::Pass;
-        }
-        for rules in self.former.iter() {
-            keys.clone()
-                .for_each(|key| rules.add_former_names(act, key, notes));
-        }
-        Verdict::Fenced
     }
 
     /// A faster [`RedisRules::judge`] for the usual command. It has one key, one fence and a token, and its
@@ -116,31 +116,9 @@ impl RedisRules {
         true
     }
 
-    /// Adds the names that a key had under these earlier rules, with the token that the connection presents
-    /// now.
-    fn add_former_names(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
-        let Some(rule) = self.taker(act, key, &mut notes.captured) else {
-            return;
-        };
-        for fence in 0..rule.fences.len() {
-            let named = rule.name_resource(fence, key, notes);
-            let Some(present) = notes.claims.first() else {
-                return;
-            };
-            let stored = StoredClaim {
-                name: named.name,
-                write: key.write,
-                ..present.clone()
-            };
-            if notes.twin(&stored, |_| true).is_none() && notes.claims.len() < RESOURCES_MAX {
-                notes.add(stored);
-            }
-        }
-    }
-
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
     #[inline]
-    fn taker(&self, act: &Act<'_>, key: Key<'_>, captured: &mut Captured) -> Option<&RedisRule> {
+    pub(super) fn taker(&self, act: &Act<'_>, key: Key<'_>, captured: &mut Captured) -> Option<&RedisRule> {
         self.rules.iter().find(|rule| {
             (key.write || rule.action == Action::Fence) && rule.takes_key(act.name, key.name, captured)
         })
@@ -154,20 +132,18 @@ impl RedisRules {
         }
     }
 
-    /// Judges a write without keys. A rule can take it by the command's name, or because its keys are
-    /// unknown.
-    fn judge_keyless(&self, act: &Act<'_>, notes: &mut Notes) -> Result<(), Denial> {
-        notes.captured.clear();
-        let takes = |rule: &&RedisRule| {
+    /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
+    pub(super) fn keyless_taker(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
+        captured.clear();
+        self.rules.iter().find(|rule| {
             let by_name = rule.commands.is_some() && rule.keys.is_none() && !rule.undeclared_keys;
             rule.takes_command(act.name) && (by_name || act.undeclared && rule.undeclared_keys)
-        };
-        let key = Key {
-            name: b"",
-            write: true,
-        };
-        match self.rules.iter().find(takes) {
-            Some(rule) => self.claim(rule, act, key, notes),
+        })
+    }
+
+    fn judge_keyless(&self, act: &Act<'_>, notes: &mut Notes) -> Result<(), Denial> {
+        match self.keyless_taker(act, &mut notes.captured) {
+            Some(rule) => self.claim(rule, act, NO_KEY, notes),
             None if act.undeclared => {
                 let detail = "the command's keys are unknown, and no rule matches such commands";
                 self.unmatched(true, detail, notes)
@@ -241,7 +217,7 @@ impl RedisRules {
 
     /// Adds a claim and returns its index. If the resource has a claim already, both become one. `None` if
     /// that claim was removed, because its rule only observes and would refuse it.
-    fn hold(&self, stored: StoredClaim, notes: &mut Notes) -> Result<Option<usize>, Denial> {
+    pub(super) fn hold(&self, stored: StoredClaim, notes: &mut Notes) -> Result<Option<usize>, Denial> {
         let rule = &self.rules[stored.rule];
         let Some(twin) = notes.twin(&stored, |other| self.rules[other.rule].mode == rule.mode) else {
             if notes.claims.len() == RESOURCES_MAX {
@@ -323,7 +299,7 @@ impl RedisRule {
     /// A claim without a token for the resource that a fence names for this key. The notes must have the
     /// key's captures.
     #[inline]
-    fn name_resource(&self, fence: usize, key: Key<'_>, notes: &mut Notes) -> StoredClaim {
+    pub(super) fn name_resource(&self, fence: usize, key: Key<'_>, notes: &mut Notes) -> StoredClaim {
         let start = notes.names.len();
         let template = &self.fences[fence].resource;
         template.fill(key.name, &notes.captured, self.fold_case, &mut notes.names);

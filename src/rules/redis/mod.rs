@@ -5,6 +5,7 @@ mod identity;
 mod judge;
 mod keys;
 mod notes;
+mod renamed;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,9 @@ pub use self::judge::{Act, Denial, Key, Verdict};
 pub use self::keys::{KeyPattern, KeyTemplate};
 pub use self::notes::{Claimed, Notes, RESOURCES_MAX, TOO_MANY_RESOURCES};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
-use super::{Action, AnyRule, Fenced, Former, RuleTerms, Rules, TokenPattern, Unmatched, include};
+use super::{
+    Action, AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, former, include,
+};
 use crate::base::TokenFormat;
 
 /// The rules of one Redis listener.
@@ -39,11 +42,8 @@ impl Rules for RedisRules {
         &self.former
     }
 
-    /// New rules after the earlier ones rename nothing, because they only take keys that no earlier rule
-    /// took.
-    fn renames(&self, before: &RedisRules) -> bool {
-        let mut pairs = self.rules.iter().zip(&before.rules);
-        self.rules.len() < before.rules.len() || pairs.any(|(new, old)| new.naming() != old.naming())
+    fn renaming(&self, before: &Self) -> Renaming {
+        former::renaming(&self.rules, &before.rules)
     }
 }
 
@@ -78,15 +78,6 @@ pub struct RedisFence {
     pub slot: usize,
 }
 
-impl RedisRule {
-    /// Which keys the rule takes, and how it names their resources.
-    fn naming(&self) -> impl PartialEq {
-        let names: Vec<&str> = self.fences.iter().map(|fence| fence.resource.as_str()).collect();
-        let takes = (&self.keys, &self.commands, self.undeclared_keys, self.action);
-        (takes, self.fold_case, names)
-    }
-}
-
 impl Deref for RedisRule {
     type Target = RuleTerms;
 
@@ -111,5 +102,10 @@ impl AnyRule for RedisRule {
         // Reads go past a rule that denies.
         let reads = self.action == Action::Fence || later.action == Action::Deny;
         commands && keys && reads && (self.fold_case || !later.fold_case)
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        let names: Vec<&str> = self.fences.iter().map(|fence| fence.resource.as_str()).collect();
+        (&self.keys, self.fold_case, names)
     }
 }

@@ -18,7 +18,7 @@ use fencegate::gate::{Asked, CurrentGate, Gate, GateOnCore, Protocol};
 use fencegate::keeper::{Ask, Flight};
 use fencegate::net::Alarm;
 use fencegate::observe::events::Actor;
-use fencegate::rules::{Former, RuleTerms, Rules, Scratch};
+use fencegate::rules::{Former, Renaming, RuleTerms, Rules, Scratch};
 use fencegate::section;
 use fencegate::upstream::{Conn, Pool, Sent, Use};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -65,8 +65,8 @@ impl Rules for Rule {
 
     /// After a reload, a real gate would also compare requests with the marks of renamed resources. This
     /// example doesn't.
-    fn renames(&self, _before: &Rule) -> bool {
-        false
+    fn renaming(&self, _before: &Rule) -> Renaming {
+        Renaming::Same
     }
 }
 

@@ -1,0 +1,76 @@
+//! Finds the names that an HTTP request had under earlier rules. `former.rs` says why.
+//!
+//! The earlier rules only give names. The present rules decide everything else: which clients may write, which
+//! methods are writes, and how paths are read.
+
+use super::judge::{Denial, deny};
+use super::path::Segments;
+use super::request::{Asked, Scratch};
+use super::{Rule, RuleSet, allow};
+use crate::base::Reason;
+
+impl RuleSet {
+    /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
+    /// that `rule` has made.
+    pub(super) fn add_former_names<'r>(
+        &'r self,
+        rule: &'r Rule,
+        asked: &Asked<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Denial<'r>> {
+        let ambiguous = |Ambiguous| deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule));
+        for earlier in self.former.iter() {
+            let mut then = Scratch::default();
+            let named = earlier.name_path(asked, &scratch.segments, None, &mut then);
+            named.map_err(ambiguous)?;
+            let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+            for field in fields.chain(["destination"]).filter(|_| asked.write) {
+                if let Some(place) = self.read_second_path(asked, field, scratch)? {
+                    let named = earlier.name_path(&place, &scratch.destination, Some(field), &mut then);
+                    named.map_err(ambiguous)?;
+                }
+            }
+            scratch.add_former(&then);
+        }
+        // The earlier rules may have found a token where the present ones don't look.
+        allow::check(rule.allow.as_ref(), &asked.request.from, scratch)
+            .map_err(|unfit| deny(unfit.reason, unfit.detail, Some(rule)))
+    }
+
+    /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
+    fn name_path(
+        &self,
+        asked: &Asked<'_>,
+        segments: &Segments,
+        field: Option<&str>,
+        claims: &mut Scratch,
+    ) -> Result<(), Ambiguous> {
+        let found = self.find(asked, segments).map_err(|_| Ambiguous)?;
+        let Some(rule) = found.filter(|rule| rule.enforces()) else {
+            return Ok(());
+        };
+        // If the rule has no fence for this field, the path belongs to the fences of a request's own path.
+        let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+        let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
+        let fences = rule.fences.iter().enumerate();
+        for (index, fence) in fences.filter(|(_, fence)| fence.path_from.as_deref() == field) {
+            let mut name = String::new();
+            match fence.resource.fill(asked, segments, rule.fold_case, &mut name) {
+                Ok(()) => {
+                    let token = fence.token.look(&asked.request).token(fence.format);
+                    claims.add(&name, token, index, fence.format, fence.max_step);
+                }
+                Err((Reason::AmbiguousPath, _)) => return Err(Ambiguous),
+                // The name needs a field that clients don't have to send any more.
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The request could have had more than one earlier name.
+struct Ambiguous;
+
+const AMBIGUOUS: &str = "the rules from before the reload can read this request in two ways; it is refused until \
+    `fencegate reload --forget-old-names`";
