@@ -67,17 +67,12 @@ impl Buf {
         self.start = 0;
     }
 
-    /// The end to append to, for a buffer that may never be empty. Consumed bytes are dropped once there are
-    /// more of them than of the others, so that the buffer doesn't grow for ever.
-    pub fn tail(&mut self) -> &mut Vec<u8> {
+    /// The end to append to. Consumed bytes are dropped once there are more of them than of the others, so
+    /// that a buffer which is never empty doesn't grow for ever.
+    pub fn end(&mut self) -> &mut Vec<u8> {
         if self.start > self.len() {
             self.drop_consumed();
         }
-        &mut self.data
-    }
-
-    /// The end to append to, as it is.
-    pub fn end(&mut self) -> &mut Vec<u8> {
         &mut self.data
     }
 
@@ -124,8 +119,17 @@ impl Buf {
     /// Takes spare memory of this core, if the buffer has no memory.
     #[inline]
     pub fn take_spare(&mut self) {
+        self.take_spare_up_to(BUF_MAX);
+    }
+
+    /// As [`Buf::take_spare`], for a buffer whose share of memory is `max` bytes.
+    #[inline]
+    pub fn take_spare_up_to(&mut self, max: usize) {
         if self.capacity() == 0 {
-            let room = SPARE.with_borrow_mut(Vec::pop);
+            let room = SPARE.with_borrow_mut(|spare| {
+                let latest = spare.iter().rposition(|room| room.capacity() <= max);
+                latest.map(|at| spare.swap_remove(at))
+            });
             self.put_room(room.unwrap_or_else(|| Vec::with_capacity(BUF_MIN)));
         }
     }
@@ -205,7 +209,7 @@ mod tests {
     fn what_is_never_empty_does_not_grow_for_ever() {
         let mut buf = Buf::default();
         for n in 0..10_000u32 {
-            buf.tail().extend_from_slice(&[n as u8; 100]);
+            buf.end().extend_from_slice(&[n as u8; 100]);
             if n > 3 {
                 assert_eq!(buf.filled()[0], (n - 4) as u8);
                 buf.consume(100);
@@ -223,6 +227,16 @@ mod tests {
             next.take_spare();
             assert_eq!((first.capacity(), next.capacity()), (kept, BUF_MIN));
         }
+    }
+
+    #[test]
+    fn a_buffer_with_a_small_share_leaves_large_memory_to_others() {
+        let [mut large, mut small] = [Buf::default(), Buf::default()];
+        large.put_room(Vec::with_capacity(BUF_MAX));
+        large.release();
+        small.take_spare_up_to(BUF_MIN);
+        large.take_spare();
+        assert_eq!((small.capacity(), large.capacity()), (BUF_MIN, BUF_MAX));
     }
 
     #[test]

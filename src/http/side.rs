@@ -45,8 +45,8 @@ pub trait ClientSide: Send {
         None
     }
 
-    /// How many bytes of the body may wait in the outbox.
-    fn outbox_max(&self) -> usize;
+    /// How many bytes of a body may wait in one buffer of this request.
+    fn buffer_max(&self) -> usize;
 
     /// Ready when [`ClientSide::pull`] can move something.
     fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<()>;

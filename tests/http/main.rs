@@ -11,6 +11,7 @@ mod field_reports;
 mod flights;
 mod h2;
 mod h2_abuse;
+mod h2_shares;
 mod limits;
 mod one_reading;
 mod policy;

@@ -833,3 +833,29 @@ fn a_client_that_breaks_off_without_tls_own_end_has_not_sent_its_request() {
     let mut rest = Vec::new();
     let _ = TcpStream::read_to_end(&mut conn.stream, &mut rest);
 }
+
+#[test]
+fn an_upload_in_chunks_does_not_pile_up_in_front_of_a_store_with_tls() {
+    let pki = Pki::new();
+    let stub = Stub::start_on(ListenOn::Tls(
+        Ipv4Addr::LOCALHOST.into(),
+        pki.server("server", false),
+    ));
+    let gate = Setup::default()
+        .url("https://localhost:{port}")
+        .upstream(&pki.upstream())
+        .start(stub.port);
+    let upload = ask("PUT", "/b/k")
+        .token(1)
+        .body(vec![0; 48 << 20])
+        .chunked(4096)
+        .bytes();
+    // The download leaves large spare buffers. With them, each read is larger than a write.
+    let download = ask("PUT", "/b/k").token(1).field("x-stub-answer-size", 4 << 20);
+    let mut conn = Conn::open(gate.port);
+    conn.send(download.bytes()).reply().is_ok();
+    let before = gate.memory_kib("VmHWM");
+    conn.send(upload).reply().is_ok();
+    let grown = gate.growth_kib("VmHWM", before);
+    assert!(grown < 12 << 10, "the gate grew by {grown} KiB");
+}

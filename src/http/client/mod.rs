@@ -236,7 +236,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             }
         };
         outbox.clear();
-        outbox.take_spare();
+        outbox.take_spare_up_to(self.side.buffer_max());
         let forwarded = Forwarded {
             client_ip: &self.peer.ip,
             proto: if self.peer.secure { "https" } else { "http" },

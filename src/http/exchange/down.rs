@@ -63,7 +63,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 read
             }
             _ => {
-                conn.inbox.take_spare();
+                conn.inbox.take_spare_up_to(self.side.buffer_max());
                 conn.read()
             }
         });

@@ -14,7 +14,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) fn wants_request(&self) -> bool {
         !self.stop_sending
             && !self.side.is_whole()
-            && self.outbox.len() < self.side.outbox_max()
+            && self.outbox.len() < self.side.buffer_max()
             && self.spliced.is_empty()
     }
 
@@ -86,7 +86,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 self.watch = None;
                 self.return_outbox();
             }
-            Sent::All if was_full => self.outbox.grow_for_a_stream(self.side.outbox_max()),
+            Sent::All if was_full => self.outbox.grow_for_a_stream(self.side.buffer_max()),
             Sent::All | Sent::Part => {}
             Sent::Blocked => {
                 self.was_blocked = true;

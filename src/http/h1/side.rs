@@ -19,6 +19,8 @@ use crate::wire::http1::{
 
 /// How many bytes of an answer wait in the gate for a slow client.
 const REPLY_MAX: usize = 64 * 1024;
+/// How many bytes of an upload in chunks are read at once. Chunks need two buffers, so these are smaller.
+const CHUNKS_MAX: usize = 32 * 1024;
 
 /// A client connection that speaks HTTP/1.1.
 #[derive(Debug)]
@@ -111,8 +113,8 @@ impl ClientSide for Http1Side {
         let read = if is_straight {
             self.stream.try_read(outbox, straight)
         } else {
-            self.inbox.take_spare();
-            self.stream.try_read(&mut self.inbox, usize::MAX)
+            self.inbox.take_spare_up_to(CHUNKS_MAX);
+            self.stream.try_read(&mut self.inbox, CHUNKS_MAX)
         };
         match read {
             Ok(1..) if is_straight => upload.took_straight(&outbox.filled()[before..]),
@@ -131,8 +133,11 @@ impl ClientSide for Http1Side {
         })
     }
 
-    fn outbox_max(&self) -> usize {
-        BUF_MAX
+    fn buffer_max(&self) -> usize {
+        match &self.upload {
+            Some(upload) if upload.is_chunked => CHUNKS_MAX,
+            _ => BUF_MAX,
+        }
     }
 
     fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<()> {

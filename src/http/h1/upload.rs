@@ -13,7 +13,7 @@ use crate::wire::http1::{
 #[derive(Debug)]
 pub struct Upload {
     pub body: BodyReader,
-    is_chunked: bool,
+    pub is_chunked: bool,
     /// Nobody knows where the next request begins, so the connection can't take one.
     is_malformed: bool,
 }

@@ -34,7 +34,7 @@ use super::answer::Answer;
 use super::client::{Client, Peer};
 use super::side::Next;
 use super::{Gate, Http};
-use crate::base::Buf;
+use crate::base::{self, Buf};
 use crate::gate::{CurrentGate, GateOnCore};
 use crate::net::{Alarm, Duplex, Stream};
 use crate::wire::http1::Framing;
@@ -156,7 +156,7 @@ impl Served {
                     None => return Poll::Ready(()),
                 }
             }
-            let mut changed = false;
+            let mut changed = self.share.reopen_windows();
             while let Poll::Ready(Some(ended)) = self.streams.poll_join_next(cx) {
                 self.note_end(ended);
                 if self.reset > RESETS_MAX && self.reset > self.opened / 2 {
@@ -288,7 +288,7 @@ async fn serve_stream(
     let limits = &gate.settings.keys.limits;
     let (parts, body) = request.into_parts();
     let mut head = Buf::default();
-    head.take_spare();
+    head.take_spare_up_to(share.buffer_max());
     let written = match has_fragment {
         true => Err(Answer::bad_request(400, "the target has a fragment")),
         false => head::write_head(head.end(), &parts, body.is_end_stream()),
@@ -298,7 +298,13 @@ async fn serve_stream(
     // The head of a refused request doesn't tell whether a body follows.
     let framing = written.as_ref().copied().unwrap_or(Framing::Chunked);
     let mut refused = written.err().or_else(|| is_too_large.then(Answer::too_large));
-    let mut side = Http2Side::new(head, framing, body, respond, share);
+    let head_room = share.reserve_head(head.len());
+    if head_room.is_none() {
+        let detail = "too many requests with large heads are in flight on this connection";
+        refused.get_or_insert_with(|| Answer::new(base::Reason::Overloaded, detail));
+        head = Buf::default();
+    }
+    let mut side = Http2Side::new(head, framing, body, respond, &share);
     if refused.is_none() && framing == Framing::Length(0) {
         match tokio::time::timeout(limits.header_timeout, side.await_empty_body()).await {
             Ok(true) => {}

@@ -5,6 +5,9 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use h2::{FlowControl, StreamId};
+use parking_lot::Mutex;
+
 /// How many requests a client may have in flight on one connection.
 pub const STREAMS_MAX: u32 = 128;
 /// Up to this number, streams count as few.
@@ -20,6 +23,9 @@ const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
 /// How many bytes of an answer may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
 pub const BUFFER_OF_MANY: usize = 8 * 1024;
+/// By how many bytes the heads of all running streams together may exceed [`BUFFER_OF_MANY`] each. Compressed
+/// heads cost the client almost nothing, and no window limits them.
+const HEAD_EXCESS_MAX: usize = 512 * 1024;
 /// A connection counts as one with few streams again after this time.
 const CALM: Duration = Duration::from_secs(1);
 
@@ -30,6 +36,10 @@ pub struct Share {
     pub running: AtomicUsize,
     /// How many bytes of requests the client has sent.
     pub received: AtomicU64,
+    /// How much of [`HEAD_EXCESS_MAX`] is in use.
+    head_excess: AtomicUsize,
+    /// The uploads that have used a part of a large window.
+    uploads: Mutex<Vec<FlowControl>>,
 }
 
 impl Share {
@@ -39,6 +49,59 @@ impl Share {
             true => BUFFER_OF_MANY,
             false => BUFFER_OF_FEW,
         }
+    }
+
+    /// Takes room for a head of `len` bytes, until the result is dropped. `None` if other large heads have it.
+    pub fn reserve_head(&self, len: usize) -> Option<HeadRoom<'_>> {
+        let excess = len.saturating_sub(BUFFER_OF_MANY);
+        let others = self.head_excess.fetch_add(excess, Ordering::Relaxed);
+        let room = HeadRoom { share: self, excess };
+        (excess == 0 || others == 0 || others + excess <= HEAD_EXCESS_MAX).then_some(room)
+    }
+
+    /// Remembers an unfinished upload for [`Share::reopen_windows`].
+    pub fn note_upload(&self, flow: &FlowControl) {
+        let mut uploads = self.uploads.lock();
+        if has_large_window(flow) && uploads.iter().all(|known| known.stream_id() != flow.stream_id()) {
+            uploads.push(flow.clone());
+        }
+    }
+
+    /// The stream has ended. The h2 crate would keep it open for as long as it is remembered here.
+    pub fn forget_upload(&self, stream: StreamId) {
+        self.uploads.lock().retain(|flow| flow.stream_id() != stream);
+    }
+
+    /// Makes the h2 crate look again at windows that have become small. True if there were any.
+    ///
+    /// The crate saves up the updates for a large window, and doesn't send them when the window shrinks. The
+    /// client would then wait for them for ever.
+    pub fn reopen_windows(&self) -> bool {
+        let mut uploads = self.uploads.lock();
+        let before = uploads.len();
+        for mut flow in uploads.extract_if(.., |flow| !has_large_window(flow)) {
+            let _zero_is_never_too_much = flow.release_capacity(0);
+        }
+        uploads.len() < before
+    }
+}
+
+fn has_large_window(flow: &FlowControl) -> bool {
+    flow.used_capacity()
+        .saturating_add_signed(flow.available_capacity())
+        > WINDOW_OF_MANY as usize
+}
+
+/// The memory of one stream's head.
+#[derive(Debug)]
+pub struct HeadRoom<'s> {
+    share: &'s Share,
+    excess: usize,
+}
+
+impl Drop for HeadRoom<'_> {
+    fn drop(&mut self) {
+        self.share.head_excess.fetch_sub(self.excess, Ordering::Relaxed);
     }
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use h2::server::SendResponse;
-use h2::{Reason, RecvStream, SendStream};
+use h2::{Reason, RecvStream, SendStream, StreamId};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
 use super::super::Gate;
@@ -26,10 +26,12 @@ use crate::wire::http1::{
 
 /// How long a client may read an answer that came early, before its stream is reset.
 const EARLY_ANSWER: Duration = Duration::from_secs(1);
+/// Roughly the memory of an interim answer, and of each of its fields, beyond their text.
+const HINT_OVERHEAD: usize = 256;
 
 /// A stream with a request.
 #[derive(Debug)]
-pub struct Http2Side {
+pub struct Http2Side<'s> {
     /// The request's head in the form of HTTP/1.1.
     head: Buf,
     /// The body goes to the backend in chunks, because its length is unknown.
@@ -42,7 +44,11 @@ pub struct Http2Side {
     inbox: Buf,
     /// How many bytes of a body with a length are still to come.
     left: u64,
+    /// The stream's id, once [`Share::note_upload`] has got it.
+    noted_upload: Option<StreamId>,
     answer: Download,
+    /// The size of all interim answers so far.
+    hint_bytes: usize,
     /// Bytes of the answer's body on their way to the h2 crate.
     reply: Buf,
     /// The size of the next `reply`. It grows while answers fill it.
@@ -50,7 +56,7 @@ pub struct Http2Side {
     /// The answer ends behind `reply`, with these trailers.
     end: Option<HeaderMap>,
     queue: Arc<Queue>,
-    share: Arc<Share>,
+    share: &'s Share,
 }
 
 /// How far the request's body has come.
@@ -76,15 +82,15 @@ enum Download {
     Shut,
 }
 
-impl Http2Side {
+impl<'s> Http2Side<'s> {
     /// A stream whose head has come.
     pub fn new(
         head: Buf,
         framing: Framing,
         body: RecvStream,
         respond: SendResponse<Piece>,
-        share: Arc<Share>,
-    ) -> Http2Side {
+        share: &'s Share,
+    ) -> Self {
         Http2Side {
             head,
             is_chunked: framing == Framing::Chunked,
@@ -99,7 +105,9 @@ impl Http2Side {
                 Framing::Length(length) => length,
                 _ => 0,
             },
+            noted_upload: None,
             answer: Download::Head(respond),
+            hint_bytes: 0,
             reply: Buf::default(),
             reply_room: BUF_MIN,
             end: None,
@@ -145,7 +153,7 @@ impl Http2Side {
         while matches!(self.upload, Upload::Coming) && !self.is_gone {
             match ready!(self.body.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    self.inbox.take_spare();
+                    self.inbox.take_spare_up_to(self.share.buffer_max());
                     self.inbox.end().extend_from_slice(&data);
                     self.left = self.left.saturating_sub(data.len() as u64);
                     if self.body.is_end_stream() {
@@ -162,14 +170,31 @@ impl Http2Side {
         Poll::Ready(())
     }
 
-    /// Whether [`ClientSide::pull`] would do something. The last piece of a body with a length stays here
+    /// Whether [`ClientSide::pull`] would do something. The last byte of a body with a length stays here
     /// until its trailers have come, or it is known that there are none.
     fn has_more(&self) -> bool {
         match self.upload {
-            Upload::Coming => self.is_gone || !self.inbox.is_empty() && (self.is_chunked || self.left > 0),
+            Upload::Coming => self.is_gone || self.inbox.len() > usize::from(self.has_last_byte()),
             Upload::Came(_) => true,
             Upload::Whole => false,
         }
+    }
+
+    fn has_last_byte(&self) -> bool {
+        !self.is_chunked && self.left == 0
+    }
+
+    /// [`Self::feed`] before the end of the stream. It keeps no more than the body's last byte, because some
+    /// clients end a stream only while its window is open.
+    fn feed_part(&mut self, outbox: &mut Buf) {
+        let last = self.has_last_byte().then(|| self.inbox.end().pop()).flatten();
+        self.feed(outbox);
+        if let Some(last) = last {
+            self.inbox.take_spare_up_to(BUF_MIN);
+            self.inbox.end().push(last);
+        }
+        self.share.note_upload(self.body.flow_control());
+        self.noted_upload = Some(self.body.stream_id());
     }
 
     /// Moves the inbox to the outbox.
@@ -210,7 +235,15 @@ impl Http2Side {
     }
 }
 
-impl ClientSide for Http2Side {
+impl Drop for Http2Side<'_> {
+    fn drop(&mut self) {
+        if let Some(stream) = self.noted_upload {
+            self.share.forget_upload(stream);
+        }
+    }
+}
+
+impl ClientSide for Http2Side<'_> {
     fn head(&self) -> &[u8] {
         self.head.filled()
     }
@@ -236,7 +269,7 @@ impl ClientSide for Http2Side {
             if self.is_gone {
                 return Ok(Pulled::Gone);
             }
-            self.feed(outbox);
+            self.feed_part(outbox);
             return Ok(Pulled::Moved);
         };
         let trailers = trailers.take().unwrap_or_default();
@@ -258,7 +291,7 @@ impl ClientSide for Http2Side {
         Ok(Pulled::Moved)
     }
 
-    fn outbox_max(&self) -> usize {
+    fn buffer_max(&self) -> usize {
         self.share.buffer_max()
     }
 
@@ -299,7 +332,14 @@ impl ClientSide for Http2Side {
     }
 
     fn hint(&mut self, head: &ResponseHead<'_, '_>) {
-        self.send_interim(response(head.status, head.kept_fields()));
+        // The h2 crate doesn't tell whether the client reads them, so only the first ones are passed on.
+        let fields = head
+            .kept_fields()
+            .map(|(name, value)| name.len() + value.len() + HINT_OVERHEAD);
+        self.hint_bytes += fields.sum::<usize>() + HINT_OVERHEAD;
+        if head.status == 100 || self.hint_bytes <= self.share.buffer_max() {
+            self.send_interim(response(head.status, head.kept_fields()));
+        }
     }
 
     fn proceed(&mut self) {
@@ -317,12 +357,12 @@ impl ClientSide for Http2Side {
         if self.reply.capacity() == 0 && self.reply_room > BUF_MIN {
             self.reply.put_room(Vec::with_capacity(self.reply_room));
         }
-        self.reply.take_spare();
+        self.reply.take_spare_up_to(self.share.buffer_max());
         Some(&mut self.reply)
     }
 
     fn put(&mut self, payload: &[u8]) {
-        self.reply.take_spare();
+        self.reply.take_spare_up_to(self.share.buffer_max());
         self.reply.end().extend_from_slice(payload);
     }
 

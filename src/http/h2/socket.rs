@@ -87,7 +87,7 @@ impl AsyncWrite for Socket {
         }
         state.out.take_spare();
         let before = state.out.len();
-        let out = state.out.tail();
+        let out = state.out.end();
         pieces.iter().for_each(|piece| out.extend_from_slice(piece));
         Poll::Ready(Ok(state.out.len() - before))
     }

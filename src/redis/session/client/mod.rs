@@ -137,7 +137,7 @@ impl Client {
     pub fn reply(&mut self, bytes: &[u8]) {
         if !self.is_gone {
             self.replies.take_spare();
-            self.replies.tail().extend_from_slice(bytes);
+            self.replies.end().extend_from_slice(bytes);
         }
     }
 

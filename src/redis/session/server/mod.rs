@@ -126,7 +126,7 @@ impl Server {
         }
         if !self.has_ended {
             self.outbox.take_spare();
-            write(self.outbox.tail());
+            write(self.outbox.end());
         }
         begins..self.end()
     }
