@@ -109,6 +109,7 @@ impl Keeper {
     }
 
     /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait.
+    /// A stale token counts as a refusal at its fence.
     #[must_use]
     pub fn look(&self, asks: &[Ask<'_>]) -> Option<Refused> {
         if !self.is_owner() {
@@ -116,12 +117,16 @@ impl Keeper {
         }
         asks.iter().enumerate().find_map(|(index, ask)| {
             let fence = self.table.get(self.table.key(ask.name))?;
-            let slot = fence.active();
+            let mut slot = fence.active();
             let highest = match slot.as_deref() {
                 Some(active) => active.core.highest(),
                 None => fence.door.mark(),
             }?;
-            ask.refusal(index, highest)
+            let refused = ask.refusal(index, highest)?;
+            if let Refused::Stale { .. } = refused {
+                active::open(&mut slot, &fence).refused += 1;
+            }
+            Some(refused)
         })
     }
 

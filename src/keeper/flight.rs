@@ -414,13 +414,9 @@ impl Drop for Watch<'_> {
 /// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
 fn why_cut(fence: &Fence<'_>, claim: Claim, at: usize) -> Cut {
     let mut slot = fence.active();
-    let highest = match slot.as_deref_mut() {
-        Some(active) => {
-            active.refused += 1;
-            active.core.highest()
-        }
-        None => fence.door.mark(),
-    };
+    let active = active::open(&mut slot, fence);
+    active.refused += 1;
+    let highest = active.core.highest();
     match (claim, highest) {
         (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
         (Claim::Token(_), _) => Cut::Reset,
