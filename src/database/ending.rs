@@ -140,7 +140,12 @@ async fn give_up<D: Dialect>(
         // Each statement of a pipeline gets the whole time. The server has only so many of them.
         loop {
             tokio::select! {
-                _ = timeout(gate.settings.response_timeout, repeating()) => return,
+                _ = timeout(gate.settings.response_timeout, repeating()) => {
+                    // A statement that was never cancelled could run on for longer than the doubt lasts.
+                    if !dialect.is_cancel_deferred() {
+                        return;
+                    }
+                }
                 () = progress.statement_failed.notified() => {}
             }
         }

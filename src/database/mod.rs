@@ -65,6 +65,11 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     /// Asks the server to stop the session's present statement. Safety doesn't depend on its success.
     /// `is_lost` says that the session's connection broke, so the server may be another one by now.
     fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
+
+    /// Whether [`Dialect::cancel`] has had no way yet to ask the server.
+    fn is_cancel_deferred(&self) -> bool {
+        false
+    }
 }
 
 /// The gate for the databases of a dialect.

@@ -1,6 +1,8 @@
 //! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
 //! connection before the statement has ended, so the gate would not learn when it has.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use parking_lot::Mutex;
@@ -18,16 +20,28 @@ static OVERTAKEN: Mutex<Vec<(Url, u64)>> = Mutex::new(Vec::new());
 
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
-pub struct ServerSession((Url, u64));
+pub struct ServerSession {
+    key: (Url, u64),
+    /// How often the session was put into [`OVERTAKEN`].
+    listings: AtomicU64,
+}
 
 impl ServerSession {
     pub fn new(server: Url, id: u64) -> ServerSession {
-        ServerSession((server, id))
+        ServerSession {
+            key: (server, id),
+            listings: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether the statement is left to a new holder, and none has come yet.
+    pub fn awaits_new_holder(&self) -> bool {
+        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().contains(&self.key)
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
     pub async fn kill(&self, killer: Option<&Killer>) {
-        let (server, id) = &self.0;
+        let (server, id) = &self.key;
         if let Some(killer) = killer {
             let Err(error) = killer.kill(server, *id).await else {
                 return;
@@ -35,15 +49,16 @@ impl ServerSession {
             paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
         }
         let mut overtaken = OVERTAKEN.lock();
-        if !overtaken.contains(&self.0) {
-            overtaken.push(self.0.clone());
+        if !overtaken.contains(&self.key) {
+            overtaken.push(self.key.clone());
+            self.listings.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for ServerSession {
     fn drop(&mut self) {
-        OVERTAKEN.lock().retain(|session| *session != self.0);
+        OVERTAKEN.lock().retain(|session| *session != self.key);
     }
 }
 

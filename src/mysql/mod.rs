@@ -112,6 +112,10 @@ impl Dialect for Mysql {
             self.at_server.kill(gate.settings.options.as_ref()).await;
         }
     }
+
+    fn is_cancel_deferred(&self) -> bool {
+        self.at_server.awaits_new_holder()
+    }
 }
 
 impl Mysql {

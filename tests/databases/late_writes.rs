@@ -7,7 +7,7 @@ use crate::database::{BLOCKED, Database, fails, insert, raise};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::dice::Dice;
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until, waiting};
+use crate::harness::gate::{Gate, PATIENCE, Setup, ask, fences, wait_until, waiting};
 use crate::harness::relay::Way;
 
 for_both!(
@@ -44,6 +44,7 @@ fn paused_transaction_rolls_back_and_frees_its_locks(db: &Database) {
     assert!(old.is_closed());
     db.refuses(db.login(gate.port).token(33).try_open(), "stale-token");
     assert_eq!(db.final_writes(), [34]);
+    assert_eq!(fences(&gate)[0]["refused"], 2);
 }
 
 fn new_holder_waits_for_a_commit_on_its_way(db: &Database) {
@@ -110,6 +111,23 @@ fn running_statement_is_stopped(db: &Database) {
     let mut new = db.holder(&gate, 34);
     drop(lock);
     db.refuses(old.answer(), "stale-token");
+    assert_eq!(new.run("SELECT n FROM latch FOR UPDATE"), ["0"]);
+}
+
+#[test]
+fn mysql_statement_is_stopped_by_a_holder_that_comes_long_after_the_raise() {
+    let db = Database::mysql();
+    let gate = db
+        .setup("")
+        .settle_after("100ms")
+        .upstream("response_timeout: 2s")
+        .start(db.port);
+    let mut old = db.holder(&gate, 33);
+    let lock = db.block(&mut old);
+    // This raise has no login that could stop the statement. It waits for longer than both timeouts.
+    assert_eq!(gate.try_raise("db", 34, "2500ms").status, 503);
+    let mut new = db.holder(&gate, 34);
+    drop(lock);
     assert_eq!(new.run("SELECT n FROM latch FOR UPDATE"), ["0"]);
 }
 
