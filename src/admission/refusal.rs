@@ -60,7 +60,7 @@ impl Refusal {
             }
             Refused::Unknown { index } => {
                 let detail = format!(
-                    "nobody holds {} with this token",
+                    "this token does not hold {}; check that the job still holds a lock with this name",
                     keeper.describe_lock(asks[index].name)
                 );
                 Refusal::new(Reason::UnknownToken, detail).about(asks, index)

@@ -5,7 +5,7 @@ const MAY_HAVE_HAPPENED = "The write may have taken effect. Read the data before
 const ADVICE = {
   "stale-token": [
     "A newer holder has taken over",
-    "Most likely the job lost its lock, for example during a pause. What it wrote before that is still in the store. Check whether the new holder has done the work.",
+    "Most likely the job lost its lock, for example during a pause. Its earlier writes stay in the store, except those of an open transaction. Check whether the new holder has done the work.",
     "Start the job again if work is left, so that it takes the lock and gets a new token. Leave the mark (the highest token seen) as it is.",
     "If the job still holds its lock, check that it sends the lock's number, and that both clients use the same lock.",
     "Lower the mark only if the lock service never gave out the highest token, or has started its numbers again.",
@@ -21,8 +21,9 @@ const ADVICE = {
     "If the token is right, open the resource and raise its mark.",
   ],
   "unknown-token": [
-    "The lock's holder has another token",
+    "This token doesn't hold the lock",
     "Check that the client holds the lock and doesn't only wait for it, and that it sends the lock's number.",
+    "Check that the client takes the lock with this name, in the same lock service.",
   ],
   "unmatched-write": ["No rule matches this write", "Correct the client's request, or add a rule for it and reload the configuration."],
   "not-allowed": ["This request is not allowed", "Check the rule's “action” and “allow”, and the client's address and credentials."],
@@ -43,7 +44,15 @@ const ADVICE = {
   "upstream-timeout": ["The upstream didn't answer in time", MAY_HAVE_HAPPENED],
 };
 
-export function advice(reason) {
-  const [title, ...steps] = ADVICE[reason] ?? [reason, "Look for this reason in the log."];
+const LOCK_ENDED = [
+  "The job's lock had ended",
+  "The lock was released or has expired, for example during a pause. There may be no new holder yet.",
+  "Start the job again if work is left, so that it takes the lock and gets a new token.",
+  "Don't lower the mark, even if the lock service never gave out this number. It refuses no later holder.",
+];
+
+export function advice(reason, raisedBy) {
+  const known = reason === "stale-token" && raisedBy === "watch" ? LOCK_ENDED : ADVICE[reason];
+  const [title, ...steps] = known ?? [reason, "Look for this reason in the log."];
   return { title, steps };
 }

@@ -11,7 +11,7 @@ const EXAMPLES = { http: "PUT /docs/report", redis: "SET orders:1 x", postgres: 
 
 /** `listener` is undefined if a reload has removed it. */
 export function explainRefusal(refusal, listener) {
-  const { title, steps } = advice(refusal.reason);
+  const { title, steps } = advice(refusal.reason, refusal.raised_by);
   const isObserved = refusal.mode === "observe";
   openDialog(title,
     notice(isObserved ? "warn" : "bad", story(refusal),
@@ -38,8 +38,9 @@ export function tryRequest(listener) {
 
 function story({ reason, detail, client, token, highest, raised_by, raised_at }) {
   if (reason !== "stale-token") return detail ? `The gate said: ${detail}.` : `${advice(reason).title}.`;
+  const raiser = raised_by === "watch" ? "its lock had ended, so the gate" : actor(raised_by);
   const overtaken = raised_by
-    ? [actor(raised_by), " had raised the mark to ", code(highest), " at ", time(raised_at), ` (${ago(raised_at)}).`]
+    ? [raiser, " had raised the mark to ", code(highest), " at ", time(raised_at), ` (${ago(raised_at)}).`]
     : ["the gate had already seen ", code(highest), ". This instance doesn't remember which client sent it."];
   return [code(client), " sent token ", code(token), ", but ", overtaken];
 }

@@ -97,6 +97,13 @@ impl Timeline {
 
 fn holder(change: &Event) -> String {
     let [token, by] = [&change.token, &change.by].map(|text| text.as_deref().unwrap_or("unknown"));
+    if by == "watch" {
+        let before = change.before.as_deref().unwrap_or("unknown");
+        return format!(
+            "no known holder: the lock of token {before} had ended, so the gate raised the mark to {token} at {}",
+            shown(change.time)
+        );
+    }
     let verb = if change.kind == Kind::Reset {
         "reset"
     } else {
