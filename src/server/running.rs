@@ -251,6 +251,8 @@ impl Running {
         self.effective.store(Arc::new(Effective::of(&config)));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         self.config = config;
+        // A core answers after it has taken its new gates. A core that hangs must not hang this task too.
+        let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,
