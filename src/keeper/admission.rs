@@ -1,10 +1,13 @@
 //! How a request gets a [`Flight`]: at once if its tokens are open, else after a wait at its fences.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Sleep, sleep};
 
 use super::active::{self, SleeperId, Sleeps};
 use super::ask::{Ask, Refused};
@@ -157,6 +160,7 @@ impl Keeper {
             waits,
             wait_limit,
             permit: None,
+            pause: None,
             confirmation: Confirmation::new(self.issuers().filter(|_| by != Actor::Operator), asks),
             raised: false,
             write,
@@ -176,6 +180,8 @@ pub struct Admission<'k, 'a> {
     wait_limit: &'a WaitLimit,
     /// This request's place in `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
+    /// See [`pause_after`].
+    pause: Option<Pin<Box<Sleep>>>,
     confirmation: Confirmation,
     raised: bool,
     write: bool,
@@ -193,10 +199,13 @@ struct Wait<'k> {
 impl<'k> Admission<'k, '_> {
     /// Arrives at the fences, for the first time or again.
     ///
-    /// Pending means that the waker is registered with each of them.
+    /// Pending means that the waker is registered with each of them, or with a pause.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Admitted<'k>, Refused>> {
         if self.is_lapsed(cx) {
             return Poll::Ready(Err(Refused::NotOwner));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
         }
         self.permit = self
             .permit
@@ -224,6 +233,7 @@ impl<'k> Admission<'k, '_> {
         Poll::Ready(Err(match arrival {
             Arrival::Waits { raised } => {
                 self.raised |= raised;
+                self.pause = pause_after(self.waits.len());
                 return Poll::Pending;
             }
             Arrival::Admitted => return Poll::Ready(Ok(self.admitted())),
@@ -364,4 +374,13 @@ impl Drop for Admission<'_, '_> {
     fn drop(&mut self) {
         self.leave();
     }
+}
+
+/// The least time until a request with many fences arrives again. Each fence wakes the request, and each
+/// arrival locks all fences. Without a pause, that would keep the core and the ledger's thread busy for
+/// seconds (`.ci/bad-days 60 many_fences`).
+fn pause_after(fences: usize) -> Option<Pin<Box<Sleep>>> {
+    const FEW: usize = 64;
+    const MICROS_PER_FENCE: u64 = 3;
+    (fences > FEW).then(|| Box::pin(sleep(Duration::from_micros(MICROS_PER_FENCE * fences as u64))))
 }
