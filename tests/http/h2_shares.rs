@@ -3,10 +3,11 @@
 use std::io::Write;
 
 use crate::harness::gate::frames::{
-    ACK, END_STREAM, Frame, Frames, HEADERS, Outcome, SETTINGS, WINDOW_UPDATE, frame, head,
+    ACK, DATA, END_HEADERS, END_STREAM, Frame, Frames, HEADERS, Outcome, SETTINGS, WINDOW_UPDATE, block,
+    frame, head,
 };
 use crate::harness::gate::h2::Client;
-use crate::harness::gate::{OK, RawBackend, Setup, ask, read_request, start_with};
+use crate::harness::gate::{OK, RawBackend, Setup, ask, put, read_request, start_with};
 
 /// Reads up to the wanted frame, and acknowledges the settings that come before it.
 fn read_until(frames: &mut Frames, mut is_wanted: impl FnMut(&Frame) -> bool) {
@@ -77,4 +78,27 @@ fn only_the_first_of_many_interim_answers_are_passed_on() {
         },
     );
     assert!((2..200).contains(&heads), "{heads}");
+}
+
+#[test]
+fn a_client_that_ignores_the_small_windows_gets_no_more_room() {
+    let (stub, gate) = start_with(Setup::default());
+    let _older = put("/a/k", 0).field("x-stub-hold", "never").spawn(gate.port);
+    stub.wait_for_head(0);
+    let mut frames = Frames::open(gate.port);
+    // Each upload waits for the older write. A refused request behind it shows that the gate has read it.
+    let taken = (1..400).step_by(4).take_while(|stream| {
+        let upload = frame(HEADERS, END_HEADERS, *stream, &block(&head("PUT", "/a/k")));
+        let refused = frame(
+            HEADERS,
+            END_HEADERS | END_STREAM,
+            stream + 2,
+            &block(&head("PUT", "/")),
+        );
+        let _closed_by_now =
+            frames.try_send([upload, frame(DATA, 0, *stream, &[0; 16_000]).repeat(3), refused].concat());
+        std::iter::from_fn(|| frames.read().unwrap()).any(|next| next.stream == stream + 2)
+    });
+    let taken = taken.count();
+    assert!((5..50).contains(&taken), "{taken}");
 }

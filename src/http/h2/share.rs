@@ -51,6 +51,12 @@ impl Share {
         }
     }
 
+    /// Whether a piece of an upload is larger than a stream's window should be. Its client has not heard of the
+    /// small windows yet, or ignores them. Only the connection's window limits such a client.
+    pub fn is_exceeded_by(&self, len: usize) -> bool {
+        len > WINDOW_OF_MANY as usize && self.running.load(Ordering::Relaxed) > FEW as usize
+    }
+
     /// Takes room for a head of `len` bytes, until the result is dropped. `None` if other large heads have it.
     pub fn reserve_head(&self, len: usize) -> Option<HeadRoom<'_>> {
         let excess = len.saturating_sub(BUFFER_OF_MANY);

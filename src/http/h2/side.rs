@@ -42,6 +42,8 @@ pub struct Http2Side<'s> {
     pub is_gone: bool,
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
     inbox: Buf,
+    /// Bytes in the outbox for which the window has not opened again.
+    withheld: usize,
     /// How many bytes of a body with a length are still to come.
     left: u64,
     /// The stream's id, once [`Share::note_upload`] has got it.
@@ -101,6 +103,7 @@ impl<'s> Http2Side<'s> {
             body,
             is_gone: false,
             inbox: Buf::default(),
+            withheld: 0,
             left: match framing {
                 Framing::Length(length) => length,
                 _ => 0,
@@ -214,8 +217,18 @@ impl<'s> Http2Side<'s> {
         }
         self.inbox.release();
         self.share.received.fetch_add(len as u64, Ordering::Relaxed);
+        self.withheld += len;
+        if !self.share.is_exceeded_by(len) {
+            self.open_window();
+        }
+    }
+
+    fn open_window(&mut self) {
         // It fails only for more bytes than have come.
-        let _released = self.body.flow_control().release_capacity(len);
+        let _released = self
+            .body
+            .flow_control()
+            .release_capacity(std::mem::take(&mut self.withheld));
     }
 
     fn send_head(&mut self, response: Response<()>, is_over: bool) {
@@ -261,6 +274,11 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer> {
+        // The outbox has room again, so the piece that was too large has left it.
+        if self.withheld > 0 {
+            outbox.release();
+            self.open_window();
+        }
         let _more_may_come = self.poll_body(&mut Context::from_waker(Waker::noop()));
         if !self.has_more() {
             return Ok(Pulled::Blocked);
