@@ -44,7 +44,11 @@ const HTTP_1_ONLY: &[(&str, &str)] = &[
     ),
     (
         "an_upload_in_many_chunks_outlives_a_backend_that_pauses",
-        "its backend accepts only one connection, and the translator needs too much CPU time",
+        "the translator needs too much CPU time",
+    ),
+    (
+        "an_urgent_byte_does_not_end_a_large_body",
+        "its client speaks HTTP/1.0 and waits for the end of the connection",
     ),
 ];
 
