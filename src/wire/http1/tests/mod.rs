@@ -2,6 +2,7 @@
 
 mod bodies;
 mod noise;
+mod request_tables;
 mod requests;
 mod responses;
 
