@@ -14,12 +14,13 @@ use crate::harness::gate::{
 };
 use rustls::{ClientConfig, ServerConnection, StreamOwned};
 
+fn tls_store(config: std::sync::Arc<rustls::ServerConfig>) -> Stub {
+    Stub::start_on(ListenOn::Tls(Ipv4Addr::LOCALHOST.into(), config))
+}
+
 /// A gate with TLS on both sides. One authority has issued all certificates.
 fn both_sides(pki: &Pki) -> (Stub, Gate) {
-    let stub = Stub::start_on(ListenOn::Tls(
-        Ipv4Addr::LOCALHOST.into(),
-        pki.server("server", false),
-    ));
+    let stub = tls_store(pki.server("server", false));
     let gate = Setup::default()
         .url("https://localhost:{port}")
         .upstream(&pki.upstream())
@@ -242,10 +243,7 @@ fn a_backend_by_tls_is_verified_by_its_authority_its_name_and_its_date() {
         params.not_after = rcgen::date_time_ymd(2020, 1, 1);
     });
     let try_it = |shown: &str, upstream: String| {
-        let stub = Stub::start_on(ListenOn::Tls(
-            Ipv4Addr::LOCALHOST.into(),
-            pki.server(shown, false),
-        ));
+        let stub = tls_store(pki.server(shown, false));
         let gate = Setup::default()
             .url("https://localhost:{port}")
             .upstream(&upstream)
@@ -308,10 +306,7 @@ fn a_backend_that_wants_a_certificate_is_shown_the_configured_one() {
     let pki = Pki::new();
     pki.issue("gate", &["gate.test"]);
     let with = |upstream: String| {
-        let stub = Stub::start_on(ListenOn::Tls(
-            Ipv4Addr::LOCALHOST.into(),
-            pki.server("server", true),
-        ));
+        let stub = tls_store(pki.server("server", true));
         let gate = Setup::default()
             .settle_after("1s")
             .url("https://127.0.0.1:{port}")
@@ -611,10 +606,7 @@ fn authorities_that_change_hold_for_new_connections_on_both_sides() {
     let (pki, next) = (Pki::new(), Pki::new());
     pki.issue("one", &[]);
     next.issue("two", &[]);
-    let stub = Stub::start_on(ListenOn::Tls(
-        Ipv4Addr::LOCALHOST.into(),
-        next.server("server", false),
-    ));
+    let stub = tls_store(next.server("server", false));
     std::fs::copy(pki.path("ca.pem"), pki.path("authorities.pem")).unwrap();
     let (name, ca) = (pki.show("server"), pki.show("authorities.pem"));
     let gate = Setup::default()
@@ -837,10 +829,7 @@ fn a_client_that_breaks_off_without_tls_own_end_has_not_sent_its_request() {
 #[test]
 fn an_upload_in_chunks_does_not_pile_up_in_front_of_a_store_with_tls() {
     let pki = Pki::new();
-    let stub = Stub::start_on(ListenOn::Tls(
-        Ipv4Addr::LOCALHOST.into(),
-        pki.server("server", false),
-    ));
+    let stub = tls_store(pki.server("server", false));
     let gate = Setup::default()
         .url("https://localhost:{port}")
         .upstream(&pki.upstream())
