@@ -23,8 +23,8 @@ const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
 /// How many bytes of an answer may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
 pub const BUFFER_OF_MANY: usize = 8 * 1024;
-/// By how many bytes the heads of all running streams together may exceed [`BUFFER_OF_MANY`] each. Compressed
-/// heads cost the client almost nothing, and no window limits them.
+/// Each head may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share this many more.
+/// Compressed heads cost the client almost nothing, and no window limits them.
 const HEAD_EXCESS_MAX: usize = 512 * 1024;
 /// A connection counts as one with few streams again after this time.
 const CALM: Duration = Duration::from_secs(1);
@@ -45,19 +45,24 @@ pub struct Share {
 impl Share {
     /// How much of one body may wait in the gate.
     pub fn buffer_max(&self) -> usize {
-        match self.running.load(Ordering::Relaxed) > FEW as usize {
+        match self.has_many_streams() {
             true => BUFFER_OF_MANY,
             false => BUFFER_OF_FEW,
         }
     }
 
+    fn has_many_streams(&self) -> bool {
+        self.running.load(Ordering::Relaxed) > FEW as usize
+    }
+
     /// Whether a piece of an upload is larger than a stream's window should be. Its client has not heard of the
     /// small windows yet, or ignores them. Only the connection's window limits such a client.
     pub fn is_exceeded_by(&self, len: usize) -> bool {
-        len > WINDOW_OF_MANY as usize && self.running.load(Ordering::Relaxed) > FEW as usize
+        len > WINDOW_OF_MANY as usize && self.has_many_streams()
     }
 
-    /// Takes room for a head of `len` bytes, until the result is dropped. `None` if other large heads have it.
+    /// Takes room for a head of `len` bytes, until the result is dropped. `None` if no room is left.
+    /// A single large head always gets room, because `max_header_bytes` may allow more than the limit.
     pub fn reserve_head(&self, len: usize) -> Option<HeadRoom<'_>> {
         let excess = len.saturating_sub(BUFFER_OF_MANY);
         let others = self.head_excess.fetch_add(excess, Ordering::Relaxed);
