@@ -66,7 +66,7 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     /// `is_lost` says that the session's connection broke, so the server may be another one by now.
     fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
 
-    /// Whether [`Dialect::cancel`] has had no way yet to ask the server.
+    /// Whether [`Dialect::cancel`] still waits for a connection on which it can ask the server.
     fn is_cancel_deferred(&self) -> bool {
         false
     }

@@ -63,7 +63,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
         let _has_closed = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
         loop {
-            // The same for the next reload.
+            // This poll lets the next reload wake the session.
             let latest = self.holder.latest_gate();
             let mut replacing = pin!(latest.replacing());
             let _is_replaced = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;

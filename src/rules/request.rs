@@ -182,7 +182,7 @@ impl Scratch {
         });
     }
 
-    /// Adds a claim whose token is known.
+    /// Adds a claim for a name that is not in the scratch yet.
     pub(super) fn add(
         &mut self,
         name: &str,

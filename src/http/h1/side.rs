@@ -19,7 +19,7 @@ use crate::wire::http1::{
 
 /// How many bytes of an answer wait in the gate for a slow client.
 const REPLY_MAX: usize = 64 * 1024;
-/// How many bytes of an upload in chunks are read at once. Chunks need two buffers, so these are smaller.
+/// The size of the buffers of a chunked upload. It needs two buffers, so each is smaller than [`BUF_MAX`].
 const CHUNKS_MAX: usize = 32 * 1024;
 
 /// A client connection that speaks HTTP/1.1.

@@ -350,7 +350,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn hint(&mut self, head: &ResponseHead<'_, '_>) {
-        // The h2 crate doesn't tell whether the client reads them, so only the first ones are passed on.
+        // The h2 crate doesn't tell whether the client reads interim answers. Without a limit they would pile up.
         let fields = head
             .kept_fields()
             .map(|(name, value)| name.len() + value.len() + HINT_OVERHEAD);

@@ -366,7 +366,7 @@ const BATCH_MAX: usize = 4096;
 /// If no job comes for so long after a commit, its witness is synced, so that the next raise doesn't have to
 /// wait for that.
 const QUIET: Duration = Duration::from_millis(20);
-/// The time between two tries, while [`Writer::needs_commit`].
+/// The time between two tries of the thread's own commit: see [`Writer::needs_commit`].
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
