@@ -1,11 +1,30 @@
 //! Which clients may present tokens under a rule: by address, by verified certificate, or by both. Clients
 //! without a token are checked only if the gate has credentials for the backend.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 
-use super::condition::fits;
-use super::request::{Scratch, Sender, Unfit};
+use super::glob::fits;
+use super::scratch::{Scratch, Unfit};
 use crate::base::{ClientCert, Reason};
+
+/// The client that sends a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender<'a> {
+    /// The peer's address.
+    pub ip: IpAddr,
+    /// Its certificate, if the listener has verified one.
+    pub cert: Option<&'a ClientCert>,
+}
+
+impl Sender<'_> {
+    /// A client without a certificate.
+    #[must_use]
+    pub fn at(ip: IpAddr) -> Sender<'static> {
+        Sender { ip, cert: None }
+    }
+}
 
 /// Which clients may present tokens. A client must fit both fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,7 +77,7 @@ impl Allow {
 
     /// Whether the address is in one of the networks.
     #[must_use]
-    pub fn fits_address(&self, ip: std::net::IpAddr) -> bool {
+    pub fn fits_address(&self, ip: IpAddr) -> bool {
         // A socket of both families shows an IPv4 address as an IPv6 one.
         let ip = ip.to_canonical();
         self.cidr.is_empty() || self.cidr.iter().any(|net| net.contains(&ip))

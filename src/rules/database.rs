@@ -2,12 +2,12 @@
 
 use std::ops::Deref;
 
-use super::claims::{MISSING, merge, parse};
-use super::condition::fits;
 use super::fold::{fold, folded};
-use super::request::{Scratch, Unfit};
-use super::source::only;
-use super::template::{Piece, split};
+use super::glob::fits;
+use super::http::claims::{MISSING, merge, parse};
+use super::pieces::{Piece, split};
+use super::scratch::{Scratch, Unfit};
+use super::sent::only;
 use super::{
     Action, AnyRule, Fenced, Former, Missing, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape,
     ShapePart, TokenPattern, allow, former,

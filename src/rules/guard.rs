@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::template::{Piece, split};
+use super::pieces::{Piece, split};
 use super::{Shape, ShapePart};
 
 /// Gives the name of a resource's lock. Several resources may have the same lock.

@@ -106,7 +106,8 @@ const NAME_CHARS_MAX: usize = 100;
 mod tests {
     use super::{Kinds, Misfits};
     use crate::base::TokenFormat::{Hex, Integer, Pair};
-    use crate::rules::{AnyRule, Mode, RuleSet, tests};
+    use crate::rules::http::tests;
+    use crate::rules::{AnyRule, Mode, RuleSet};
 
     fn kinds_of(set: &RuleSet) -> Kinds {
         Kinds::of(set.rules.iter().flat_map(AnyRule::fences))

@@ -1,80 +1,40 @@
 //! Finds the rule of a request, the resources that the request names, and the tokens that it presents. Pure:
 //! no I/O, no clock, no metrics. It never looks at marks.
-//!
-//! A request is refused here if a backend could read it in another way than fencegate. Otherwise one resource
-//! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
-//! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod allow;
-mod claims;
-mod condition;
 pub mod database;
-mod destination;
 mod fold;
 mod former;
+mod glob;
 mod guard;
-mod host;
-mod judge;
+mod http;
 mod kinds;
-mod path;
-mod pattern;
-mod query;
+mod pieces;
 pub mod redis;
-mod renamed;
-mod request;
+mod scratch;
+mod sent;
 mod shape;
-mod source;
-mod special_fields;
 mod tcp;
-mod template;
-#[cfg(test)]
-mod tests;
-pub mod why;
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use allow::{Allow, CertPattern};
-pub use condition::{Conditions, HostPattern, ValuePattern};
-pub use former::{Former, Renaming, take_over};
-pub use guard::LockNames;
-pub use judge::{Denial, Judgement};
-pub use kinds::{Fenced, Kinds, Misfits};
-pub use pattern::Pattern;
-pub use request::{Claim, Request, Scratch, Sender, Tried, Unfit};
-pub use shape::{Shape, ShapePart};
-pub use source::{Carrier, Sent, TokenPattern, TokenSource};
-pub use tcp::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
-pub use template::{Template, is_field_name};
-
+pub use self::allow::{Allow, CertPattern, Sender};
+pub use self::former::{Former, Renaming, take_over};
+pub use self::guard::LockNames;
+pub use self::http::{
+    Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule, RuleSet,
+    SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
+};
+pub use self::kinds::{Fenced, Kinds, Misfits};
+pub use self::scratch::{Claim, Scratch, Unfit};
+pub use self::sent::{Sent, TokenPattern};
+pub use self::shape::{Shape, ShapePart};
+pub use self::tcp::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
 use crate::base::TokenFormat;
-
-/// The rules of one HTTP listener.
-#[derive(Debug)]
-pub struct RuleSet {
-    /// The rules, in order. The first rule that matches a request takes it.
-    pub rules: Box<[Rule]>,
-    /// The methods that only read. Every other method is a write.
-    pub safe_methods: Box<[Box<str>]>,
-    /// Which paths are accepted.
-    pub paths: Paths,
-    /// What happens to requests that no rule takes.
-    pub unmatched: Unmatched,
-    /// The rules of earlier configurations that gave requests other names.
-    pub former: Former<RuleSet>,
-}
-
-/// Which paths are accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Paths {
-    /// Only paths that every backend reads in the same way.
-    Strict,
-    /// Also paths with empty segments or encoded slashes, if no rule looks at these.
-    Lenient,
-}
 
 /// What happens to requests that no rule takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,36 +52,6 @@ pub enum Policy {
     Pass,
     /// It is refused.
     Deny,
-}
-
-/// One rule of an HTTP listener.
-#[derive(Debug)]
-pub struct Rule {
-    /// What the rules of all protocols have.
-    pub terms: RuleTerms,
-    /// The paths that the rule takes.
-    pub path: Pattern,
-    /// The methods of the writes that the rule takes; `None` for all writes.
-    pub methods: Option<Box<[Box<str>]>>,
-    /// Further conditions that a request must meet.
-    pub conditions: Conditions,
-    /// The fences: at least one, unless the rule denies.
-    pub fences: Box<[FenceRule]>,
-}
-
-/// One fence of a rule: a resource, and where its token comes from.
-#[derive(Clone, Debug)]
-pub struct FenceRule {
-    /// How the resource is named.
-    pub resource: Template,
-    /// The header field whose path names the resource; `None` for the request's own path.
-    pub path_from: Option<Box<str>>,
-    /// Where the token comes from.
-    pub token: TokenSource,
-    /// How the tokens are written.
-    pub format: TokenFormat,
-    /// The largest step by which a token may raise the mark; `None` for no limit.
-    pub max_step: Option<u64>,
 }
 
 /// What the rules of all protocols have.
@@ -257,94 +187,6 @@ pub enum Reads {
     Raise,
     /// They pass like reads without a token.
     Ignore,
-}
-
-/// The safe methods of a listener that sets none.
-pub const SAFE_METHODS: [&str; 6] = ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPORT", "SEARCH"];
-
-impl RuleSet {
-    /// Whether this method only reads. Methods are case-sensitive, so `get` is a write.
-    #[must_use]
-    pub fn is_safe(&self, method: &str) -> bool {
-        self.safe_methods.iter().any(|safe| **safe == *method)
-    }
-
-    /// Whether some rule reads a header field of this name: for its token, its conditions or a resource's
-    /// name.
-    #[must_use]
-    pub fn reads_header(&self, name: &str) -> bool {
-        let reads = |rule: &Rule| rule.reads_header(name) || rule.conditions.reads_header(name);
-        self.rules.iter().any(reads)
-    }
-}
-
-impl Rules for RuleSet {
-    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
-        self.rules.iter().map(|rule| &rule.terms)
-    }
-
-    fn former(&self) -> &Former<RuleSet> {
-        &self.former
-    }
-
-    fn renaming(&self, before: &Self) -> Renaming {
-        former::renaming(&self.rules, &before.rules)
-    }
-}
-
-impl Deref for Rule {
-    type Target = RuleTerms;
-
-    fn deref(&self) -> &RuleTerms {
-        &self.terms
-    }
-}
-
-impl AnyRule for Rule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
-        let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
-    }
-
-    fn covers(&self, later: &Rule) -> bool {
-        include(self.methods.as_deref(), later.methods.as_deref())
-            && self.conditions.cover(&later.conditions)
-            && (self.takes_reads() || !later.takes_reads())
-            && (self.fold_case || !later.fold_case)
-            && self.path.covers(&later.path)
-    }
-
-    fn may_meet(&self, other: &Rule) -> bool {
-        self.path.meets(&other.path)
-    }
-
-    fn naming(&self) -> impl PartialEq {
-        let fences = self.fences.iter();
-        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
-        (self.path.as_str(), self.fold_case, names.collect::<Vec<_>>())
-    }
-}
-
-impl Rule {
-    /// Whether the rule takes reads. If it would compare none, a later rule can take them: so if it denies,
-    /// or if all of its fences are for second paths, which reads don't have.
-    fn takes_reads(&self) -> bool {
-        self.fences.iter().any(|fence| fence.path_from.is_none())
-    }
-
-    /// Whether the rule reads a header field of this name after it has matched.
-    fn reads_header(&self, name: &str) -> bool {
-        self.fences.iter().any(|fence| {
-            let path_from = fence.path_from.as_deref();
-            fence.token.reads_header(name)
-                || fence.resource.uses_header(name)
-                || path_from.is_some_and(|from| from.eq_ignore_ascii_case(name))
-        })
-    }
-
-    fn has_second_path(&self) -> bool {
-        self.fences.iter().any(|fence| fence.path_from.is_some())
-    }
 }
 
 /// Whether these methods or commands include all `others`. `None` means all that there are.

@@ -7,8 +7,8 @@
 use std::ops::Deref;
 use std::{iter, slice};
 
-use super::claims::{MISSING, merge, parse};
-use super::request::{Scratch, Unfit};
+use super::http::claims::{MISSING, merge, parse};
+use super::scratch::{Scratch, Unfit};
 use super::{
     AnyRule, Fenced, Former, Missing, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, allow, former,
 };

@@ -7,7 +7,7 @@ use super::notes::{Claimed, Notes, RESOURCES_MAX, StoredClaim, TOO_MANY_RESOURCE
 use super::{RedisFence, RedisRule, RedisRules};
 use crate::base::{Reason, TokenFormat};
 use crate::rules::allow::{EXCLUDED, NOT_ALLOWED};
-use crate::rules::claims::{MISSING, TWO_TOKENS, malformed};
+use crate::rules::http::claims::{MISSING, TWO_TOKENS, malformed};
 use crate::rules::{Action, Missing, Mode, Policy, Reads, Sender};
 
 /// The parts of a command that rules read, beside its keys.

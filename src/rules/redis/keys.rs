@@ -5,7 +5,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::rules::fold::fold;
-use crate::rules::template::{Piece, TEXT_BYTES_MAX, list_captures, split};
+use crate::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, split};
 use crate::rules::{Shape, ShapePart};
 
 /// A pattern of keys.

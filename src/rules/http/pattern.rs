@@ -1,9 +1,9 @@
 //! Path patterns such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` takes one segment, and
 //! `{*rest}` at the end takes one or more. `path.rs` decodes the paths and refuses ambiguous ones.
 
-use super::fold::folds_to_same;
 use super::path::{Segments, Tail};
 use super::request::Tried;
+use crate::rules::fold::folds_to_same;
 
 /// A path pattern as the configuration writes it.
 #[derive(Clone, Debug)]

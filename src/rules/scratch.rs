@@ -1,97 +1,11 @@
-//! What rules read of a request, and what they find: its claims, and whether a rule takes it.
+//! The claims of a request, and the buffers that hold them.
 
-use std::net::IpAddr;
 use std::ops::Range;
 
-use httparse::Header;
 use smallvec::SmallVec;
 
-use super::path::Segments;
-use crate::base::{ClientCert, Reason, Token, TokenFormat};
-
-/// The client that sends a request.
-#[derive(Clone, Copy, Debug)]
-pub struct Sender<'a> {
-    /// The peer's address.
-    pub ip: IpAddr,
-    /// Its certificate, if the listener has verified one.
-    pub cert: Option<&'a ClientCert>,
-}
-
-impl Sender<'_> {
-    /// A client without a certificate.
-    #[must_use]
-    pub fn at(ip: IpAddr) -> Sender<'static> {
-        Sender { ip, cert: None }
-    }
-}
-
-/// The parts of a request that rules read.
-#[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
-    /// The method, as the client sent it.
-    pub method: &'a str,
-    /// The target in origin form, `path[?query]`, undecoded.
-    pub target: &'a str,
-    /// The Host field's value.
-    pub host: &'a str,
-    /// All header fields, in order.
-    pub fields: &'a [Header<'a>],
-    /// The client.
-    pub from: Sender<'a>,
-}
-
-/// A request, and the path for which it is compared with the rules: its own, or its second path (see
-/// `destination.rs`).
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Asked<'a> {
-    pub(super) request: Request<'a>,
-    pub(super) write: bool,
-    /// The query that follows this path.
-    pub(super) query: Option<&'a str>,
-}
-
-/// How a rule and a request fit together.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Tried {
-    /// The rule takes the request.
-    Matches,
-    /// The rule is for other paths.
-    OtherPath,
-    /// The path fits, but the rule is for other methods.
-    OtherMethod,
-    /// The method differs only in letter case from a method of the rule.
-    MethodCase,
-    /// The path fits only for a backend that cuts `;…` off a segment.
-    Parameters,
-    /// The path fits or not, depending on how the backend reads an empty segment or an encoded slash.
-    Shifted,
-    /// Path and method fit, but the rule is for other hosts.
-    OtherHost,
-    /// Path and method fit, but the rule's header field with this index is missing or has another value.
-    OtherHeader(usize),
-    /// Path and method fit, but the rule's query field with this index is missing or has another value.
-    OtherQuery(usize),
-    /// Path and method fit, but backends could read the host or a field in different ways.
-    Unclear(&'static str),
-}
-
-impl Tried {
-    /// Whether no backend could take the request for one of the rule's, so that later rules may take it.
-    #[must_use]
-    pub fn is_ruled_out(self) -> bool {
-        match self {
-            Tried::OtherPath
-            | Tried::OtherMethod
-            | Tried::OtherHost
-            | Tried::OtherHeader(_)
-            | Tried::OtherQuery(_) => true,
-            Tried::Matches | Tried::MethodCase | Tried::Parameters | Tried::Shifted | Tried::Unclear(_) => {
-                false
-            }
-        }
-    }
-}
+use super::http::Segments;
+use crate::base::{Reason, Token, TokenFormat};
 
 /// Why a request or a session must not reach the backend, whatever the marks are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -230,12 +144,5 @@ impl Scratch {
     pub(super) fn clear(&mut self) {
         self.names.clear();
         self.claims.clear();
-    }
-}
-
-pub(super) fn split_target(target: &str) -> (&str, Option<&str>) {
-    match memchr::memchr(b'?', target.as_bytes()) {
-        Some(at) => (&target[..at], Some(&target[at + 1..])),
-        None => (target, None),
     }
 }

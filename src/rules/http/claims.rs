@@ -1,11 +1,12 @@
 //! The claims of a request: the resource of each fence of its rule, and the token that the request presents
 //! for it. If a header field has a second path, `destination.rs` adds claims for that.
 
+use super::Rule;
 use super::judge::{Denial, deny};
-use super::request::{Asked, Request, Scratch, StoredClaim, Unfit};
-use super::source::Sent;
-use super::{Missing, Reads, Rule, allow};
+use super::request::{Asked, Request};
 use crate::base::{Reason, Token, TokenFormat};
+use crate::rules::scratch::StoredClaim;
+use crate::rules::{Missing, Reads, Scratch, Sent, Unfit, allow};
 
 impl Rule {
     /// Whether this rule compares nothing for this read: it ignores reads, or the read carries no token.
@@ -54,7 +55,7 @@ impl Rule {
 }
 
 /// Makes one claim of those that name the same resource.
-pub(super) fn merge(missing: Missing, scratch: &mut Scratch) -> Result<(), Unfit> {
+pub(in crate::rules) fn merge(missing: Missing, scratch: &mut Scratch) -> Result<(), Unfit> {
     let mut index = 1;
     while index < scratch.claims.len() {
         let (before, from_here) = scratch.claims.split_at(index);
@@ -89,12 +90,12 @@ pub(super) fn merge(missing: Missing, scratch: &mut Scratch) -> Result<(), Unfit
 ///
 /// # Errors
 /// See [`malformed`].
-pub(super) fn parse(format: TokenFormat, text: &[u8]) -> Result<Token, &'static str> {
+pub(in crate::rules) fn parse(format: TokenFormat, text: &[u8]) -> Result<Token, &'static str> {
     format.parse(text).map_err(|_| malformed(format))
 }
 
 /// The error for a text that is not a token of this format.
-pub(super) fn malformed(format: TokenFormat) -> &'static str {
+pub(in crate::rules) fn malformed(format: TokenFormat) -> &'static str {
     match format {
         TokenFormat::Integer => {
             "the token must be one integer from 0 to 18446744073709551615, without leading zeros"
@@ -104,5 +105,5 @@ pub(super) fn malformed(format: TokenFormat) -> &'static str {
     }
 }
 
-pub(super) const MISSING: &str = "the rule needs a token, and there is none";
-pub(super) const TWO_TOKENS: &str = "one resource is named twice, with two different tokens";
+pub(in crate::rules) const MISSING: &str = "the rule needs a token, and there is none";
+pub(in crate::rules) const TWO_TOKENS: &str = "one resource is named twice, with two different tokens";

@@ -10,11 +10,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use httparse::Header;
 
-use super::{
+use crate::base::{Reason, Token, TokenFormat};
+use crate::rules::{
     AnyRule, Conditions, FenceRule, Former, Judgement, Missing, Mode, Paths, Pattern, Policy, Reads, Request,
     Rule, RuleSet, RuleTerms, SAFE_METHODS, Scratch, Sender, Template, TokenSource, Tried, Unmatched,
 };
-use crate::base::{Reason, Token, TokenFormat};
 
 fn fence(resource: &str, header: &str, format: TokenFormat, path: &Pattern) -> FenceRule {
     FenceRule {
@@ -31,7 +31,7 @@ const FROM: Sender<'_> = Sender {
     cert: None,
 };
 
-pub(super) fn rule(path: &str, resource: &str) -> Rule {
+pub(in crate::rules) fn rule(path: &str, resource: &str) -> Rule {
     let path = Pattern::parse(path).unwrap();
     Rule {
         terms: RuleTerms {
@@ -45,7 +45,7 @@ pub(super) fn rule(path: &str, resource: &str) -> Rule {
     }
 }
 
-pub(super) fn set(rules: Vec<Rule>) -> RuleSet {
+pub(in crate::rules) fn set(rules: Vec<Rule>) -> RuleSet {
     RuleSet {
         former: Former::default(),
         rules: rules.into(),

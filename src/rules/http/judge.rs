@@ -6,13 +6,13 @@
 
 use httparse::Header;
 
-use super::allow::EXCLUDED;
 use super::path::{self, Segments, Tail};
-use super::request::{Asked, Request, Scratch, Tried, split_target};
-use super::source::Sent;
+use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
-use super::{Action, Mode, Policy, Rule, RuleSet};
+use super::{Rule, RuleSet};
 use crate::base::Reason;
+use crate::rules::allow::EXCLUDED;
+use crate::rules::{Action, Mode, Policy, Scratch, Sent};
 
 /// The result of [`RuleSet::judge`].
 #[derive(Clone, Debug)]

@@ -3,11 +3,12 @@
 //! A condition excludes a request only if it does not hold for any backend. If it could hold for some
 //! backends, the request is refused. Otherwise a client could bypass a rule by an odd spelling.
 
-use super::fold::folded;
 use super::host::{self, Host};
 use super::query::{self, Field, Likeness, Plus};
 use super::request::{Asked, Tried};
 use crate::base::field::same_variable;
+use crate::rules::fold::folded;
+use crate::rules::glob::fits;
 
 /// The conditions of a rule. All must hold. An empty list holds for every request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -264,49 +265,10 @@ fn fold(text: &str) -> String {
     folded(text).collect()
 }
 
-/// Whether a text fits a pattern in which `*` takes any text, also an empty one.
-pub(super) fn fits(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(mut text) = text.strip_prefix(start).and_then(|text| text.strip_suffix(end)) else {
-        return false;
-    };
-    // The first place where a piece fits leaves the most text for the pieces after it.
-    middle.split('*').all(|piece| match text.find(piece) {
-        Some(at) => {
-            text = &text[at + piece.len()..];
-            true
-        }
-        None => false,
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{HostPattern, Likeness, ValuePattern, fits};
-    use crate::rules::host::Host;
-
-    #[test]
-    fn a_star_takes_any_text() {
-        for (pattern, text, wanted) in [
-            ("a", "a", true),
-            ("a", "ab", false),
-            ("a*", "a", true),
-            ("a*", "abc", true),
-            ("*c", "abc", true),
-            ("a*c", "abc", true),
-            ("a*a", "a", false),
-            ("a*b*c", "axbyc", true),
-            ("a*b*c", "acb", false),
-            ("*b*", "abc", true),
-            ("*b*b*", "abc", false),
-            ("a**c", "ac", true),
-        ] {
-            assert_eq!(fits(pattern, text), wanted, "{pattern} {text}");
-        }
-    }
+    use super::{HostPattern, Likeness, ValuePattern};
+    use crate::rules::http::host::Host;
 
     #[test]
     fn a_value_is_near_the_pattern_if_some_backend_could_take_it() {

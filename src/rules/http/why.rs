@@ -1,9 +1,9 @@
 //! Explains in words why a rule takes a request or not, and what the request has as its token.
 
-use super::{
+use crate::base::TokenFormat;
+use crate::rules::{
     Carrier, Conditions, FenceRule, Request, Rule, RuleSet, Scratch, Sent, TokenSource, Tried, ValuePattern,
 };
-use crate::base::TokenFormat;
 
 /// The first rule for the request's path, and why it doesn't take the request. `None` if no rule is for this
 /// path.

@@ -31,7 +31,7 @@ use super::Paths;
 
 /// The segments of a path. The buffers are used again for each request.
 #[derive(Debug, Default)]
-pub(super) struct Segments {
+pub(in crate::rules) struct Segments {
     /// The bytes of an encoded path, until they are checked.
     decoded: Vec<u8>,
     /// The decoded firm part of the path.

@@ -5,9 +5,10 @@
 
 use super::judge::{Denial, deny};
 use super::path::Segments;
-use super::request::{Asked, Scratch};
-use super::{Rule, RuleSet, allow};
+use super::request::Asked;
+use super::{Rule, RuleSet};
 use crate::base::Reason;
+use crate::rules::{Scratch, allow};
 
 impl RuleSet {
     /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims

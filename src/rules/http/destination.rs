@@ -7,10 +7,11 @@
 use super::host::Host;
 use super::judge::{Denial, deny};
 use super::path;
-use super::request::{Asked, Request, Scratch, split_target};
-use super::{Policy, Rule, RuleSet};
+use super::request::{Asked, Request, split_target};
+use super::{Rule, RuleSet};
 use crate::base::Reason;
 use crate::base::field::same_variable;
+use crate::rules::{Policy, Scratch};
 
 impl RuleSet {
     /// Claims the resources of all second paths that the rule `found` reads, and checks these paths. Also

@@ -1,0 +1,176 @@
+//! Rules for HTTP. A rule takes requests by their path, their method and further conditions.
+//!
+//! A request is refused here if a backend could read it in another way than fencegate. Otherwise one resource
+//! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
+//! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
+
+pub(super) mod claims;
+mod condition;
+mod destination;
+mod host;
+mod judge;
+mod path;
+mod pattern;
+mod query;
+mod renamed;
+mod request;
+mod source;
+mod special_fields;
+mod template;
+#[cfg(test)]
+pub(super) mod tests;
+pub mod why;
+
+use std::ops::Deref;
+
+pub use self::condition::{Conditions, HostPattern, ValuePattern};
+pub use self::judge::{Denial, Judgement};
+pub(super) use self::path::Segments;
+pub use self::pattern::Pattern;
+pub use self::request::{Request, Tried};
+pub use self::source::{Carrier, TokenSource};
+pub use self::template::{Template, is_field_name};
+use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, former, include};
+use crate::base::TokenFormat;
+
+/// The rules of one HTTP listener.
+#[derive(Debug)]
+pub struct RuleSet {
+    /// The rules, in order. The first rule that matches a request takes it.
+    pub rules: Box<[Rule]>,
+    /// The methods that only read. Every other method is a write.
+    pub safe_methods: Box<[Box<str>]>,
+    /// Which paths are accepted.
+    pub paths: Paths,
+    /// What happens to requests that no rule takes.
+    pub unmatched: Unmatched,
+    /// The rules of earlier configurations that gave requests other names.
+    pub former: Former<RuleSet>,
+}
+
+/// Which paths are accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Paths {
+    /// Only paths that every backend reads in the same way.
+    Strict,
+    /// Also paths with empty segments or encoded slashes, if no rule looks at these.
+    Lenient,
+}
+
+/// One rule of an HTTP listener.
+#[derive(Debug)]
+pub struct Rule {
+    /// What the rules of all protocols have.
+    pub terms: RuleTerms,
+    /// The paths that the rule takes.
+    pub path: Pattern,
+    /// The methods of the writes that the rule takes; `None` for all writes.
+    pub methods: Option<Box<[Box<str>]>>,
+    /// Further conditions that a request must meet.
+    pub conditions: Conditions,
+    /// The fences: at least one, unless the rule denies.
+    pub fences: Box<[FenceRule]>,
+}
+
+/// One fence of a rule: a resource, and where its token comes from.
+#[derive(Clone, Debug)]
+pub struct FenceRule {
+    /// How the resource is named.
+    pub resource: Template,
+    /// The header field whose path names the resource; `None` for the request's own path.
+    pub path_from: Option<Box<str>>,
+    /// Where the token comes from.
+    pub token: TokenSource,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// The largest step by which a token may raise the mark; `None` for no limit.
+    pub max_step: Option<u64>,
+}
+
+/// The safe methods of a listener that sets none.
+pub const SAFE_METHODS: [&str; 6] = ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPORT", "SEARCH"];
+
+impl RuleSet {
+    /// Whether this method only reads. Methods are case-sensitive, so `get` is a write.
+    #[must_use]
+    pub fn is_safe(&self, method: &str) -> bool {
+        self.safe_methods.iter().any(|safe| **safe == *method)
+    }
+
+    /// Whether some rule reads a header field of this name: for its token, its conditions or a resource's
+    /// name.
+    #[must_use]
+    pub fn reads_header(&self, name: &str) -> bool {
+        let reads = |rule: &Rule| rule.reads_header(name) || rule.conditions.reads_header(name);
+        self.rules.iter().any(reads)
+    }
+}
+
+impl Rules for RuleSet {
+    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
+        self.rules.iter().map(|rule| &rule.terms)
+    }
+
+    fn former(&self) -> &Former<RuleSet> {
+        &self.former
+    }
+
+    fn renaming(&self, before: &Self) -> Renaming {
+        former::renaming(&self.rules, &before.rules)
+    }
+}
+
+impl Deref for Rule {
+    type Target = RuleTerms;
+
+    fn deref(&self) -> &RuleTerms {
+        &self.terms
+    }
+}
+
+impl AnyRule for Rule {
+    fn fences(&self) -> impl Iterator<Item = Fenced> {
+        let fences = self.fences.iter();
+        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
+    }
+
+    fn covers(&self, later: &Rule) -> bool {
+        include(self.methods.as_deref(), later.methods.as_deref())
+            && self.conditions.cover(&later.conditions)
+            && (self.takes_reads() || !later.takes_reads())
+            && (self.fold_case || !later.fold_case)
+            && self.path.covers(&later.path)
+    }
+
+    fn may_meet(&self, other: &Rule) -> bool {
+        self.path.meets(&other.path)
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        let fences = self.fences.iter();
+        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
+        (self.path.as_str(), self.fold_case, names.collect::<Vec<_>>())
+    }
+}
+
+impl Rule {
+    /// Whether the rule takes reads. If it would compare none, a later rule can take them: so if it denies,
+    /// or if all of its fences are for second paths, which reads don't have.
+    fn takes_reads(&self) -> bool {
+        self.fences.iter().any(|fence| fence.path_from.is_none())
+    }
+
+    /// Whether the rule reads a header field of this name after it has matched.
+    fn reads_header(&self, name: &str) -> bool {
+        self.fences.iter().any(|fence| {
+            let path_from = fence.path_from.as_deref();
+            fence.token.reads_header(name)
+                || fence.resource.uses_header(name)
+                || path_from.is_some_and(|from| from.eq_ignore_ascii_case(name))
+        })
+    }
+
+    fn has_second_path(&self) -> bool {
+        self.fences.iter().any(|fence| fence.path_from.is_some())
+    }
+}

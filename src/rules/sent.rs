@@ -1,0 +1,101 @@
+//! The text that a client sends in the place of a token, and how a token is found in a longer text.
+
+use std::borrow::Cow;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+use crate::base::{Token, TokenFormat};
+
+/// A regular expression with one group, which is the token.
+#[derive(Clone, Debug)]
+pub struct TokenPattern(Regex);
+
+/// What a request has in the place of a token.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Sent<'a> {
+    /// Nothing.
+    Nothing,
+    /// The text of one token, not parsed yet.
+    One(Cow<'a, [u8]>),
+    /// Something that can't be a single token, and why.
+    Odd(&'static str),
+}
+
+impl Sent<'_> {
+    /// The token, if this is exactly one of this format.
+    pub(super) fn token(&self, format: TokenFormat) -> Option<Token> {
+        match self {
+            Sent::One(text) => format.parse(text).ok(),
+            Sent::Nothing | Sent::Odd(_) => None,
+        }
+    }
+}
+
+pub(super) fn only<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Sent<'a> {
+    match (values.next(), values.next()) {
+        (None, _) => Sent::Nothing,
+        (Some(value), None) => Sent::One(value.into()),
+        (Some(_), Some(_)) => Sent::Odd("the token was sent twice"),
+    }
+}
+
+impl TokenPattern {
+    /// Reads a regular expression.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str) -> Result<TokenPattern, String> {
+        let regex = RegexBuilder::new(text)
+            .size_limit(SIZE_BYTES_MAX)
+            .build()
+            .map_err(|error| format!("{text:?} is not a regular expression: {}", last_line(&error)))?;
+        // The whole match counts as a group too.
+        match regex.captures_len() - 1 {
+            1 => Ok(TokenPattern(regex)),
+            found => Err(format!(
+                "{text:?} has {found} groups, and it needs exactly one, around the token, as in 'app/fencing-token\\.(\\d+)'; write other groups as (?:…)"
+            )),
+        }
+    }
+
+    /// The expression as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        self.0.as_str()
+    }
+
+    /// The text without the part that the expression matches.
+    pub(super) fn remove_from(&self, text: &str) -> String {
+        String::from_utf8_lossy(&self.0.replace(text.as_bytes(), b"")).into_owned()
+    }
+
+    pub(super) fn take<'a>(&self, value: Cow<'a, [u8]>) -> Sent<'a> {
+        let mut matches = self.0.captures_iter(&value);
+        let group = match (matches.next(), matches.next()) {
+            (None, _) => return Sent::Nothing,
+            (Some(_), Some(_)) => return Sent::Odd("the value has more than one token"),
+            (Some(found), None) => found.get(1).map(|group| group.range()),
+        };
+        drop(matches);
+        match (group, value) {
+            (None, _) => Sent::Odd("the value matches the rule's pattern, but has no token"),
+            (Some(place), Cow::Borrowed(value)) => Sent::One(value[place].into()),
+            (Some(place), Cow::Owned(value)) => Sent::One(value[place].to_vec().into()),
+        }
+    }
+}
+
+impl PartialEq for TokenPattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+const SIZE_BYTES_MAX: usize = 1 << 20;
+
+/// The last line of the message. The lines before it show the place of the error in the expression.
+fn last_line(error: &regex::Error) -> String {
+    let text = error.to_string();
+    let last = text.lines().last().unwrap_or_default();
+    last.trim().trim_start_matches("error: ").to_owned()
+}
