@@ -5,10 +5,10 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::{Refusal, asks};
+use super::{Refusal, asks_of};
 use crate::base::Reason;
 use crate::keeper::{Cut, Flight, Keeper};
-use crate::rules::{Missing, Scratch};
+use crate::rules::Scratch;
 use crate::upstream::{Conn, NoConn, Pool, Use};
 
 /// Opens a connection, unless the flight is cut meanwhile.
@@ -51,7 +51,7 @@ pub async fn connect(
     .await;
     match outcome {
         Ok(connected) => connected.map_err(|why| no_connection(pool, &why, raised.is_some())),
-        Err(cut) => Err(Refusal::cut(cut, &asks(scratch, Missing::Deny), keeper)),
+        Err(cut) => Err(Refusal::cut(cut, &asks_of(&scratch.claims), keeper)),
     }
 }
 

@@ -1,6 +1,6 @@
-//! Admits requests, for every protocol: compares their tokens with the marks, lets them wait where older
-//! writes have to settle first, and connects to the backend. A request that may not go through gets a
-//! [`Refusal`], which each gate writes in its own protocol.
+//! Admits requests, for every protocol: carries out the verdict of the rules, compares the tokens with the
+//! marks, lets a request wait where older writes have to settle first, and connects to the backend. A request
+//! that may not go through gets a [`Refusal`], which each gate writes in its own protocol.
 
 mod connect;
 mod refusal;
@@ -20,6 +20,7 @@ use crate::keeper::{Admission, Admitted, Ask, Flight, Keeper, Refused, WaitLimit
 use crate::net::Alarm;
 use crate::observe::Decisions;
 use crate::observe::events::Actor;
+use crate::rules::verdict::{Claims, Merged, Observer, Verdict};
 use crate::rules::{Missing, Mode, RuleTerms, Scratch};
 
 /// What a request presents, for each of its resources.
@@ -32,6 +33,36 @@ pub fn asks(scratch: &Scratch, missing: Missing) -> Asks<'_> {
         .claims()
         .map(|claim| Ask::new(claim.resource, claim.token, missing, claim.format, claim.max_step))
         .collect()
+}
+
+/// The question to the fences for one claim.
+#[inline]
+pub(crate) fn ask(claim: Merged<'_>) -> Ask<'_> {
+    Ask::new(
+        claim.resource,
+        claim.token,
+        claim.missing,
+        claim.format,
+        claim.max_step,
+    )
+}
+
+/// The questions for all claims of a request that one rule takes.
+pub(crate) fn asks_of(claims: &Claims) -> Asks<'_> {
+    claims.all().map(ask).collect()
+}
+
+/// What the admission of a request needs, besides its claims.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entrance<'a> {
+    /// The counters of the request's rule.
+    pub(crate) decisions: &'a Decisions,
+    /// Limits how many requests wait at once.
+    pub(crate) wait_limit: &'a WaitLimit,
+    /// The request may change something.
+    pub(crate) write: bool,
+    /// The client.
+    pub(crate) by: Actor,
 }
 
 /// What else decides about a request, besides its tokens.
@@ -60,8 +91,78 @@ pub struct Entered<'k> {
     pub observed: Option<Refusal>,
 }
 
-/// Compares the tokens, and waits for older writes where that is needed. The wait ends when `left` ends: then
-/// the client has left.
+impl Entered<'_> {
+    fn unfenced(observed: Option<Refusal>) -> Self {
+        Entered {
+            flight: Flight::unfenced(),
+            raised: false,
+            observed,
+        }
+    }
+}
+
+/// Carries out the verdict on a request that at most one rule takes. It waits for older writes where that is
+/// needed. The wait ends when `left` ends: then the client has left.
+///
+/// # Errors
+/// The request may not go through. If the client has left, the refusal goes to the log only.
+pub(crate) async fn enter<'k>(
+    keeper: &'k Arc<Keeper>,
+    claims: &Claims,
+    entrance: Entrance<'_>,
+    alarm: &mut Alarm,
+    left: impl Future<Output = ()>,
+) -> Result<Entered<'k>, Refusal> {
+    let observed = match claims.verdict() {
+        Verdict::Refuse(objection) => return Err(Refusal::objected(objection, claims)),
+        Verdict::Compare => {
+            return compare(
+                keeper,
+                &asks_of(claims),
+                entrance,
+                claims.drain_timeout(),
+                alarm,
+                left,
+            )
+            .await;
+        }
+        Verdict::Observe => {
+            let mut observers = claims.observers();
+            observers.find_map(|observer| observe(keeper, claims, observer, entrance.decisions))
+        }
+        Verdict::Pass => {
+            entrance.decisions.count_free(claims.writes_unmatched());
+            None
+        }
+    };
+    Ok(Entered::unfenced(observed))
+}
+
+/// Counts the decision of a rule that only observes. Returns the refusal that the request would have got.
+pub(crate) fn observe(
+    keeper: &Keeper,
+    claims: &Claims,
+    observer: Observer,
+    decisions: &Decisions,
+) -> Option<Refusal> {
+    if let Some(objection) = observer.objection {
+        decisions.count_refused(objection.reason(), true);
+        return Some(Refusal::objected(objection, claims));
+    }
+    let own = claims.all().filter(|claim| claim.rule == observer.rule);
+    let asks: Asks<'_> = own.map(ask).collect();
+    // Another rule's claims may stand for all of this rule's.
+    (!asks.is_empty()).then(|| observe_asks(keeper, &asks, decisions))?
+}
+
+fn observe_asks(keeper: &Keeper, asks: &[Ask<'_>], decisions: &Decisions) -> Option<Refusal> {
+    let seen = keeper.observe(asks);
+    Ask::count_observed(asks, seen, decisions);
+    seen.err().map(|refused| Refusal::refused(refused, asks, keeper))
+}
+
+/// Admits a request of a protocol that makes its asks itself. It compares the tokens, and waits for older
+/// writes where that is needed. The wait ends when `left` ends: then the client has left.
 ///
 /// # Errors
 /// The request may not go through. If the client has left, the refusal goes to the log only.
@@ -73,22 +174,33 @@ pub async fn admit<'k>(
     left: impl Future<Output = ()>,
 ) -> Result<Entered<'k>, Refusal> {
     if terms.rule.mode == Mode::Observe {
-        let seen = keeper.observe(asks);
-        Ask::count_observed(asks, seen, terms.decisions);
-        return Ok(Entered {
-            flight: Flight::unfenced(),
-            raised: false,
-            observed: seen.err().map(|refused| Refusal::refused(refused, asks, keeper)),
-        });
+        return Ok(Entered::unfenced(observe_asks(keeper, asks, terms.decisions)));
     }
-    let (flight, raised) = if let Some(flight) = keeper.quick(asks, terms.write) {
+    let entrance = Entrance {
+        decisions: terms.decisions,
+        wait_limit: terms.wait_limit,
+        write: terms.write,
+        by: terms.by,
+    };
+    compare(keeper, asks, entrance, terms.rule.drain_timeout, alarm, left).await
+}
+
+async fn compare<'k>(
+    keeper: &'k Arc<Keeper>,
+    asks: &[Ask<'_>],
+    entrance: Entrance<'_>,
+    drain_timeout: Duration,
+    alarm: &mut Alarm,
+    left: impl Future<Output = ()>,
+) -> Result<Entered<'k>, Refusal> {
+    let (flight, raised) = if let Some(flight) = keeper.quick(asks, entrance.write) {
         (flight, false)
     } else {
-        let admission = keeper.admit(asks, terms.wait_limit, terms.write, terms.by);
-        let admitted = wait(keeper, admission, asks, terms.rule.drain_timeout, alarm, left).await?;
+        let admission = keeper.admit(asks, entrance.wait_limit, entrance.write, entrance.by);
+        let admitted = wait(keeper, admission, asks, drain_timeout, alarm, left).await?;
         (admitted.flight, admitted.raised)
     };
-    Ask::count(asks, raised, terms.decisions);
+    Ask::count(asks, raised, entrance.decisions);
     Ok(Entered {
         flight,
         raised,

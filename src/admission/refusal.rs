@@ -7,6 +7,7 @@ use crate::fence::Claim;
 use crate::keeper::{Ask, Cut, Keeper, Refused};
 use crate::observe::events;
 use crate::rules::Unfit;
+use crate::rules::verdict::{Claims, Objection};
 
 /// A refusal, and what is known of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,6 +47,22 @@ impl Refusal {
         match unfit.claim {
             Some(index) => refusal.about(asks, index),
             None => refusal,
+        }
+    }
+
+    /// For a request to which the rules object. `claims` are the request's.
+    pub(crate) fn objected(objection: Objection, claims: &Claims) -> Refusal {
+        let claim = objection.claim.and_then(|index| claims.get(index));
+        // Another claim on the same resource may have had a token.
+        let has_token = !matches!(objection.reason(), Reason::MissingToken | Reason::MalformedToken);
+        let token = claim
+            .filter(|_| has_token)
+            .and_then(|claim| Some(claim.format.show(claim.token?)));
+        Refusal {
+            resource: claim.map(|claim| claim.resource.to_owned()),
+            token: token.map(|token| token.to_string()),
+            index: objection.claim,
+            ..Refusal::new(objection.reason(), objection.detail())
         }
     }
 

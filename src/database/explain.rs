@@ -1,34 +1,38 @@
 //! `fencegate explain` for databases: says what the gate would do with a login.
 
 use crate::config::Listener;
-use crate::gate::{Asked, Lines};
-use crate::rules::database::{Access, DatabaseRules, Login, LoginField, Naming};
+use crate::gate::{Asked, Lines, Unit};
+use crate::rules::database::{DatabaseRules, Login, LoginField, Naming};
 use crate::rules::{Scratch, Sender};
 
 /// Explains the login that is asked about.
 pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Result<String, String> {
     let login = login(rules, asked)?;
-    let (rule, mut scratch) = (rules.rule_of(&login), Scratch::default());
-    let judged = rules.judge(&login, &Sender::at(asked.from), &mut scratch);
+    let mut scratch = Scratch::default();
+    let rule = rules.extract(&login, &Sender::at(asked.from), &mut scratch.claims);
     let mut lines = Lines::about(listener);
     lines.add(
         "login",
         &format!("user {:?}, database {:?}", login.user, login.database),
     );
     lines.add("rule", rule.map_or("none matches", |rule| &rule.name));
-    lines.add_claims(&scratch, asked.token.as_deref().filter(|_| judged.is_err()));
-    match (judged, rule) {
-        (Ok(Access::Fenced), Some(rule)) => lines.add_session_decision(rule, Ok(())),
-        (Ok(Access::ReadOnly), _) => {
-            lines.add("decision", "passes: it has no token, so it starts as read-only")
-        }
-        (Ok(_), _) => lines.add("decision", "passes without a fence"),
-        (Err(unfit), Some(rule)) => lines.add_session_decision(rule, Err(unfit)),
-        (Err(unfit), None) => lines.add(
-            "decision",
-            &format!("refused ({}): {}", unfit.reason.as_str(), unfit.detail),
-        ),
-    }
+    lines.add_claims(
+        &scratch,
+        asked
+            .token
+            .as_deref()
+            .filter(|_| scratch.claims.objection().is_some()),
+    );
+    let passes = match rule {
+        Some(_) => "passes: it has no token, so it starts as read-only",
+        None => "passes without a fence",
+    };
+    lines.add_verdict(
+        Unit::Session,
+        &scratch.claims,
+        rule.map(|rule| &rule.terms),
+        passes,
+    );
     Ok(lines.0)
 }
 

@@ -9,15 +9,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::link::{ClientLink, End};
 use super::{Database, Dialect};
-use crate::admission::{self, Asks, Refusal, Terms, asks};
+use crate::admission::{self, Entrance, Refusal, asks_of};
 use crate::base::{Buf, ClientCert, Reason};
 use crate::gate::{CurrentGate, Gate, GateOnCore, Origin, read_proxy_header};
 use crate::keeper::{Cut, Flight, Keeper, Lost, SessionWatch};
 use crate::net::{Alarm, Stream};
 use crate::observe::Decisions;
 use crate::observe::events::{self, Actor};
-use crate::rules::database::{Access, DatabaseRule, Login};
-use crate::rules::{Missing, Mode, Scratch, Sender, Unfit};
+use crate::rules::database::{DatabaseRule, Login};
+use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::rules::{Missing, Sender};
 use crate::upstream::{Conn, Use};
 use crate::wire::proxy::Header;
 
@@ -33,10 +34,8 @@ pub struct Holder<'k, D: Dialect> {
     cert: Option<ClientCert>,
     login: Login,
     login_deadline: Instant,
-    rule: Option<usize>,
-    access: Result<Access, Unfit>,
-    /// The session's resources and tokens.
-    scratch: Scratch,
+    /// The session's rule, resources and tokens.
+    claims: Claims,
     /// There is one once the session was admitted with its present tokens.
     watch: Option<SessionWatch<'k>>,
     alarm: Alarm,
@@ -49,6 +48,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
         peer: SocketAddr,
     ) -> Self {
         let serving = current_gate.get();
+        let mut claims = Claims::default();
+        let fault = Fault::Unreadable(Reason::BadRequest, "the client has not logged in");
+        claims.object(Objection::new(fault, None));
         Holder {
             is_read_only: false,
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
@@ -58,13 +60,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             origin: Origin::at(peer),
             cert: None,
             login: Login::default(),
-            rule: None,
-            access: Err(Unfit {
-                reason: Reason::BadRequest,
-                detail: "the client has not logged in",
-                claim: None,
-            }),
-            scratch: Scratch::default(),
+            claims,
             watch: None,
             alarm: Alarm::default(),
         }
@@ -170,39 +166,44 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Whether the session would be under other fences or have other tokens if `login` were its login.
     #[must_use]
     pub fn would_change(&self, login: &Login) -> bool {
-        let (rules, mut scratch) = (&self.gate().settings.rules, Scratch::default());
-        let access = rules.judge(login, &self.sender(), &mut scratch);
-        let observes = rules
-            .rule_of(login)
-            .is_some_and(|rule| rule.mode == Mode::Observe);
-        let is_free = observes || access == Ok(Access::Unmatched);
-        let was_free = self.observes() || self.access == Ok(Access::Unmatched);
-        !(is_free && was_free) && (access != self.access || scratch.claims().ne(self.scratch.claims()))
+        let (old, new) = (&self.claims, self.claims_of(login));
+        let tokens = |claims| asks_of(claims).into_iter().map(|ask| (ask.name, ask.claim));
+        match (old.is_enforced(), new.is_enforced()) {
+            (true, true) => old.verdict() != new.verdict() || tokens(old).ne(tokens(&new)),
+            (was_enforced, is_enforced) => was_enforced != is_enforced,
+        }
     }
 
     /// The session's rule.
     #[must_use]
     pub fn rule(&self) -> Option<&DatabaseRule> {
-        self.rule.map(|index| &self.gate().settings.rules.rules[index])
+        let rules = &self.gate().settings.rules.rules;
+        self.claims.rule().map(|index| &rules[index])
     }
 
     /// Whether the session presents a token.
     #[must_use]
     pub fn has_token(&self) -> bool {
-        self.scratch.claims().any(|claim| claim.token.is_some())
+        self.claims.all().any(|claim| claim.token.is_some())
     }
 
     /// Whether the session has to start as read-only.
     #[must_use]
     pub fn must_only_read(&self) -> bool {
-        self.access == Ok(Access::ReadOnly) && !self.observes()
+        self.claims.is_enforced() && self.claims.verdict() == Verdict::Pass
     }
 
     fn judge(&mut self) {
-        let (rules, mut scratch) = (&self.serving.gate.settings.rules, Scratch::default());
-        self.rule = rules.rule_of(&self.login).map(|rule| rule.index);
-        self.access = rules.judge(&self.login, &self.sender(), &mut scratch);
-        (self.scratch, self.watch) = (scratch, None);
+        (self.claims, self.watch) = (self.claims_of(&self.login), None);
+    }
+
+    fn claims_of(&self, login: &Login) -> Claims {
+        let mut claims = Claims::default();
+        self.gate()
+            .settings
+            .rules
+            .extract(login, &self.sender(), &mut claims);
+        claims
     }
 
     /// The listener's gate of this moment.
@@ -221,15 +222,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Why the session's next statement would be refused. Nothing is raised.
     #[must_use]
     pub fn look(&self) -> Option<Refusal> {
-        let asks = self.asks();
-        match self.access {
-            _ if self.observes() => None,
-            Err(unfit) => Some(Refusal::unfit(unfit, &asks)),
-            Ok(Access::Fenced) => self
-                .keeper
-                .look(&asks)
-                .map(|refused| Refusal::refused(refused, &asks, self.keeper)),
-            Ok(Access::ReadOnly | Access::Unmatched) => None,
+        match self.claims.verdict() {
+            Verdict::Pass | Verdict::Observe => None,
+            Verdict::Refuse(objection) => Some(Refusal::objected(objection, &self.claims)),
+            Verdict::Compare => {
+                let asks = asks_of(&self.claims);
+                let refused = self.keeper.look(&asks)?;
+                Some(Refusal::refused(refused, &asks, self.keeper))
+            }
         }
     }
 
@@ -242,19 +242,22 @@ impl<'k, D: Dialect> Holder<'k, D> {
             self.serving = self.latest_gate();
             self.judge();
         }
-        let (Ok(Access::Fenced), Some(index)) = (self.access, self.rule) else {
-            return self.pass_unfenced();
-        };
+        self.require_read_only();
         let gate = &self.serving.gate;
-        let terms = Terms {
-            rule: &gate.settings.rules.rules[index],
-            decisions: gate.decisions(self.rule),
+        let entrance = Entrance {
+            decisions: gate.decisions(self.claims.rule()),
             wait_limit: &gate.wait_limit,
             write: true,
             by: Actor::Client(self.origin.client()),
         };
-        let asks = asks(&self.scratch, terms.rule.missing);
-        let entered = admission::admit(self.keeper, &asks, &terms, &mut self.alarm, client.left()).await?;
+        let entered = admission::enter(
+            self.keeper,
+            &self.claims,
+            entrance,
+            &mut self.alarm,
+            client.left(),
+        )
+        .await?;
         if let Some(observed) = &entered.observed {
             self.tell(observed, true);
         }
@@ -263,24 +266,16 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Ok(entered.flight.settles_after(gate.listener.upstream.settle_after))
     }
 
-    fn pass_unfenced(&self) -> Result<Flight<'k>, End> {
-        let refusal = match self.access {
-            Err(unfit) => Refusal::unfit(unfit, &self.asks()),
-            Ok(Access::ReadOnly) if !self.is_read_only => Refusal::new(
-                Reason::MissingToken,
-                "the session has no token, and did not start as read-only",
-            ),
-            Ok(access) => {
-                self.decisions().count_free(access == Access::Unmatched);
-                return Ok(Flight::unfenced());
-            }
-        };
-        if !self.observes() {
-            return Err(refusal.into());
+    /// A session that a rule lets pass without claims must have started as read-only.
+    fn require_read_only(&mut self) {
+        if !self.is_read_only
+            && self.claims.verdict() == Verdict::Pass
+            && let Some(rule) = self.rule()
+        {
+            let detail = "the session has no token, and did not start as read-only";
+            let objection = Objection::new(Fault::Unreadable(Reason::MissingToken, detail), Some(rule));
+            self.claims.object(objection);
         }
-        self.decisions().count_refused(refusal.reason, true);
-        self.tell(&refusal, true);
-        Ok(Flight::unfenced())
     }
 
     /// Ready when a newer holder has come, or when this instance has stopped being the owner. `is_at_rest`
@@ -290,7 +285,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             return Poll::Pending;
         };
         self.watch = None;
-        let passes = self.rule().is_some_and(|rule| rule.missing == Missing::Pass);
+        let passes = self.claims.all().all(|claim| claim.missing == Missing::Pass);
         match cut {
             // Its next statement waits for the raise, and then passes.
             Cut::Fenced { .. } if passes && is_at_rest => Poll::Pending,
@@ -299,7 +294,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     pub(super) fn cut(&self, cut: Cut) -> Refusal {
-        Refusal::cut(cut, &self.asks(), self.keeper)
+        Refusal::cut(cut, &asks_of(&self.claims), self.keeper)
     }
 
     /// The flight ends without an answer, so it is in doubt from now on.
@@ -308,11 +303,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             reason: reason.as_str(),
             listener: &self.gate().listener.name,
             rule: self.rule().map(|rule| &*rule.name),
-            resource: &|index| {
-                self.scratch
-                    .claim(index)
-                    .map(|claim| (claim.resource, claim.format))
-            },
+            resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
         });
     }
 
@@ -335,19 +326,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         });
     }
 
-    fn asks(&self) -> Asks<'_> {
-        asks(
-            &self.scratch,
-            self.rule().map_or(Missing::Deny, |rule| rule.missing),
-        )
-    }
-
     fn decisions(&self) -> &Decisions {
-        self.gate().decisions(self.rule)
-    }
-
-    fn observes(&self) -> bool {
-        self.rule().is_some_and(|rule| rule.mode == Mode::Observe)
+        self.gate().decisions(self.claims.rule())
     }
 
     fn sender(&self) -> Sender<'_> {

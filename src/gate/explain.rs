@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use crate::config::{EXCLUDED_CLIENT, Listener, LockService};
+use crate::rules::verdict::{Claims, Verdict};
 use crate::rules::{Allow, Missing, Mode, RuleTerms, Scratch, Unfit};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
@@ -48,7 +49,32 @@ impl Lines {
 
     /// Adds what happens to a session that its rule has judged.
     pub fn add_session_decision(&mut self, rule: &RuleTerms, judged: Result<(), Unfit>) {
-        self.add("decision", &decide(rule, judged));
+        let decision = match judged {
+            Err(unfit) => Unit::Session.refused(unfit),
+            Ok(()) => Unit::Session.compared(rule),
+        };
+        let observed = (rule.mode == Mode::Observe).then(|| Unit::Session.observed());
+        self.add("decision", &(decision + observed.unwrap_or_default()));
+    }
+
+    /// Adds the verdict on a request or a session that this rule takes. `passes` is the text for one that
+    /// goes through without a comparison.
+    pub(crate) fn add_verdict(
+        &mut self,
+        unit: Unit,
+        claims: &Claims,
+        rule: Option<&RuleTerms>,
+        passes: &str,
+    ) {
+        let compared = || rule.map(|rule| unit.compared(rule)).unwrap_or_default();
+        let refused = |objection| unit.refused(Unfit::of(objection));
+        let decision = match claims.verdict() {
+            Verdict::Pass => passes.to_owned(),
+            Verdict::Observe => claims.objection().map_or_else(compared, refused) + unit.observed(),
+            Verdict::Compare => compared(),
+            Verdict::Refuse(objection) => refused(objection),
+        };
+        self.add("decision", &decision);
     }
 
     /// Adds whether the client may use the gate's credentials. False if it is refused for its address. A
@@ -102,32 +128,56 @@ impl Lines {
     }
 }
 
-fn decide(rule: &RuleTerms, judged: Result<(), Unfit>) -> String {
-    let text = match judged {
-        Err(unfit) => format!(
-            "refused ({}): {}; the session is ended",
-            unfit.reason.as_str(),
-            unfit.detail
-        ),
-        Ok(()) => {
-            let text = format!(
+/// What a verdict is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unit {
+    Read,
+    Write,
+    Session,
+}
+
+impl Unit {
+    fn refused(self, unfit: Unfit) -> String {
+        let end = if self == Unit::Session {
+            "; the session is ended"
+        } else {
+            ""
+        };
+        format!("refused ({}): {}{end}", unfit.reason.as_str(), unfit.detail)
+    }
+
+    fn compared(self, rule: &RuleTerms) -> String {
+        let wait = rule.drain_timeout;
+        let text = match self {
+            Unit::Read | Unit::Write => format!(
+                "compared: the request is refused (stale-token) if its token is lower than the highest one that the \
+                 resource has seen; a higher token raises the mark, and the request waits up to {wait:?} for older writes"
+            ),
+            Unit::Session => format!(
                 "compared: a token lower than the highest seen for its resource is refused, an equal one goes on, \
-                 a higher one raises the mark, cuts older sessions and waits for them, for up to {:?}",
-                rule.drain_timeout
-            );
-            match rule.missing {
-                Missing::Deny => text,
-                Missing::Pass => text + "; without a token it passes, and counts as older than every token",
-                Missing::PassUntilFenced => {
-                    text + "; without a token it passes until the resource has seen one"
-                }
+                 a higher one raises the mark, cuts older sessions and waits for them, for up to {wait:?}"
+            ),
+        };
+        text + match (rule.missing, self) {
+            (Missing::Deny, _) | (_, Unit::Read) => "",
+            (Missing::Pass, Unit::Write) => {
+                "; without a token it passes, and counts as older than all tokens"
             }
+            (Missing::Pass, Unit::Session) => {
+                "; without a token it passes, and counts as older than every token"
+            }
+            (Missing::PassUntilFenced, _) => "; without a token it passes until the resource has seen one",
         }
-    };
-    match rule.mode {
-        Mode::Enforce => text,
-        Mode::Observe => {
-            text + "; the rule only observes: this is counted and logged, and the session goes through"
+    }
+
+    fn observed(self) -> &'static str {
+        match self {
+            Unit::Read | Unit::Write => {
+                "; the rule only observes: refusals are counted and logged, and the request goes through"
+            }
+            Unit::Session => {
+                "; the rule only observes: this is counted and logged, and the session goes through"
+            }
         }
     }
 }

@@ -26,6 +26,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+pub(crate) use self::explain::Unit;
 pub use self::explain::{Asked, Lines};
 pub use self::origin::{Origin, read_proxy_header};
 pub use self::phase::Phase;

@@ -7,9 +7,10 @@ use super::Settings;
 use super::answer::Answer;
 use super::request::refuse_upgrade;
 use crate::config::{Credentials, Listener};
-use crate::gate::{Asked, Lines};
+use crate::gate::{Asked, Lines, Unit};
+use crate::rules::verdict::Verdict;
 use crate::rules::why::{came, origin, why};
-use crate::rules::{Judgement, Missing, Mode, Reads, Request, Rule, Scratch, Sender, is_field_name};
+use crate::rules::{Reads, Request, Rule, Scratch, Sender, is_field_name};
 use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, write_request_head};
 
 /// Explains the request that is asked about.
@@ -122,7 +123,7 @@ fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: 
             &format!("{} (set another address with --from)", asked.from),
         );
     }
-    let judgement = rules.judge(&request, &mut scratch);
+    let rule = rules.extract(&request, &mut scratch);
     for claim in scratch.claims() {
         lines.add("resource", claim.resource);
         let fence = taken.and_then(|rule| rule.fences.get(claim.fence));
@@ -131,55 +132,32 @@ fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: 
                 let (token, format) = (claim.format.show(token), claim.format.as_str());
                 format!("{token} ({format}){}", origin(&fence.token))
             }
-            // The request may have been refused before this token was read.
-            (None, Some(fence)) if matches!(judgement, Judgement::Refused(_)) => came(&request, fence),
+            (None, Some(fence)) if scratch.claims.objection().is_some() => came(&request, fence),
             _ => "none".into(),
         };
         lines.add("token", &token);
     }
-    lines.add("decision", &decide(&judgement));
-    !matches!(judgement, Judgement::Refused(denial) if denial.binds())
-}
-
-fn decide(judgement: &Judgement<'_>) -> String {
-    match judgement {
-        Judgement::Pass { rule: None, write } => {
-            let kind = if *write { "writes" } else { "reads" };
-            format!("passes unfenced: no rule matches, and unmatched.{kind} is pass")
-        }
-        Judgement::Pass { rule: Some(rule), .. } if rule.reads == Reads::Ignore => {
-            "passes: the rule has reads: ignore".into()
-        }
-        Judgement::Pass { .. } => "passes: it is a read, and carries no token".into(),
-        Judgement::Fenced { rule, write } => compared(rule, *write) + observed(rule),
-        Judgement::Refused(denial) => {
-            let text = format!("refused ({}): {}", denial.reason.as_str(), denial.detail);
-            let rule = denial.rule.filter(|_| !denial.binds());
-            text + rule.map_or("", observed)
-        }
-    }
-}
-
-fn compared(rule: &Rule, write: bool) -> String {
-    let without_token = match rule.missing {
-        Missing::Pass if write => "; without a token it passes, and counts as older than all tokens",
-        Missing::PassUntilFenced if write => "; without a token it passes until the resource has seen one",
-        _ => "",
+    let unit = if rules.is_safe(head.method) {
+        Unit::Read
+    } else {
+        Unit::Write
     };
-    format!(
-        "compared: the request is refused (stale-token) if its token is lower than the highest one \
-         that the resource has seen; a higher token raises the mark, and the request waits up to {:?} for older \
-         writes{without_token}",
-        rule.drain_timeout
-    )
+    lines.add_verdict(
+        unit,
+        &scratch.claims,
+        rule.map(|rule| &rule.terms),
+        passes(rule, unit),
+    );
+    !matches!(scratch.claims.verdict(), Verdict::Refuse(_))
 }
 
-fn observed(rule: &Rule) -> &'static str {
-    match rule.mode {
-        Mode::Enforce => "",
-        Mode::Observe => {
-            "; the rule only observes: refusals are counted and logged, and the request goes through"
-        }
+/// Why a request goes through without a comparison, if it does.
+fn passes(rule: Option<&Rule>, unit: Unit) -> &'static str {
+    match rule {
+        None if unit == Unit::Write => "passes unfenced: no rule matches, and unmatched.writes is pass",
+        None => "passes unfenced: no rule matches, and unmatched.reads is pass",
+        Some(rule) if rule.reads == Reads::Ignore => "passes: the rule has reads: ignore",
+        Some(_) => "passes: it is a read, and carries no token",
     }
 }
 

@@ -10,8 +10,9 @@ use super::keys::Keys;
 use super::{Settings, control_for_people};
 use crate::config::{Credentials, Listener};
 use crate::gate::{Asked, Lines};
-use crate::rules::redis::{Act, Carrier, Identity, NoToken, Notes, Table, Touched, Verdict};
-use crate::rules::{Missing, Mode, Sender};
+use crate::rules::redis::{Act, Carrier, Identity, NoToken, Notes, Table, Touched};
+use crate::rules::verdict::{Claims, Verdict};
+use crate::rules::{Missing, Sender};
 
 /// Explains the command that is asked about.
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -68,11 +69,11 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         from: Sender::at(asked.from),
     };
     let mut notes = Notes::default();
-    let verdict = settings.rules.judge(&act, keys.of(&words, write), &mut notes);
-    for claim in notes.claims() {
+    settings.rules.extract(&act, keys.of(&words, write), &mut notes);
+    for claim in notes.claims.all() {
         let rule = &settings.rules.rules[claim.rule];
         let token = match claim.token {
-            Some(token) => format!("token {}", settings.rules.format_of(&claim).show(token)),
+            Some(token) => format!("token {}", claim.format.show(token)),
             None => "no token".into(),
         };
         lines.add(
@@ -80,7 +81,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             &format!("{} by rule {}, {token}", claim.resource, rule.name),
         );
     }
-    lines.add("decision", &decision(settings, &notes, verdict));
+    lines.add("decision", &decision(settings, &notes.claims));
     Ok(lines.0)
 }
 
@@ -108,45 +109,33 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
     })
 }
 
-fn decision(settings: &Settings, notes: &Notes, verdict: Verdict) -> String {
+fn decision(settings: &Settings, claims: &Claims) -> String {
     let rules = &settings.rules.rules;
-    let observed = notes.observed.first().map(|(rule, reason)| {
-        format!(
-            "; rule {} observes, and would refuse it ({})",
-            rules[*rule].name,
-            reason.as_str()
-        )
+    let observed = claims.observers().filter_map(|observer| {
+        let (rule, reason) = (&rules[observer.rule].name, observer.objection?.reason().as_str());
+        Some(format!("; rule {rule} observes, and would refuse it ({reason})"))
     });
-    let decision = match verdict {
+    let without_token = claims.enforced().filter(|claim| claim.token.is_none());
+    let mut decision = match claims.verdict() {
         Verdict::Pass => "passes without a comparison".into(),
-        Verdict::Refused(denial) => {
-            let rule = denial.rule.map(|rule| format!(" by rule {}", rules[rule].name));
-            format!(
-                "refused{} ({}): {}",
-                rule.unwrap_or_default(),
-                denial.reason.as_str(),
-                denial.detail
-            )
+        Verdict::Observe if claims.objection().is_some() => "passes without a comparison".into(),
+        Verdict::Observe => "passes; its rules only observe".into(),
+        Verdict::Refuse(objection) => {
+            let rule = objection
+                .rule
+                .map(|rule| format!(" by rule {}", rules[rule].name));
+            let (reason, detail) = (objection.reason().as_str(), objection.detail());
+            format!("refused{} ({reason}): {detail}", rule.unwrap_or_default())
         }
-        Verdict::Fenced => {
-            let enforced: Vec<_> = notes
-                .claims()
-                .filter(|claim| rules[claim.rule].mode == Mode::Enforce)
-                .collect();
-            let tokenless = enforced.iter().any(|claim| claim.token.is_none());
-            let until = enforced
-                .iter()
-                .any(|claim| rules[claim.rule].missing == Missing::PassUntilFenced);
-            match (enforced.is_empty(), tokenless, until) {
-                (true, _, _) => "passes; its rules only observe".into(),
-                (false, false, _) => {
-                    "compared with the highest token seen: a lower one is refused, a higher one raises it"
-                        .into()
-                }
-                (false, true, false) => "passes without a token, and counts as older than every token".into(),
-                (false, true, true) => "passes without a token until its resource has seen one".into(),
+        Verdict::Compare => match without_token.map(|claim| claim.missing).reduce(Missing::stricter) {
+            None => "compared with the highest token seen: a lower one is refused, a higher one raises it",
+            Some(Missing::Pass) => "passes without a token, and counts as older than every token",
+            Some(Missing::PassUntilFenced | Missing::Deny) => {
+                "passes without a token until its resource has seen one"
             }
         }
+        .to_owned(),
     };
-    decision + &observed.unwrap_or_default()
+    decision.extend(observed);
+    decision
 }

@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use self::control::Control;
 pub use self::credentials::User;
 use self::error_reply::ErrorReply;
-use self::session::{Connection, Session};
+use self::session::{Connection, Resource, Session};
 pub use self::settings::{RedisKeys, Settings};
 use crate::base::{ClientCert, Idle};
 use crate::config::{Configured, Credentials, Listener, Reader};
@@ -35,7 +35,8 @@ use crate::keeper::Keeper;
 use crate::net::Watched;
 use crate::observe::{Decision, events};
 use crate::rules::Sender;
-use crate::rules::redis::{Claimed, Notes, RedisRules};
+use crate::rules::redis::RedisRules;
+use crate::rules::verdict::Claims;
 use crate::upstream::{Amiss, Pool};
 
 /// RESP, the protocol of Redis.
@@ -136,43 +137,43 @@ impl Gate {
     }
 
     /// Counts a command that goes through without a comparison.
-    fn count_free(&self, notes: &Notes) {
-        self.decisions(notes.rule).count(Decision::Passed);
-        if notes.unmatched_write {
+    fn count_free(&self, claims: &Claims) {
+        self.decisions(claims.rule()).count(Decision::Passed);
+        if claims.writes_unmatched() {
             self.decisions(None).count_unfenced();
         }
     }
 
-    /// Counts a command that is let through: as a decision of the rule of its first claim, and as unfenced
+    /// Counts a command that is let through: as a decision of the first of its rules, and as unfenced
     /// for each rule whose token it lacks.
-    fn count_through<'c>(&self, claims: impl Iterator<Item = Claimed<'c>> + Clone, raised: bool) {
-        let has_token = claims.clone().any(|claim| claim.token.is_some());
-        let decision = match (raised, has_token) {
+    fn count_through(&self, resources: &[Resource], raised: bool) {
+        let decision = match (raised, resources.iter().any(Resource::has_token)) {
             (true, _) => Decision::Raised,
             (false, true) => Decision::Admitted,
             (false, false) => Decision::Passed,
         };
-        let first = claims.clone().next();
-        self.decisions(first.map(|claim| claim.rule)).count(decision);
+        self.decisions(resources.iter().map(Resource::rule).min())
+            .count(decision);
         let mut lacking = SmallVec::<[usize; 4]>::new();
-        for claim in claims.filter(|claim| claim.token.is_none()) {
-            if !lacking.contains(&claim.rule) {
-                lacking.push(claim.rule);
-                self.decisions(Some(claim.rule)).count_unfenced();
+        for resource in resources.iter().filter(|resource| !resource.has_token()) {
+            if !lacking.contains(&resource.rule()) {
+                lacking.push(resource.rule());
+                self.decisions(Some(resource.rule())).count_unfenced();
             }
         }
     }
 
     /// Counts and logs a refusal. Gives the error that the client reads.
     fn refuse(&self, error: &ErrorReply, peer: &Peer, keeper: &Keeper) -> Vec<u8> {
-        self.note_refusal(error, false, peer, keeper);
+        self.decisions(error.rule)
+            .count_refused(error.refusal.reason, false);
+        self.tell(error, false, peer, keeper);
         error.line(error.rule.map(|rule| self.rule_name(rule)))
     }
 
-    /// Counts and logs a refusal. `observed`: the rule only observes, and the command goes on.
-    fn note_refusal(&self, error: &ErrorReply, observed: bool, peer: &Peer, keeper: &Keeper) {
+    /// Logs a refusal. `observed`: the rule only observes, and the command goes on.
+    fn tell(&self, error: &ErrorReply, observed: bool, peer: &Peer, keeper: &Keeper) {
         let refusal = &error.refusal;
-        self.decisions(error.rule).count_refused(refusal.reason, observed);
         self.metrics.refusal(events::Refusal {
             rule: error.rule.map(|rule| self.rule_name(rule)),
             observed,

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::glob::fits;
-use super::scratch::{Scratch, Unfit};
-use crate::base::{ClientCert, Reason};
+use crate::base::ClientCert;
 
 /// The client that sends a request.
 #[derive(Clone, Copy, Debug)]
@@ -49,19 +48,6 @@ enum Name {
     Common,
     Dns,
     Uri,
-}
-
-pub(super) const EXCLUDED: &str = "the rule's allow does not include this client";
-
-/// Checks whether this client may present the tokens in the scratch, if there are any.
-pub(super) fn check(allow: Option<&Allow>, from: &Sender<'_>, scratch: &Scratch) -> Result<(), Unfit> {
-    let token = scratch.claims.iter().position(|claim| claim.token.is_some());
-    match (allow, token) {
-        (Some(allow), Some(index)) if !allow.fits(from) => {
-            Err(Unfit::claim(index, Reason::NotAllowed, NOT_ALLOWED))
-        }
-        (_, _) => Ok(()),
-    }
 }
 
 impl Allow {
@@ -134,8 +120,6 @@ impl CertPattern {
         }
     }
 }
-
-pub(super) const NOT_ALLOWED: &str = "this client may not present tokens here";
 
 #[cfg(test)]
 mod tests {

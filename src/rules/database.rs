@@ -4,13 +4,13 @@ use std::ops::Deref;
 
 use super::fold::{fold, folded};
 use super::glob::fits;
-use super::http::claims::{MISSING, merge, parse};
 use super::pieces::{Piece, split};
 use super::scratch::{Scratch, Unfit};
 use super::sent::only;
+use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
 use super::{
-    Action, AnyRule, Fenced, Former, Missing, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape,
-    ShapePart, TokenPattern, allow, former,
+    AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
+    TokenPattern, Unmatched, former,
 };
 use crate::base::{Reason, TokenFormat};
 
@@ -122,38 +122,60 @@ impl DatabaseRules {
     /// # Errors
     /// [`Unfit`] if the session must not run statements, unless its rule only observes.
     pub fn judge(&self, login: &Login, from: &Sender<'_>, scratch: &mut Scratch) -> Result<Access, Unfit> {
-        scratch.clear();
-        let rule = match (self.rule_of(login), self.unmatched) {
-            (Some(rule), _) if rule.action == Action::Fence => rule,
-            (Some(_), _) => return Err(unfit(Reason::NotAllowed, "the rule denies this session")),
-            // A holder without a database could still write to `database.table`.
-            (None, policy)
-                if login.database.is_empty() && (policy == Policy::Deny || self.finds_token(login)) =>
-            {
-                return Err(unfit(
-                    Reason::UnmatchedWrite,
-                    "no rule matches this login, which names no database",
-                ));
-            }
-            (None, Policy::Pass) => return Ok(Access::Unmatched),
-            (None, Policy::Deny) => {
-                return Err(unfit(
-                    Reason::UnmatchedWrite,
-                    "no rule matches this database and user",
-                ));
-            }
+        let rule = self.extract(login, from, &mut scratch.claims);
+        scratch.fit()?;
+        Ok(match (rule, scratch.claims.verdict()) {
+            (None, _) => Access::Unmatched,
+            (Some(_), Verdict::Pass) => Access::ReadOnly,
+            (Some(_), _) => Access::Fenced,
+        })
+    }
+
+    /// Extracts the claims of a session, and returns its rule. A session that a rule takes and that has no
+    /// claims must be read-only.
+    pub(crate) fn extract(
+        &self,
+        login: &Login,
+        from: &Sender<'_>,
+        claims: &mut Claims,
+    ) -> Option<&DatabaseRule> {
+        claims.clear();
+        let Some(rule) = self.rule_of(login) else {
+            self.meet_no_rule(login, claims);
+            return None;
         };
-        if rule.read_only_without_token && rule.tokens(login).all(|token| token == Sent::Nothing) {
-            return Ok(Access::ReadOnly);
+        if claims.meet(rule, true, from, "the rule denies this session") {
+            rule.claim(login, from, claims);
         }
-        rule.claim(login, scratch)?;
-        for earlier in self.former.iter().filter_map(|rules| rules.rule_of(login)) {
-            if earlier.enforces() {
-                scratch.add_former(&earlier.readable_claims(login));
+        if claims.wants_former_names(rule) {
+            let earlier = self.former.iter().filter_map(|rules| rules.rule_of(login));
+            for earlier in earlier.filter(|earlier| earlier.enforces()) {
+                claims.add_former(rule, true, from, &earlier.readable_claims(login));
             }
         }
-        allow::check(rule.allow.as_ref(), from, scratch)?;
-        Ok(Access::Fenced)
+        Some(rule)
+    }
+
+    fn meet_no_rule(&self, login: &Login, claims: &mut Claims) {
+        let detail = match login.database.is_empty() {
+            true => "no rule matches this login, which names no database",
+            false => "no rule matches this database and user",
+        };
+        // A holder without a database could still write to `database.table`.
+        if login.database.is_empty() && self.finds_token(login) {
+            claims.object(Objection::new(
+                Fault::Uncertain(Reason::UnmatchedWrite, detail),
+                None,
+            ));
+        }
+        claims.meet_no_rule(self.unmatched(), true, detail);
+    }
+
+    fn unmatched(&self) -> Unmatched {
+        Unmatched {
+            reads: self.unmatched,
+            writes: self.unmatched,
+        }
     }
 
     /// Whether some enforcing rule would find a token in this login.
@@ -278,56 +300,59 @@ impl DatabaseRule {
             })
     }
 
-    fn claim(&self, login: &Login, scratch: &mut Scratch) -> Result<(), Unfit> {
-        for (index, (fence, token)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
-            scratch.add(
-                &self.resource(fence, login)?,
-                None,
-                index,
-                fence.format,
-                fence.max_step,
-            );
-            let malformed = |detail| Unfit::claim(index, Reason::MalformedToken, detail);
-            scratch.claims[index].token = match token {
-                Sent::Nothing if self.missing == Missing::Deny => {
-                    return Err(Unfit::claim(index, Reason::MissingToken, MISSING));
-                }
-                Sent::Nothing => None,
-                Sent::Odd(detail) => return Err(malformed(detail)),
-                Sent::One(text) => Some(parse(fence.format, &text).map_err(malformed)?),
+    fn claim(&self, login: &Login, from: &Sender<'_>, claims: &mut Claims) {
+        let only_reads =
+            self.read_only_without_token && self.tokens(login).all(|token| token == Sent::Nothing);
+        for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
+            let claim = Extracted {
+                rule: self,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+                token: sent.read(fence.format),
+                write: !only_reads,
+                from,
             };
+            claims.claim(&claim, |names| {
+                self.resource(fence, login).map(|name| names.push_str(&name))
+            });
         }
-        merge(self.missing, scratch)
     }
 
     /// The names and tokens that this rule can read, even if it would refuse the session.
-    fn readable_claims(&self, login: &Login) -> Scratch {
-        let mut claims = Scratch::default();
-        for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
-            if let Ok(name) = self.resource(fence, login) {
-                claims.add(
-                    &name,
-                    sent.token(fence.format),
-                    index,
-                    fence.format,
-                    fence.max_step,
-                );
-            }
-        }
-        claims
+    fn readable_claims(&self, login: &Login) -> Vec<FormerClaim> {
+        let fences = self.fences.iter().zip(self.tokens(login)).enumerate();
+        let claims = fences.filter_map(|(index, (fence, sent))| {
+            Some(FormerClaim {
+                resource: self.resource(fence, login).ok()?,
+                token: sent.token(fence.format),
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+            })
+        });
+        claims.collect()
     }
 
-    fn resource(&self, fence: &DatabaseFence, login: &Login) -> Result<String, Unfit> {
+    fn resource(&self, fence: &DatabaseFence, login: &Login) -> Result<String, Fault> {
         let mut name = match &fence.resource {
             Naming::Template(text) => self.fill(text, login)?,
             Naming::Client(source) => match source.look(login) {
                 Sent::Nothing => String::new(),
                 Sent::One(name) => String::from_utf8_lossy(&name).into_owned(),
-                Sent::Odd(_) => return Err(unfit(Reason::BadRequest, "the login names its resource twice")),
+                Sent::Odd(_) => {
+                    return Err(Fault::Unreadable(
+                        Reason::BadRequest,
+                        "the login names its resource twice",
+                    ));
+                }
             },
         };
         if name.is_empty() {
-            return Err(unfit(Reason::MissingToken, "the login names no resource"));
+            return Err(Fault::Unreadable(
+                Reason::MissingToken,
+                "the login names no resource",
+            ));
         }
         if self.fold_case {
             fold(&mut name, 0);
@@ -335,12 +360,12 @@ impl DatabaseRule {
         Ok(name)
     }
 
-    fn fill(&self, template: &str, login: &Login) -> Result<String, Unfit> {
+    fn fill(&self, template: &str, login: &Login) -> Result<String, Fault> {
         let parts = pieces(template).map(|piece| match piece {
             Piece::Text(text) => Ok(text.to_owned()),
             // With the token in it, each holder would have a resource of its own.
             Piece::Hole("user") => Ok(self.user_without(login, |_| true)),
-            Piece::Hole(_) if login.database.is_empty() => Err(unfit(
+            Piece::Hole(_) if login.database.is_empty() => Err(Fault::Unreadable(
                 Reason::BadRequest,
                 "the rule needs a database, and the login names none",
             )),
@@ -417,12 +442,4 @@ fn pieces(template: &str) -> impl Iterator<Item = Piece<'_>> {
     split(template)
         .expect("the configuration has checked the template")
         .into_iter()
-}
-
-fn unfit(reason: Reason, detail: &'static str) -> Unfit {
-    Unfit {
-        reason,
-        detail,
-        claim: None,
-    }
 }

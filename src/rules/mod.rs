@@ -1,5 +1,7 @@
 //! Finds the rule of a request, the resources that the request names, and the tokens that it presents. Pure:
 //! no I/O, no clock, no metrics. It never looks at marks.
+//!
+//! Each protocol matches its own rules and extracts claims. `verdict/` merges the claims and decides.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -17,6 +19,7 @@ mod scratch;
 mod sent;
 mod shape;
 mod tcp;
+pub(crate) mod verdict;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -84,11 +87,6 @@ impl RuleTerms {
     /// Whether the rule compares tokens with the durable marks.
     fn enforces(&self) -> bool {
         self.action == Action::Fence && self.mode == Mode::Enforce
-    }
-
-    /// Whether the rule refuses all requests of this client.
-    fn excludes(&self, from: &Sender<'_>) -> bool {
-        self.lends_credentials && self.allow.as_ref().is_some_and(|allow| !allow.fits(from))
     }
 
     fn fenced(&self, shape: Shape, format: TokenFormat) -> Fenced {

@@ -22,12 +22,33 @@ pub enum Sent<'a> {
 }
 
 impl Sent<'_> {
+    /// The token, if there is one.
+    ///
+    /// # Errors
+    /// Why this is not one token of this format.
+    #[inline]
+    pub(super) fn read(&self, format: TokenFormat) -> Result<Option<Token>, &'static str> {
+        match self {
+            Sent::Nothing => Ok(None),
+            Sent::One(text) => format.parse(text).map(Some).map_err(|_| malformed(format)),
+            Sent::Odd(detail) => Err(detail),
+        }
+    }
+
     /// The token, if this is exactly one of this format.
     pub(super) fn token(&self, format: TokenFormat) -> Option<Token> {
-        match self {
-            Sent::One(text) => format.parse(text).ok(),
-            Sent::Nothing | Sent::Odd(_) => None,
+        self.read(format).unwrap_or_default()
+    }
+}
+
+/// The error for a text that is not a token of this format.
+pub(super) fn malformed(format: TokenFormat) -> &'static str {
+    match format {
+        TokenFormat::Integer => {
+            "the token must be one integer from 0 to 18446744073709551615, without leading zeros"
         }
+        TokenFormat::Hex => "the token must be one number of 1 to 16 hex digits",
+        TokenFormat::Pair => "the token must be one pair EPOCH.COUNTER of integers",
     }
 }
 

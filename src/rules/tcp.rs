@@ -7,12 +7,11 @@
 use std::ops::Deref;
 use std::{iter, slice};
 
-use super::http::claims::{MISSING, merge, parse};
 use super::scratch::{Scratch, Unfit};
-use super::{
-    AnyRule, Fenced, Former, Missing, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, allow, former,
-};
-use crate::base::{Reason, Token, TokenFormat};
+use super::sent::Sent;
+use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
+use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, former};
+use crate::base::{Reason, TokenFormat};
 
 /// The rule that all sessions of a listener fall under.
 #[derive(Debug)]
@@ -131,54 +130,61 @@ impl TcpRule {
     ///
     /// # Errors
     /// [`Unfit`] if the session must not reach the backend, unless the rule only observes. The scratch then
-    /// has the claims that were read before the error.
+    /// has the claims that could be read.
     pub fn judge(
         &self,
         opening: &Opening<'_>,
         from: &Sender<'_>,
         scratch: &mut Scratch,
     ) -> Result<(), Unfit> {
-        scratch.clear();
+        self.extract(opening, from, &mut scratch.claims);
+        scratch.fit()
+    }
+
+    /// Extracts the claims of a session.
+    pub(crate) fn extract(&self, opening: &Opening<'_>, from: &Sender<'_>, claims: &mut Claims) {
+        claims.clear();
+        if !claims.meet(self, true, from, "the rule denies this session") {
+            return;
+        }
         for (index, fence) in self.fences.iter().enumerate() {
-            let name = fence.resource.name(opening)?;
-            scratch.add(name, None, index, fence.format, fence.max_step);
+            let claim = Extracted {
+                rule: self,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+                token: fence.read_token(opening),
+                write: true,
+                from,
+            };
+            claims.claim(&claim, |names| {
+                fence.resource.name(opening).map(|name| names.push_str(name))
+            });
         }
-        self.read_tokens(opening, scratch)?;
-        for earlier in self.former.iter() {
-            scratch.add_former(&earlier.readable_claims(opening));
+        if claims.wants_former_names(self) {
+            for earlier in self.former.iter() {
+                claims.add_former(self, true, from, &earlier.readable_claims(opening));
+            }
         }
-        allow::check(self.allow.as_ref(), from, scratch)
     }
 
     /// The names and tokens that this rule can read, even if it would refuse the session.
-    fn readable_claims(&self, opening: &Opening<'_>) -> Scratch {
-        let mut claims = Scratch::default();
-        for (index, fence) in self.fences.iter().enumerate() {
-            if let Ok(name) = fence.resource.name(opening) {
-                let token = fence.read_token(opening).unwrap_or_default();
-                claims.add(name, token, index, fence.format, fence.max_step);
-            }
-        }
-        claims
-    }
-
-    fn read_tokens(&self, opening: &Opening<'_>, scratch: &mut Scratch) -> Result<(), Unfit> {
-        for (index, fence) in self.fences.iter().enumerate() {
-            let token = fence
-                .read_token(opening)
-                .map_err(|detail| Unfit::claim(index, Reason::MalformedToken, detail))?;
-            if token.is_none() && self.missing == Missing::Deny {
-                return Err(Unfit::claim(index, Reason::MissingToken, MISSING));
-            }
-            scratch.claims[index].token = token;
-        }
-        merge(self.missing, scratch)
+    fn readable_claims(&self, opening: &Opening<'_>) -> Vec<FormerClaim> {
+        let claim = |(index, fence): (usize, &TcpFence)| {
+            Some(FormerClaim {
+                resource: fence.resource.name(opening).ok()?.to_owned(),
+                token: fence.read_token(opening).unwrap_or_default(),
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+            })
+        };
+        self.fences.iter().enumerate().filter_map(claim).collect()
     }
 }
 
 impl TcpFence {
-    /// Reads the token; `None` if there is none.
-    fn read_token(&self, opening: &Opening<'_>) -> Result<Option<Token>, &'static str> {
+    fn read_token(&self, opening: &Opening<'_>) -> Found {
         let text = match self.token {
             TcpToken::Tlv(kind) => only(opening.tlvs, kind)?,
             TcpToken::Preface => match opening.preface {
@@ -193,7 +199,8 @@ impl TcpFence {
                 None => None,
             },
         };
-        text.map(|text| parse(self.format, text)).transpose()
+        text.map_or(Sent::Nothing, |text| Sent::One(text.into()))
+            .read(self.format)
     }
 }
 
@@ -208,13 +215,8 @@ impl TcpResource {
         }
     }
 
-    fn name<'n>(&'n self, opening: &Opening<'n>) -> Result<&'n str, Unfit> {
-        let unfit = |reason, detail| Unfit {
-            reason,
-            detail,
-            claim: None,
-        };
-        let bad = |detail| unfit(Reason::BadRequest, detail);
+    fn name<'n>(&'n self, opening: &Opening<'n>) -> Result<&'n str, Fault> {
+        let bad = |detail| Fault::Unreadable(Reason::BadRequest, detail);
         let name = match self {
             TcpResource::Fixed(name) => Some(&**name),
             TcpResource::Preface => opening.preface.map(|(resource, _)| resource),
@@ -227,7 +229,10 @@ impl TcpResource {
         match name {
             Some("") => Err(bad("the resource's TLV is empty")),
             Some(name) => Ok(name),
-            None => Err(unfit(Reason::MissingToken, "the session names no resource")),
+            None => Err(Fault::Unreadable(
+                Reason::MissingToken,
+                "the session names no resource",
+            )),
         }
     }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::opening::Opening;
 use super::session::Session;
 use super::{ProxyProtocol, Subject};
-use crate::admission::{self, Refusal, Terms, asks};
+use crate::admission::{self, Entrance, Refusal, asks_of};
 use crate::base::{Buf, Reason};
 use crate::keeper::{Cut, Flight, Keeper, Lost};
 use crate::net::{Alarm, Stream};
 use crate::observe::events::Actor;
 use crate::observe::paced;
-use crate::rules::{Missing, Mode, Sender};
+use crate::rules::Sender;
 use crate::upstream::Conn;
 use crate::wire::proxy;
 
@@ -45,55 +45,36 @@ impl Subject<'_> {
         opening: &Opening,
     ) -> Result<(Flight<'k>, Conn), Refusal> {
         let (gate, rule) = (self.gate, &self.gate.settings.rule);
-        let (mut flight, mut raised) = (Flight::unfenced(), None);
-        if self.judge(opening)? {
-            let terms = Terms {
-                rule,
-                decisions: gate.counters(),
-                wait_limit: &gate.wait_limit,
-                write: true,
-                by: Actor::Client(self.who.client()),
-            };
-            let asks = asks(&self.scratch, rule.missing);
-            // A client that has only ended its side still wants its session.
-            let left = opening.client.broken();
-            let entered = admission::admit(keeper, &asks, &terms, &mut Alarm::default(), left).await?;
-            if let Some(observed) = &entered.observed {
-                gate.tell(self.who, observed, true);
-            }
-            flight = entered.flight;
-            raised = entered.raised.then_some(rule.drain_timeout);
-        }
-        let flight = flight.settles_after(gate.listener.upstream.settle_after);
-        let keeper = gate.current_keeper.get();
-        let conn = admission::connect(self.pool, &flight, raised, &self.scratch, &keeper).await?;
-        Ok((flight, conn))
-    }
-
-    /// Reads which resources the session names, and its tokens. False if nothing is to be compared.
-    fn judge(&mut self, opening: &Opening) -> Result<bool, Refusal> {
-        let rule = &self.gate.settings.rule;
         let from = Sender {
             ip: self.who.peer(),
             cert: opening.cert.as_ref(),
         };
-        let scratch = &mut self.scratch;
-        match opening.judge(|opening| rule.judge(opening, &from, scratch)) {
-            Ok(()) => Ok(true),
-            Err(unfit) if rule.mode == Mode::Observe => {
-                self.gate.counters().count_refused(unfit.reason, true);
-                self.gate.tell(self.who, &Refusal::new(unfit.reason, ""), true);
-                Ok(false)
-            }
-            Err(unfit) => Err(Refusal::unfit(unfit, &asks(&self.scratch, rule.missing))),
+        let claims = &mut self.scratch.claims;
+        opening.judge(|opening| rule.extract(opening, &from, claims));
+        let entrance = Entrance {
+            decisions: gate.counters(),
+            wait_limit: &gate.wait_limit,
+            write: true,
+            by: Actor::Client(self.who.client()),
+        };
+        // A client that has only ended its side still wants its session.
+        let left = opening.client.broken();
+        let entered = admission::enter(keeper, claims, entrance, &mut Alarm::default(), left).await?;
+        if let Some(observed) = &entered.observed {
+            gate.tell(self.who, observed, true);
         }
+        let raised = entered.raised.then_some(rule.drain_timeout);
+        let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
+        let keeper = gate.current_keeper.get();
+        let conn = admission::connect(self.pool, &flight, raised, &self.scratch, &keeper).await?;
+        Ok((flight, conn))
     }
 
     // ---- the end of a session under way
 
     /// The session was cut. `client` is `None` if it is told later, or was told before.
     pub fn refuse_cut(&self, client: Option<Stream>, cut: Cut) {
-        let asks = asks(&self.scratch, Missing::Deny);
+        let asks = asks_of(&self.scratch.claims);
         let refusal = Refusal::cut(cut, &asks, &self.gate.current_keeper.get());
         self.gate.refuse(client, self.who, &refusal);
     }

@@ -3,7 +3,7 @@
 
 use super::Settings;
 use crate::config::Listener;
-use crate::gate::{Asked, Lines};
+use crate::gate::{Asked, Lines, Unit};
 use crate::rules::{Opening, Scratch, Sender, TcpResource, TcpRule, TcpToken};
 
 /// Explains the session that is asked about.
@@ -18,12 +18,23 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let (tlvs, preface) = presented(rule, asked)?;
     let opening = Opening { tlvs: &tlvs, preface };
     let mut scratch = Scratch::default();
-    let judged = rule.judge(&opening, &Sender::at(asked.from), &mut scratch);
+    rule.extract(&opening, &Sender::at(asked.from), &mut scratch.claims);
     let mut lines = Lines::about(listener);
     lines.add("session", &opens_with(listener, settings));
     lines.add("rule", &format!("{}: takes every session", rule.name));
-    lines.add_claims(&scratch, asked.token.as_deref().filter(|_| judged.is_err()));
-    lines.add_session_decision(rule, judged);
+    lines.add_claims(
+        &scratch,
+        asked
+            .token
+            .as_deref()
+            .filter(|_| scratch.claims.objection().is_some()),
+    );
+    lines.add_verdict(
+        Unit::Session,
+        &scratch.claims,
+        Some(rule),
+        "passes without a fence",
+    );
     Ok(lines.0)
 }
 

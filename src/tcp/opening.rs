@@ -10,7 +10,7 @@ use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason};
 use crate::gate::{Origin, read_proxy_header};
 use crate::net::Stream;
-use crate::rules::{self, Missing};
+use crate::rules;
 use crate::wire::preface::{self, Begins};
 use crate::wire::proxy::{Addresses, Header};
 
@@ -93,7 +93,7 @@ impl Opening {
                 Ok(Err(what)) => return Err(Failed::new(opening.client, what)),
                 // A client that waits for the server to speak first sends no preface. That is right where the
                 // token may be missing.
-                Err(_elapsed) if rule.missing != Missing::Deny && opening.inbox.is_empty() => {}
+                Err(_elapsed) if rule.may_pass_without_token() && opening.inbox.is_empty() => {}
                 Err(_elapsed) => return Err(Failed::new(opening.client, Some(LATE))),
             }
         }

@@ -30,3 +30,4 @@ mod programs;
 mod random_holders;
 mod rules;
 mod tls;
+mod verdicts;

@@ -256,3 +256,19 @@ fn an_upload_is_refused_by_its_query_before_its_body_comes() {
     assert!(reply.interim.is_empty());
     assert_eq!(count(&stub), 1);
 }
+
+#[test]
+fn a_rule_that_only_observes_does_not_hide_a_destination_under_a_rule_that_enforces() {
+    let rules = r#"
+      - { name: frozen, match: { path: "/frozen/{*rest}" }, action: deny, mode: observe }
+      - { name: seen, match: { path: "/seen/{*rest}" }, resource: "seen/{header.Tenant}", token: { header: Fencing-Token }, mode: observe }
+      - { name: safe, match: { path: "/safe/{*rest}" }, resource: safe, token: { header: Fencing-Token } }
+"#;
+    let (stub, gate) = start_with(Setup::rules(rules));
+    // The observing rules would refuse these for other reasons: the write is denied, or it has no tenant.
+    for from in ["/frozen/k", "/seen/k"] {
+        let moved = gate.send(ask("MOVE", from).field("Destination", "/safe/k"));
+        moved.is(403, "unmatched-write");
+    }
+    assert!(stub.journal().is_empty());
+}

@@ -8,3 +8,4 @@ mod edges;
 mod late_writes;
 mod plain;
 mod random_holders;
+mod several_rules;

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use super::{Client, Plan, Workspace};
-use crate::admission::{self, Refusal, Terms, asks};
+use crate::admission::{self, Entrance};
 use crate::http::answer::Answer;
 use crate::http::side::ClientSide;
 use crate::keeper::{Flight, Keeper};
 use crate::observe::events::Actor;
-use crate::rules::Judgement;
 use crate::upstream::Conn;
 
 impl<'a, S: ClientSide> Client<'a, S> {
@@ -19,32 +18,16 @@ impl<'a, S: ClientSide> Client<'a, S> {
         plan: &mut Plan<'a>,
     ) -> Result<Flight<'k>, Answer> {
         let gate = self.gate;
-        let decisions = gate.decisions(plan.rule.map(|rule| rule.index));
-        let rule = match &plan.judgement {
-            Judgement::Fenced { rule, .. } => *rule,
-            Judgement::Refused(denial) => {
-                decisions.count_refused(denial.reason, true);
-                self.report(&Refusal::new(denial.reason, ""), denial.rule, None, None);
-                return Ok(Flight::unfenced());
-            }
-            Judgement::Pass { rule, .. } => {
-                decisions.count_free(rule.is_none() && plan.facts.write);
-                return Ok(Flight::unfenced());
-            }
-        };
-        let terms = Terms {
-            rule,
-            decisions,
+        let entrance = Entrance {
+            decisions: gate.decisions(plan.rule.map(|rule| rule.index)),
             wait_limit: &gate.wait_limit,
             write: plan.facts.write,
             by: Actor::Client(self.peer.address),
         };
         let Workspace { alarm, scratch, .. } = &mut *self.space;
-        let asks = asks(scratch, rule.missing);
-        let entered = admission::admit(keeper, &asks, &terms, alarm, self.side.left()).await?;
-        drop(asks);
+        let entered = admission::enter(keeper, &scratch.claims, entrance, alarm, self.side.left()).await?;
         if let Some(observed) = &entered.observed {
-            self.report(observed, Some(rule), None, None);
+            self.report(observed, plan.rule, None, None);
         }
         plan.raised = entered.raised;
         Ok(entered.flight)

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use self::line::Line;
-use self::refusal::{RefusedRequest, denied};
+use self::refusal::RefusedRequest;
 use super::answer::Answer;
 use super::exchange::{About, Answered, Exchange, Failure};
 use super::request::{Facts, refuse_upgrade};
@@ -23,7 +23,8 @@ use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::net::Alarm;
-use crate::rules::{self, Judgement, Rule, Scratch, why};
+use crate::rules::verdict::Verdict;
+use crate::rules::{self, Rule, Scratch, why};
 use crate::upstream::{Conn, Use};
 use crate::wire::http1::{Forwarded, HeaderStorage, parse_request, write_request_head};
 
@@ -79,8 +80,6 @@ impl Workspace {
 struct Plan<'a> {
     facts: Facts,
     rule: Option<&'a Rule>,
-    /// What the rules say. A refusal here comes from a rule that only observes.
-    judgement: Judgement<'a>,
     /// The request was the first one to present its token.
     raised: bool,
 }
@@ -213,28 +212,22 @@ impl<'a, S: ClientSide> Client<'a, S> {
         {
             return Err(refuse(Answer::new(Reason::NotAllowed, EXCLUDED_CLIENT), None));
         }
-        let judgement = settings.rules.judge(&request, scratch);
-        let rule = match &judgement {
-            Judgement::Pass { rule, .. } => *rule,
-            Judgement::Fenced { rule, .. } => Some(*rule),
-            Judgement::Refused(denial) if !denial.binds() => denial.rule,
-            Judgement::Refused(denial) => {
-                let keeper = gate.current_keeper.get();
-                // A standby instance doesn't say what is wrong with a token: only the active one knows the
-                // marks.
-                let mut refusal = match denial.rule {
-                    Some(_) if !keeper.is_owner() => Refusal::not_owner(&keeper),
-                    _ => denied(denial, scratch),
-                };
-                if facts.claims
-                    && denial.rule.is_none()
-                    && let Some(near) = why::nearly(&settings.rules, &request, scratch)
-                {
-                    refusal.detail += &format!("; {near}");
-                }
-                return Err(refuse(refusal.into(), denial.rule));
+        let rule = settings.rules.extract(&request, scratch);
+        if let Verdict::Refuse(objection) = scratch.claims.verdict() {
+            let keeper = gate.current_keeper.get();
+            // A standby instance doesn't say what is wrong with a token: only the active one knows the marks.
+            let mut refusal = match rule {
+                Some(_) if !keeper.is_owner() => Refusal::not_owner(&keeper),
+                _ => Refusal::objected(objection, &scratch.claims),
+            };
+            if facts.claims
+                && rule.is_none()
+                && let Some(near) = why::nearly(&settings.rules, &request, scratch)
+            {
+                refusal.detail += &format!("; {near}");
             }
-        };
+            return Err(refuse(refusal.into(), rule));
+        }
         outbox.clear();
         outbox.take_spare_up_to(self.side.buffer_max());
         let forwarded = Forwarded {
@@ -259,7 +252,6 @@ impl<'a, S: ClientSide> Client<'a, S> {
         Ok(Plan {
             facts,
             rule,
-            judgement,
             raised: false,
         })
     }

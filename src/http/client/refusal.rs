@@ -10,9 +10,9 @@ use super::super::answer::{Answer, Form, Reply, request_id};
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Next};
 use super::{Client, Plan};
-use crate::admission::{Refusal, asks};
+use crate::admission::{Refusal, asks_of};
 use crate::observe::{Decision, events};
-use crate::rules::{Denial, Judgement, Missing, Rule, Scratch};
+use crate::rules::Rule;
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
@@ -45,8 +45,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     /// Refuses a request whose body may have been sent in part.
     pub(super) async fn refuse_plan(&mut self, plan: &Plan<'a>, mut answer: Answer) -> Next {
-        if answer.refusal.resource.is_none() && matches!(plan.judgement, Judgement::Fenced { .. }) {
-            answer.refusal = answer.refusal.about(&asks(&self.space.scratch, Missing::Deny), 0);
+        if answer.refusal.resource.is_none() {
+            answer.refusal = answer.refusal.about(&asks_of(&self.space.scratch.claims), 0);
         }
         self.refuse(RefusedRequest {
             answer,
@@ -132,14 +132,5 @@ impl<'a, S: ClientSide> Client<'a, S> {
             Some(_) => Next::Close,
             None => Next::Linger,
         }
-    }
-}
-
-/// The refusal of a request that the rules deny.
-pub(super) fn denied(denial: &Denial<'_>, scratch: &Scratch) -> Refusal {
-    let refusal = Refusal::new(denial.reason, denial.detail);
-    match denial.claim {
-        Some(index) => refusal.about(&asks(scratch, Missing::Deny), index),
-        None => refusal,
     }
 }

@@ -2,12 +2,11 @@
 //! and tokens, transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
 
 use super::Session;
-use super::client::outdated;
 use super::commands::{Decision, NotSent};
 use super::pending::{Naming, ReplyKind};
 use super::resource::Resources;
 use crate::base::Reason;
-use crate::keeper::{Flight, Refused};
+use crate::keeper::Flight;
 use crate::redis::command::{ConnectionCommand, lower};
 use crate::redis::error_reply::ErrorReply;
 use crate::rules::Policy;
@@ -129,16 +128,8 @@ impl<'a> Session<'a> {
         };
         let answer = match transaction.take() {
             None => b"-EXECABORT Transaction discarded because of previous errors.\r\n".to_vec(),
-            Some((resources, write)) => {
-                let admitted = match outdated(&resources) {
-                    Some((older, highest)) => {
-                        let refused = Refused::Stale { index: 0, highest };
-                        Err(self.not_admitted(refused, std::slice::from_ref(older)).into())
-                    }
-                    None if resources.is_empty() => Ok((Flight::unfenced(), resources)),
-                    None => self.admit(resources, write).await,
-                };
-                match admitted {
+            Some(queued) => {
+                match self.admit_transaction(&queued.claims, queued.write).await {
                     Ok((flight, resources)) => return Ok(Decision::Send(ReplyKind::Exec, flight, resources)),
                     Err(NotSent::End(end)) => return Err(end.into()),
                     Err(NotSent::Refused(error)) => {

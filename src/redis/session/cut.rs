@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
     }
 
     fn cut_answer(&self, reply: &PendingReply<'a>, cut: Cut) -> Vec<u8> {
-        let asks = asks(&reply.resources, &reply.gate.settings.rules);
+        let asks = asks(&reply.resources);
         let refusal = Refusal::cut(cut, &asks, self.keeper);
         let error = error_reply(refusal, &reply.resources);
         reply.gate.refuse(&error, self.peer, self.keeper)

@@ -13,12 +13,12 @@ use smallvec::{SmallVec, smallvec};
 use super::Session;
 use super::client::Words;
 use super::pending::ReplyKind;
-use super::resource::{Resource, Resources, ask};
-use crate::admission::Asks;
+use super::resource::{Resource, asks};
+use crate::admission::ask;
 use crate::keeper::Flight;
 use crate::redis::command::{ConnectionCommand, may_block};
-use crate::rules::Mode;
-use crate::rules::redis::{Access, Act, Command, Key, Notes, RedisRules, Touched, Usual, Verdict};
+use crate::rules::redis::{Access, Act, Command, Key, Touched, Usual};
+use crate::rules::verdict::Verdict;
 
 /// Which words are keys, and how each is used.
 type Keys = SmallVec<[(usize, Access); 4]>;
@@ -74,7 +74,7 @@ impl Session<'_> {
             identity: &self.profile.identity,
             from: self.peer.sender(),
         };
-        let (verdict, write) = match command.usual {
+        let write = match command.usual {
             Some(usual) => {
                 let Some(name) = word(usual.key) else {
                     return false;
@@ -84,13 +84,8 @@ impl Session<'_> {
                     name,
                     write: usual.write && usual.changes,
                 };
-                let act = act(usual.write);
-                if rules.judge_usual(&act, key, &mut self.notes) {
-                    debug_assert!(fences_alone(rules, &act, key, &self.notes), "{act:?}");
-                    return self.admit_one(place, usual.write);
-                }
-                let verdict = rules.judge(&act, iter::once(key), &mut self.notes);
-                (verdict, usual.write)
+                rules.extract(&act(usual.write), iter::once(key), &mut self.notes);
+                usual.write
             }
             None => {
                 let Some(keys) = keys_of(command, &input.words(at)) else {
@@ -101,41 +96,39 @@ impl Session<'_> {
                     name: word(*at).expect("a key is one of the words"),
                     write: write && *access == Access::Write,
                 });
-                (rules.judge(&act(write), keys, &mut self.notes), write)
+                rules.extract(&act(write), keys, &mut self.notes);
+                write
             }
         };
-        match verdict {
-            Verdict::Refused(_) => false,
-            // A rule that only observes would have refused it, and that has to be logged.
-            _ if !self.notes.observed.is_empty() => false,
+        let claims = &self.notes.claims;
+        match claims.verdict() {
             Verdict::Pass => {
-                gate.count_free(&self.notes);
+                gate.count_free(claims);
                 self.pending
                     .push(gate, ReplyKind::Plain, Flight::unfenced(), place);
                 true
             }
-            Verdict::Fenced if self.notes.claims().len() == 1 => self.admit_one(place, write),
-            Verdict::Fenced => self.admit_several(place, write),
+            // Refusals have to be logged, also those of a rule that only observes.
+            Verdict::Refuse(_) | Verdict::Observe => false,
+            Verdict::Compare if claims.is_observed() => false,
+            Verdict::Compare if claims.all().len() == 1 => self.admit_one(place, write),
+            Verdict::Compare => self.admit_several(place, write),
         }
     }
 
     /// Lets a command through that has one claim.
     fn admit_one(&mut self, place: Range<u64>, write: bool) -> bool {
         let (gate, keeper) = (self.gate, self.keeper);
-        let Some(claim) = self.notes.only_claim() else {
+        let Some(claim) = self.notes.claims.get(0) else {
             return false;
         };
-        let rule = &gate.settings.rules.rules[claim.rule];
-        if rule.mode != Mode::Enforce {
-            return false;
-        }
         // In a pipeline the command before often has the same resource.
         let before = self
             .pending
             .last()
             .filter(|before| matches!(&before.resources[..], [resource] if resource.is(&claim)))
             .map(|before| &before.request.flight);
-        let Some(flight) = keeper.quick_one(&ask(&claim, &gate.settings.rules), write, before) else {
+        let Some(flight) = keeper.quick_one(&ask(claim), write, before) else {
             return false;
         };
         match (claim.token, &mut self.admitted) {
@@ -164,18 +157,11 @@ impl Session<'_> {
     /// Lets a command through that has several claims.
     fn admit_several(&mut self, place: Range<u64>, write: bool) -> bool {
         let gate = self.gate;
-        let rules = &gate.settings.rules.rules;
-        let claims = || self.notes.claims();
-        if !claims().all(|claim| rules[claim.rule].mode == Mode::Enforce) {
-            return false;
-        }
-        let asks: Asks<'_> = claims().map(|claim| ask(&claim, &gate.settings.rules)).collect();
-        let Some(flight) = self.keeper.quick(&asks, write) else {
+        let resources = Resource::all_of(&self.notes.claims);
+        let Some(flight) = self.keeper.quick(&asks(&resources), write) else {
             return false;
         };
-        gate.count_through(claims(), false);
-        let resources: Resources = claims().map(|claim| Resource::of(&claim)).collect();
-        drop(asks);
+        gate.count_through(&resources, false);
         let flight = flight.settles_after(gate.listener.upstream.settle_after);
         self.pending.push(gate, ReplyKind::Plain, flight, place).resources = resources;
         true
@@ -229,12 +215,4 @@ fn is_usual(command: &Command, usual: Usual, words: &Words<'_>) -> bool {
     };
     let keys: Keys = smallvec![(usual.key, access)];
     usual.write == command.writes() && keys_of(command, words) == Some(keys)
-}
-
-/// For an assertion: whether [`RedisRules::judge`] gives the same single claim as `notes`.
-fn fences_alone(rules: &RedisRules, act: &Act<'_>, key: Key<'_>, notes: &Notes) -> bool {
-    let mut judged = Notes::default();
-    rules.judge(act, iter::once(key), &mut judged) == Verdict::Fenced
-        && judged.observed.is_empty()
-        && (judged.only_claim(), judged.rule) == (notes.only_claim(), notes.rule)
 }

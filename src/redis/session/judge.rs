@@ -5,16 +5,16 @@
 
 use std::future::{Future, pending};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Session;
-use super::client::TooMany;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
-use super::resource::{Resource, Resources, ask, asks, error_reply};
+use super::resource::{Resource, Resources, asks, error_reply};
 use super::wait::WakeOn;
 use crate::admission::{self, Refusal};
 use crate::base::Reason;
-use crate::keeper::{Ask, Flight, Refused};
+use crate::keeper::{Flight, Refused};
 use crate::net::Alarm;
 use crate::observe::events::Actor;
 use crate::observe::paced;
@@ -23,8 +23,8 @@ use crate::redis::command::{lower, may_block};
 use crate::redis::control::ControlError;
 use crate::redis::error_reply::ErrorReply;
 use crate::redis::keys::Keys;
-use crate::rules::Mode;
-use crate::rules::redis::{Act, Denial, TOO_MANY_RESOURCES, Table, Touched, Verdict};
+use crate::rules::redis::{Act, Table, Touched};
+use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::upstream::Use;
 
 /// The flight of a command that was let through, and the resources for which it was compared.
@@ -74,11 +74,8 @@ impl<'a> Session<'a> {
             from: self.peer.sender(),
         };
         let rules = &self.gate.settings.rules;
-        let verdict = rules.judge(&act, keys.of(words, write), &mut self.notes);
-        let compared = match verdict {
-            Verdict::Refused(denial) => Err(self.denied(denial, name).into()),
-            Verdict::Pass | Verdict::Fenced => self.compare(write).await,
-        };
+        rules.extract(&act, keys.of(words, write), &mut self.notes);
+        let compared = self.carry_out_verdict(name, write).await;
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
             self.note_observed(name);
         }
@@ -103,54 +100,71 @@ impl<'a> Session<'a> {
         Ok(Decision::Send(kind, flight, resources))
     }
 
-    fn denied(&self, denial: Denial, command: &str) -> ErrorReply {
-        let mut refusal = Refusal::new(denial.reason, denial.detail);
-        match denial.claim.and_then(|index| self.notes.claims().nth(index)) {
-            Some(claim) => {
-                let format = self.gate.settings.rules.format_of(&claim);
-                refusal.resource = Some(claim.resource.to_owned());
-                refusal.token = claim.token.map(|token| format.show(token).to_string());
-            }
-            None => refusal.detail = format!("{command}: {}", denial.detail),
-        }
-        ErrorReply::by(denial.rule, refusal)
-    }
-
     // ---- the tokens
 
-    /// Compares the tokens of the command that was judged last.
-    pub(super) async fn compare(&mut self, write: bool) -> Result<Admitted<'a>, NotSent> {
-        let rules = &self.gate.settings.rules;
-        let claims = self.notes.claims();
-        let enforced = claims.filter(|claim| rules.rules[claim.rule].mode == Mode::Enforce);
-        let resources: Resources = enforced.map(|claim| Resource::of(&claim)).collect();
-        if resources.is_empty() {
-            // If a rule observes the command, `note_observed` counts it.
-            if self.notes.claims().len() == 0 && self.notes.observed.is_empty() {
-                self.gate.count_free(&self.notes);
+    /// Carries out the verdict on the command that was judged last.
+    async fn carry_out_verdict(&mut self, command: &str, write: bool) -> Result<Admitted<'a>, NotSent> {
+        let claims = &self.notes.claims;
+        match claims.verdict() {
+            Verdict::Refuse(objection) => return Err(objected(objection, claims, command).into()),
+            Verdict::Pass => self.gate.count_free(claims),
+            // `note_observed` counts it.
+            Verdict::Observe => {}
+            Verdict::Compare => {
+                let resources = Resource::all_of(claims);
+                if self.profile.transaction.is_none() {
+                    return self.admit(resources, write, claims.drain_timeout()).await;
+                }
+                if let Some(refused) = self.keeper.look(&asks(&resources)) {
+                    return Err(self.not_admitted(refused, &resources).into());
+                }
             }
-            return Ok((Flight::unfenced(), resources));
         }
-        let Some(transaction) = &mut self.profile.transaction else {
-            return self.admit(resources, write).await;
-        };
-        if let Some(refused) = self.keeper.look(&asks(&resources, rules)) {
-            return Err(self.not_admitted(refused, &resources).into());
+        if let Some(transaction) = &mut self.profile.transaction {
+            let added = transaction.add(claims, write);
+            added.map_err(|objection| objected(objection, &transaction.claims, command))?;
         }
-        match transaction.add(resources, write) {
-            Ok(()) => Ok((Flight::unfenced(), Resources::new())),
-            Err(TooMany) => Err(ErrorReply::new(Reason::BadRequest, TOO_MANY_RESOURCES).into()),
+        Ok((Flight::unfenced(), Resources::new()))
+    }
+
+    /// Carries out the verdict on all commands of a transaction together.
+    pub(super) async fn admit_transaction(
+        &mut self,
+        claims: &Claims,
+        write: bool,
+    ) -> Result<Admitted<'a>, NotSent> {
+        let resources = Resource::all_of(claims);
+        match claims.verdict() {
+            Verdict::Pass | Verdict::Observe => Ok((Flight::unfenced(), resources)),
+            Verdict::Compare => self.admit(resources, write, claims.drain_timeout()).await,
+            Verdict::Refuse(objection) => {
+                // The older of two tokens is stale, because the client itself has presented a newer one.
+                let stale = objection.claim.filter(|_| objection.fault == Fault::TwoTokens);
+                let stale = stale.and_then(|index| {
+                    Some(Refused::Stale {
+                        index,
+                        highest: claims.highest(index)?,
+                    })
+                });
+                Err(match stale {
+                    Some(refused) => self.not_admitted(refused, &resources).into(),
+                    None => objected(objection, claims, "exec").into(),
+                })
+            }
         }
     }
 
     /// Compares the tokens for these resources, and waits if older writes have to settle first.
-    pub(super) async fn admit(&mut self, resources: Resources, write: bool) -> Result<Admitted<'a>, NotSent> {
+    async fn admit(
+        &mut self,
+        resources: Resources,
+        write: bool,
+        drain_timeout: Duration,
+    ) -> Result<Admitted<'a>, NotSent> {
         let (gate, keeper) = (self.gate, self.keeper);
-        let rules = &gate.settings.rules;
-        let claims = || resources.iter().map(Resource::claim);
-        let asks = asks(&resources, rules);
+        let asks = asks(&resources);
         let flight = if let Some(flight) = keeper.quick(&asks, write) {
-            gate.count_through(claims(), false);
+            gate.count_through(&resources, false);
             flight
         } else {
             // A client without the server's password must not be able to raise a mark, and so to lock others
@@ -160,8 +174,6 @@ impl<'a> Session<'a> {
                 Some(false) => return Err(NotSent::Error("NOAUTH Authentication required.".into())),
                 None => return Err(NotSent::AwaitsAuth),
             }
-            let drain_timeout = claims().map(|claim| rules.rules[claim.rule].drain_timeout).min();
-            let drain_timeout = drain_timeout.unwrap_or_default();
             let mut alarm = Alarm::default();
             let admission = keeper.admit(&asks, &gate.wait_limit, write, Actor::Client(self.peer.ip));
             let admission = admission::wait(keeper, admission, &asks, drain_timeout, &mut alarm, pending());
@@ -171,7 +183,7 @@ impl<'a> Session<'a> {
                 return Err(ErrorReply::new(Reason::Draining, detail).into());
             };
             let admitted = outcome.map_err(|refusal| error_reply(refusal, &resources))?;
-            gate.count_through(claims(), admitted.raised);
+            gate.count_through(&resources, admitted.raised);
             admitted.flight
         };
         drop(asks);
@@ -179,28 +191,19 @@ impl<'a> Session<'a> {
         Ok((flight.settles_after(settle_after), resources))
     }
 
-    pub(super) fn not_admitted(&self, refused: Refused, resources: &[Resource]) -> ErrorReply {
-        let asks = asks(resources, &self.gate.settings.rules);
+    fn not_admitted(&self, refused: Refused, resources: &[Resource]) -> ErrorReply {
+        let asks = asks(resources);
         error_reply(Refusal::refused(refused, &asks, self.keeper), resources)
     }
 
     /// Counts and logs the decisions of rules that only observe.
     pub(super) fn note_observed(&self, command: &str) {
-        let gate = self.gate;
-        let rules = &gate.settings.rules;
-        let note = |refusal: Refusal, rule: usize| {
-            let error = ErrorReply::by(Some(rule), refusal).for_command(command);
-            gate.note_refusal(&error, true, self.peer, self.keeper);
-        };
-        for (rule, reason) in &self.notes.observed {
-            note(Refusal::new(*reason, ""), *rule);
-        }
-        let claims = self.notes.claims();
-        for claim in claims.filter(|claim| rules.rules[claim.rule].mode == Mode::Observe) {
-            let asks = [ask(&claim, rules)];
-            match self.keeper.observe(&asks) {
-                Err(refused) => note(Refusal::refused(refused, &asks, self.keeper), claim.rule),
-                seen => Ask::count_observed(&asks, seen, gate.decisions(Some(claim.rule))),
+        let (gate, claims) = (self.gate, &self.notes.claims);
+        for observer in claims.observers() {
+            let rule = Some(observer.rule);
+            if let Some(refusal) = admission::observe(self.keeper, claims, observer, gate.decisions(rule)) {
+                let error = ErrorReply::by(rule, refusal).for_command(command);
+                gate.tell(&error, true, self.peer, self.keeper);
             }
         }
     }
@@ -250,4 +253,13 @@ impl<'a> Session<'a> {
             ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into()
         })
     }
+}
+
+/// The error for a command to which the rules object.
+fn objected(objection: Objection, claims: &Claims, command: &str) -> ErrorReply {
+    let mut refusal = Refusal::objected(objection, claims);
+    if refusal.resource.is_none() {
+        refusal.detail = format!("{command}: {}", refusal.detail);
+    }
+    ErrorReply::by(objection.rule, refusal)
 }

@@ -28,6 +28,7 @@ use std::time::Instant;
 
 use self::client::{Client, Profile};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
+pub use self::resource::Resource;
 use self::server::Server;
 use super::error_reply::ErrorReply;
 use super::{Core, Gate, Peer, Redis};

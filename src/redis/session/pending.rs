@@ -16,7 +16,7 @@ use std::time::Instant;
 use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
-use super::resource::{Resource, Resources};
+use super::resource::Resources;
 use crate::keeper::{Flight, LapseWaiter, Lost, Watch};
 use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
@@ -360,7 +360,7 @@ impl<'a> PendingReplies<'a> {
                 .filter(|reply| reply.is_fenced_write());
             let first = sent.filter(|reply| {
                 let mut resources = reply.resources.iter();
-                resources.any(|resource| seen.insert(resource.claim().resource))
+                resources.any(|resource| seen.insert(resource.ask().name))
             });
             watches.extend(first.map(watch));
         }
@@ -379,14 +379,13 @@ impl<'a> PendingReplies<'a> {
     pub fn give_up(self, reason: &'static str) {
         for reply in self.row {
             let (gate, resources) = (reply.gate, &reply.resources);
-            let first = resources.first().map(Resource::claim);
             reply.request.flight.lose_known(&Lost {
                 reason,
                 listener: &gate.listener.name,
-                rule: first.map(|claim| gate.rule_name(claim.rule)),
+                rule: resources.first().map(|first| gate.rule_name(first.rule())),
                 resource: &|index| {
-                    let claim = resources.get(index)?.claim();
-                    Some((claim.resource, gate.settings.rules.format_of(&claim)))
+                    let ask = resources.get(index)?.ask();
+                    Some((ask.name, ask.format))
                 },
             });
         }

@@ -4,52 +4,55 @@
 //! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
 //! to a resource without its token.
 
+use super::claims::deny;
 use super::host::Host;
-use super::judge::{Denial, deny};
 use super::path;
 use super::request::{Asked, Request, split_target};
 use super::{Rule, RuleSet};
 use crate::base::Reason;
 use crate::base::field::same_variable;
+use crate::rules::verdict::Objection;
 use crate::rules::{Policy, Scratch};
 
 impl RuleSet {
     /// Claims the resources of all second paths that the rule `found` reads, and checks these paths. Also
     /// checks the `Destination`, if the write has one (`is_destination`). The scratch must have the claims
     /// for the write's own path already.
-    pub(super) fn check_second_paths<'r>(
-        &'r self,
+    pub(super) fn check_second_paths(
+        &self,
         asked: &Asked<'_>,
-        found: Option<&'r Rule>,
+        found: Option<&Rule>,
         is_destination: bool,
         scratch: &mut Scratch,
-    ) -> Result<(), Denial<'r>> {
+    ) {
+        let fences = found.iter().flat_map(|rule| &rule.fences).enumerate();
+        let fields = fences.filter_map(|(index, fence)| Some((index, fence.path_from.as_deref()?)));
         if let Some(rule) = found {
-            for (index, fence) in rule.fences.iter().enumerate() {
-                if let Some(field) = &fence.path_from {
-                    self.claim_second_path(asked, rule, index, field, scratch)?;
+            for (index, field) in fields.clone() {
+                if let Err(objection) = self.claim_second_path(asked, rule, index, field, scratch) {
+                    scratch.claims.object(objection);
                 }
             }
-            let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-            for field in fields.filter(|field| !field.eq_ignore_ascii_case("destination")) {
-                self.check_second_path(asked, found, field, scratch)?;
-            }
         }
-        match is_destination {
-            true => self.check_second_path(asked, found, "destination", scratch),
-            false => Ok(()),
+        let others = fields
+            .map(|(_, field)| field)
+            .filter(|field| !field.eq_ignore_ascii_case("destination"));
+        for field in others.chain(is_destination.then_some("destination")) {
+            if let Err(objection) = self.check_second_path(asked, found, field, scratch) {
+                scratch.claims.object(objection);
+            }
         }
     }
 
     /// Claims the resource that a fence names by the path in a header field.
-    fn claim_second_path<'r>(
-        &'r self,
+    fn claim_second_path(
+        &self,
         asked: &Asked<'_>,
-        rule: &'r Rule,
+        rule: &Rule,
         index: usize,
         field: &str,
         scratch: &mut Scratch,
-    ) -> Result<(), Denial<'r>> {
+    ) -> Result<(), Objection> {
         let Some(place) = self.read_second_path(asked, field, scratch)? else {
             let detail = "the rule takes a second path from a header field, and that field is missing";
             return Err(deny(Reason::BadRequest, detail, Some(rule)));
@@ -59,24 +62,23 @@ impl RuleSet {
             Some(_) => return Err(deny(Reason::UnmatchedWrite, OTHER_RULE, None)),
             None => return Err(deny(Reason::UnmatchedWrite, NO_RULE, None)),
         }
-        let fence = &rule.fences[index];
-        let start = scratch.names.len();
-        fence
-            .resource
-            .fill(&place, &scratch.destination, rule.fold_case, &mut scratch.names)
-            .map_err(|(reason, _)| deny(reason, UNNAMED, Some(rule)))?;
-        scratch.hold(start, index, fence.format, fence.max_step);
+        rule.claim(
+            index,
+            (&place, &scratch.destination),
+            Some(UNNAMED),
+            &mut scratch.claims,
+        );
         Ok(())
     }
 
     /// Checks that the path in a header field belongs to a claimed resource, or has no fence.
-    fn check_second_path<'r>(
-        &'r self,
+    fn check_second_path(
+        &self,
         asked: &Asked<'_>,
-        found: Option<&'r Rule>,
+        found: Option<&Rule>,
         field: &str,
         scratch: &mut Scratch,
-    ) -> Result<(), Denial<'r>> {
+    ) -> Result<(), Objection> {
         let Some(place) = self.read_second_path(asked, field, scratch)? else {
             return Ok(());
         };
@@ -95,7 +97,7 @@ impl RuleSet {
         asked: &Asked<'a>,
         field: &str,
         scratch: &mut Scratch,
-    ) -> Result<Option<Asked<'a>>, Denial<'static>> {
+    ) -> Result<Option<Asked<'a>>, Objection> {
         let ambiguous = |detail| deny(Reason::AmbiguousPath, detail, None);
         let Some(target) = read(&asked.request, field).map_err(ambiguous)? else {
             return Ok(None);
@@ -106,7 +108,7 @@ impl RuleSet {
         Ok(Some(Asked { query, ..*asked }))
     }
 
-    fn rule_of<'r>(&'r self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&'r Rule>, Denial<'r>> {
+    fn rule_of(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&Rule>, Objection> {
         let detail = "backends could differ on whether a rule matches the Destination";
         self.find(place, &scratch.destination)
             .map_err(|_| deny(Reason::AmbiguousPath, detail, None))
@@ -115,17 +117,14 @@ impl RuleSet {
 
 impl Rule {
     /// Checks that the resources which the rule names for this path are claimed already.
-    fn has_claimed<'r>(&'r self, place: &Asked<'_>, scratch: &mut Scratch) -> Result<(), Denial<'r>> {
-        let end = scratch.names.len();
+    fn has_claimed(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<(), Objection> {
         for fence in self.fences.iter().filter(|fence| fence.path_from.is_none()) {
+            let mut name = String::new();
             fence
                 .resource
-                .fill(place, &scratch.destination, self.fold_case, &mut scratch.names)
+                .fill(place, &scratch.destination, self.fold_case, &mut name)
                 .map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
-            let is_claimed = scratch
-                .claims()
-                .any(|claim| claim.resource == &scratch.names[end..]);
-            scratch.names.truncate(end);
+            let is_claimed = scratch.claims().any(|claim| claim.resource == name);
             if !is_claimed {
                 let detail = "the Destination names a resource that the request has no token for";
                 return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));

@@ -1,18 +1,18 @@
-//! Judges a request before any mark is looked at: finds its rule, its resources and its tokens, or the reason
-//! to refuse it.
+//! Finds the rule of an HTTP request, and extracts its claims for the verdict.
 //!
-//! [`RuleSet::judge`] runs for every request. Once its [`Scratch`] is warm it allocates only for ambiguous
+//! [`RuleSet::extract`] runs for every request. Once its [`Scratch`] is warm it allocates only for ambiguous
 //! paths and for names beyond ASCII whose letter case is folded.
 
 use httparse::Header;
 
+use super::claims::deny;
 use super::path::{self, Segments, Tail};
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
 use super::{Rule, RuleSet};
 use crate::base::Reason;
-use crate::rules::allow::EXCLUDED;
-use crate::rules::{Action, Mode, Policy, Scratch, Sent};
+use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::rules::{Policy, Scratch, Sent};
 
 /// The result of [`RuleSet::judge`].
 #[derive(Clone, Debug)]
@@ -46,8 +46,7 @@ pub struct Denial<'r> {
     pub rule: Option<&'r Rule>,
     /// The index of the claim that is wrong, if it is about one.
     pub claim: Option<usize>,
-    /// Whether `rule` is uncertain: the backend could read the request in a way that fits another rule.
-    pub(super) unsure: bool,
+    binds: bool,
 }
 
 impl Denial<'_> {
@@ -55,72 +54,89 @@ impl Denial<'_> {
     /// could belong to another rule, which enforces.
     #[must_use]
     pub fn binds(&self) -> bool {
-        match self.reason {
-            Reason::AmbiguousPath | Reason::MethodOverride => true,
-            Reason::NotAllowed if self.detail == EXCLUDED => true,
-            _ => self.unsure || self.rule.is_none_or(|r| r.mode == Mode::Enforce),
-        }
+        self.binds
     }
 }
 
 impl RuleSet {
     /// Finds the rule, the resources and the tokens of a request.
     pub fn judge<'r>(&'r self, request: &Request<'_>, scratch: &mut Scratch) -> Judgement<'r> {
-        self.try_judge(request, scratch)
-            .unwrap_or_else(Judgement::Refused)
+        let (rule, write) = (self.extract(request, scratch), !self.is_safe(request.method));
+        match (scratch.claims.objection(), rule) {
+            (Some(objection), _) => Judgement::Refused(Denial {
+                reason: objection.reason(),
+                detail: objection.detail(),
+                rule,
+                claim: objection.claim,
+                binds: objection.observer().is_none(),
+            }),
+            (None, Some(rule)) if scratch.claims.verdict() != Verdict::Pass => {
+                Judgement::Fenced { rule, write }
+            }
+            (None, _) => Judgement::Pass { rule, write },
+        }
     }
 
-    fn try_judge<'r>(
-        &'r self,
-        request: &Request<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<Judgement<'r>, Denial<'r>> {
-        scratch.clear();
+    /// Puts the claims of a request into the scratch. Returns the rule that the verdict belongs to.
+    pub(crate) fn extract(&self, request: &Request<'_>, scratch: &mut Scratch) -> Option<&Rule> {
+        scratch.claims.clear();
+        let found = self.try_extract(request, scratch).unwrap_or_else(|objection| {
+            scratch.claims.object(objection);
+            None
+        });
+        match scratch.claims.verdict() {
+            Verdict::Refuse(objection) => objection.rule.map(|index| &self.rules[index]),
+            Verdict::Pass | Verdict::Observe | Verdict::Compare => found,
+        }
+    }
+
+    /// The error is an objection that refuses the request in every mode. After any other objection the
+    /// checks go on: a rule that only observes must not hide a `Destination` under a rule that enforces.
+    fn try_extract(&self, request: &Request<'_>, scratch: &mut Scratch) -> Result<Option<&Rule>, Objection> {
         let (path, asked) = self.ask(request);
         let write = asked.write;
         let special = SpecialFields::of(request.fields);
+        let claims = &mut scratch.claims;
         if request.target == "*" && !write {
             // `OPTIONS *` asks about the server as a whole, so it has no path that a rule could match.
             refuse_override(&special, None, true)?;
-            return self.unmatched(write);
+            self.meet_no_rule(write, claims);
+            return Ok(None);
         }
         if let Err(detail) = path::read(path, self.paths, &mut scratch.segments) {
-            return self.judge_ambiguous(&asked, &special, path, detail);
+            self.check_ambiguous(&asked, &special, path, detail)?;
+            self.meet_no_rule(write, claims);
+            return Ok(None);
         }
         let found = self.find(&asked, &scratch.segments)?;
-        // Before the other checks, because a rule that only observes lets their refusals through.
-        if found.is_some_and(|rule| rule.excludes(&request.from)) {
-            return Err(deny(Reason::NotAllowed, EXCLUDED, found));
-        }
+        let wants_claims = found.is_some_and(|rule| claims.meet(rule, write, &request.from, DENIED));
         let bound = write || found.is_some() || self.has_token(request);
         refuse_override(&special, found, bound)?;
         if special.connection && bound && self.loses_a_field(request.fields, found) {
-            return Err(deny(Reason::BadRequest, HOP_BY_HOP, found));
+            claims.object(deny(Reason::BadRequest, HOP_BY_HOP, found));
+        }
+        if matches!(claims.verdict(), Verdict::Refuse(_)) {
+            return Ok(found);
         }
         let Some(rule) = found else {
             if write && special.destination && self.unmatched.writes == Policy::Pass {
-                self.check_second_paths(&asked, None, true, scratch)?;
+                self.check_second_paths(&asked, None, true, scratch);
             }
-            return self.unmatched(write);
+            self.meet_no_rule(write, &mut scratch.claims);
+            return Ok(None);
         };
-        if rule.action == Action::Deny {
-            return Err(deny(Reason::NotAllowed, DENIED, found));
+        for (index, fence) in rule.fences.iter().enumerate() {
+            if wants_claims && fence.path_from.is_none() {
+                rule.claim(index, (&asked, &scratch.segments), None, claims);
+            }
         }
-        if !write && rule.ignores_read(request) {
-            return Ok(Judgement::Pass { rule: found, write });
-        }
-        rule.name_resources(&asked, scratch)?;
         if write && (special.destination || rule.has_second_path()) {
-            self.check_second_paths(&asked, found, special.destination, scratch)?;
+            self.check_second_paths(&asked, found, special.destination, scratch);
         }
-        rule.read_tokens(&asked, scratch).map_err(|unfit| Denial {
-            claim: unfit.claim,
-            ..deny(unfit.reason, unfit.detail, found)
-        })?;
-        if !self.former.is_empty() && rule.enforces() {
+        if !self.former.is_empty() && scratch.claims.wants_former_names(rule) {
             self.add_former_names(rule, &asked, scratch)?;
         }
-        Ok(Judgement::Fenced { rule, write })
+        Ok(found)
     }
 
     /// How each rule and a request fit together, in order; empty if the path is ambiguous. For explanations.
@@ -151,7 +167,7 @@ impl RuleSet {
         &'r self,
         asked: &Asked<'_>,
         segments: &Segments,
-    ) -> Result<Option<&'r Rule>, Denial<'r>> {
+    ) -> Result<Option<&'r Rule>, Objection> {
         for rule in &self.rules {
             let (reason, detail) = match rule.try_on(asked, segments) {
                 Tried::Matches => return Ok(Some(rule)),
@@ -161,23 +177,20 @@ impl RuleSet {
                 Tried::Unclear(detail) => (Reason::BadRequest, detail),
                 _ => (Reason::BadRequest, METHOD_CASE),
             };
-            return Err(Denial {
-                unsure: true,
-                ..deny(reason, detail, Some(rule))
-            });
+            return Err(Objection::new(Fault::Uncertain(reason, detail), Some(rule)));
         }
         Ok(None)
     }
 
-    /// Judges a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
+    /// Checks a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
     /// reading of the path.
-    fn judge_ambiguous(
+    fn check_ambiguous(
         &self,
         asked: &Asked<'_>,
         special: &SpecialFields,
         path: &str,
         detail: &'static str,
-    ) -> Result<Judgement<'_>, Denial<'_>> {
+    ) -> Result<(), Objection> {
         let readings = path::readings(path);
         let could_match = |rule: &Rule| {
             rule.takes_reads()
@@ -193,8 +206,7 @@ impl RuleSet {
         if asked.write || self.has_token(&asked.request) || self.rules.iter().any(could_match) {
             return Err(deny(Reason::AmbiguousPath, detail, None));
         }
-        refuse_override(special, None, false)?;
-        self.unmatched(false)
+        refuse_override(special, None, false)
     }
 
     /// Whether the request carries the token of some rule.
@@ -217,23 +229,12 @@ impl RuleSet {
             })
     }
 
-    fn unmatched(&self, write: bool) -> Result<Judgement<'_>, Denial<'_>> {
-        let (policy, reason, detail) = match write {
-            true => (
-                self.unmatched.writes,
-                Reason::UnmatchedWrite,
-                "no rule matches this write",
-            ),
-            false => (
-                self.unmatched.reads,
-                Reason::NotAllowed,
-                "no rule matches this read",
-            ),
+    fn meet_no_rule(&self, write: bool, claims: &mut Claims) {
+        let detail = match write {
+            true => "no rule matches this write",
+            false => "no rule matches this read",
         };
-        match policy {
-            Policy::Pass => Ok(Judgement::Pass { rule: None, write }),
-            Policy::Deny => Err(deny(reason, detail, None)),
-        }
+        claims.meet_no_rule(self.unmatched, write, detail);
     }
 }
 
@@ -282,11 +283,7 @@ impl Rule {
 /// Refuses a request with a field that asks the backend for another method, because a read could then write.
 /// Refuses one that asks for another path only if the request is `bound`: it writes, carries a token, or a
 /// rule takes it.
-fn refuse_override<'r>(
-    special: &SpecialFields,
-    rule: Option<&'r Rule>,
-    bound: bool,
-) -> Result<(), Denial<'r>> {
+fn refuse_override(special: &SpecialFields, rule: Option<&Rule>, bound: bool) -> Result<(), Objection> {
     if special.method_override {
         return Err(deny(Reason::MethodOverride, OVERRIDE, rule));
     }
@@ -294,16 +291,6 @@ fn refuse_override<'r>(
         return Err(deny(Reason::AmbiguousPath, OTHER_PATH, rule));
     }
     Ok(())
-}
-
-pub(super) fn deny<'r>(reason: Reason, detail: &'static str, rule: Option<&'r Rule>) -> Denial<'r> {
-    Denial {
-        reason,
-        detail,
-        rule,
-        claim: None,
-        unsure: false,
-    }
 }
 
 const METHOD_CASE: &str =

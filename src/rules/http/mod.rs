@@ -4,7 +4,7 @@
 //! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
 //! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
 
-pub(super) mod claims;
+mod claims;
 mod condition;
 mod destination;
 mod host;

@@ -3,25 +3,26 @@
 //! The earlier rules only give names. The present rules decide everything else: which clients may write, which
 //! methods are writes, and how paths are read.
 
-use super::judge::{Denial, deny};
+use super::claims::deny;
 use super::path::Segments;
 use super::request::Asked;
 use super::{Rule, RuleSet};
 use crate::base::Reason;
-use crate::rules::{Scratch, allow};
+use crate::rules::Scratch;
+use crate::rules::verdict::{FormerClaim, Objection};
 
 impl RuleSet {
     /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
     /// that `rule` has made.
-    pub(super) fn add_former_names<'r>(
-        &'r self,
-        rule: &'r Rule,
+    pub(super) fn add_former_names(
+        &self,
+        rule: &Rule,
         asked: &Asked<'_>,
         scratch: &mut Scratch,
-    ) -> Result<(), Denial<'r>> {
+    ) -> Result<(), Objection> {
         let ambiguous = |Ambiguous| deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule));
         for earlier in self.former.iter() {
-            let mut then = Scratch::default();
+            let mut then = Vec::new();
             let named = earlier.name_path(asked, &scratch.segments, None, &mut then);
             named.map_err(ambiguous)?;
             let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
@@ -31,11 +32,11 @@ impl RuleSet {
                     named.map_err(ambiguous)?;
                 }
             }
-            scratch.add_former(&then);
+            scratch
+                .claims
+                .add_former(rule, asked.write, &asked.request.from, &then);
         }
-        // The earlier rules may have found a token where the present ones don't look.
-        allow::check(rule.allow.as_ref(), &asked.request.from, scratch)
-            .map_err(|unfit| deny(unfit.reason, unfit.detail, Some(rule)))
+        Ok(())
     }
 
     /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
@@ -44,7 +45,7 @@ impl RuleSet {
         asked: &Asked<'_>,
         segments: &Segments,
         field: Option<&str>,
-        claims: &mut Scratch,
+        claims: &mut Vec<FormerClaim>,
     ) -> Result<(), Ambiguous> {
         let found = self.find(asked, segments).map_err(|_| Ambiguous)?;
         let Some(rule) = found.filter(|rule| rule.enforces()) else {
@@ -57,10 +58,13 @@ impl RuleSet {
         for (index, fence) in fences.filter(|(_, fence)| fence.path_from.as_deref() == field) {
             let mut name = String::new();
             match fence.resource.fill(asked, segments, rule.fold_case, &mut name) {
-                Ok(()) => {
-                    let token = fence.token.look(&asked.request).token(fence.format);
-                    claims.add(&name, token, index, fence.format, fence.max_step);
-                }
+                Ok(()) => claims.push(FormerClaim {
+                    resource: name,
+                    token: fence.token.look(&asked.request).token(fence.format),
+                    fence: index,
+                    format: fence.format,
+                    max_step: fence.max_step,
+                }),
                 Err((Reason::AmbiguousPath, _)) => return Err(Ambiguous),
                 // The name needs a field that clients don't have to send any more.
                 Err(_) => {}

@@ -45,7 +45,10 @@ pub(in crate::rules) fn rule(path: &str, resource: &str) -> Rule {
     }
 }
 
-pub(in crate::rules) fn set(rules: Vec<Rule>) -> RuleSet {
+pub(in crate::rules) fn set(mut rules: Vec<Rule>) -> RuleSet {
+    for (index, rule) in rules.iter_mut().enumerate() {
+        rule.terms.index = index;
+    }
     RuleSet {
         former: Former::default(),
         rules: rules.into(),

@@ -1,14 +1,15 @@
-//! Judges a Redis command before any mark is looked at: finds the rules, the resources and the tokens for its
-//! keys, or the reason to refuse it.
+//! Finds the rules for the keys of a Redis command, and extracts its claims for the verdict.
+
+use std::iter;
 
 use super::identity::{Identity, Presented};
 use super::keys::Captured;
-use super::notes::{Claimed, Notes, RESOURCES_MAX, StoredClaim, TOO_MANY_RESOURCES};
-use super::{RedisFence, RedisRule, RedisRules};
-use crate::base::{Reason, TokenFormat};
-use crate::rules::allow::{EXCLUDED, NOT_ALLOWED};
-use crate::rules::http::claims::{MISSING, TWO_TOKENS, malformed};
-use crate::rules::{Action, Missing, Mode, Policy, Reads, Sender};
+use super::notes::{Claimed, Notes, Verdict};
+use super::{RedisRule, RedisRules};
+use crate::base::TokenFormat;
+use crate::rules::sent::malformed;
+use crate::rules::verdict::{self, Extracted};
+use crate::rules::{Action, Sender};
 
 /// The parts of a command that rules read, beside its keys.
 #[derive(Clone, Copy, Debug)]
@@ -40,30 +41,6 @@ pub(super) const NO_KEY: Key<'static> = Key {
     write: true,
 };
 
-/// The result of [`RedisRules::judge`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// The command goes through without a comparison.
-    Pass,
-    /// The command's tokens must be compared with the marks. The claims are in the notes.
-    Fenced,
-    /// The command must not reach the server.
-    Refused(Denial),
-}
-
-/// Why a command must not reach the server, whatever the marks are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Denial {
-    /// The reason that the client gets.
-    pub reason: Reason,
-    /// The reason in words.
-    pub detail: &'static str,
-    /// The index of the rule that refuses the command, if there is one.
-    pub rule: Option<usize>,
-    /// The index of the claim that is wrong, if it is about one.
-    pub claim: Option<usize>,
-}
-
 impl RedisRules {
     /// Finds the rules, the resources and the tokens of a command with these keys.
     pub fn judge<'k>(
@@ -72,48 +49,34 @@ impl RedisRules {
         keys: impl Iterator<Item = Key<'k>> + Clone,
         notes: &mut Notes,
     ) -> Verdict {
-        notes.clear();
-        let judged = match keys.clone().next() {
-            None if act.write => self.judge_keyless(act, notes),
-            _ => keys.clone().try_for_each(|key| self.judge_key(act, key, notes)),
-        };
-        match judged.and_then(|()| self.add_former_names(act, keys, notes)) {
-            Err(denial) => Verdict::Refused(denial),
-            Ok(()) if notes.claims.is_empty() => Verdict::Pass,
-            Ok(()) => Verdict::Fenced,
-        }
+        self.extract(act, keys, notes);
+        notes.publish()
     }
 
-    /// A faster [`RedisRules::judge`] for the usual command. It has one key, one fence and a token, and its
-    /// rule enforces and lets every client present tokens. False: the command is not a usual one, and must be
-    /// judged by the other function.
-    #[inline]
+    /// [`RedisRules::judge`] for a command with one key. True if the command has one claim, with a token that
+    /// is compared with a durable mark.
     pub fn judge_usual(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> bool {
-        notes.clear();
-        let taker = self.taker(act, key, &mut notes.captured);
-        let Some(rule) = taker.filter(|_| self.former.is_empty()) else {
-            return false;
-        };
-        let [fence] = &rule.fences[..] else {
-            return false;
-        };
-        let Presented::Token(token, _) = act.identity.presents(fence.slot) else {
-            return false;
-        };
-        if rule.mode != Mode::Enforce
-            || rule.action != Action::Fence
-            || rule.allow.is_some()
-            || !key.write && rule.reads == Reads::Ignore
-        {
-            return false;
+        self.judge(act, iter::once(key), notes);
+        notes.claims.verdict() == verdict::Verdict::Compare
+            && notes.only_claim().is_some_and(|claim| claim.token.is_some())
+    }
+
+    /// Puts the claims of a command with these keys into the notes.
+    #[inline]
+    pub(crate) fn extract<'k>(
+        &self,
+        act: &Act<'_>,
+        keys: impl Iterator<Item = Key<'k>> + Clone,
+        notes: &mut Notes,
+    ) {
+        notes.claims.clear();
+        match keys.clone().next() {
+            None if act.write => self.extract_keyless(act, notes),
+            _ => keys.clone().for_each(|key| self.extract_key(act, key, notes)),
         }
-        let claim = rule.name_resource(0, key, notes);
-        notes.rule = Some(rule.index);
-        notes.claims.push(StoredClaim {
-            token: Some(token),
-            ..claim
-        });
-        true
+        if !self.former.is_empty() {
+            self.add_former_names(act, keys, notes);
+        }
     }
 
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
@@ -124,12 +87,14 @@ impl RedisRules {
         })
     }
 
-    fn judge_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> Result<(), Denial> {
-        match self.taker(act, key, &mut notes.captured) {
-            Some(rule) => self.claim(rule, act, key, notes),
-            None if key.write => self.unmatched(true, "the command writes a key that no rule matches", notes),
-            None => self.unmatched(false, "the command reads a key that no rule matches", notes),
-        }
+    #[inline]
+    fn extract_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
+        let detail = match self.taker(act, key, &mut notes.captured) {
+            Some(rule) => return rule.claim(act, key, notes),
+            None if key.write => "the command writes a key that no rule matches",
+            None => "the command reads a key that no rule matches",
+        };
+        notes.claims.meet_no_rule(self.unmatched, key.write, detail);
     }
 
     /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
@@ -141,125 +106,13 @@ impl RedisRules {
         })
     }
 
-    fn judge_keyless(&self, act: &Act<'_>, notes: &mut Notes) -> Result<(), Denial> {
-        match self.keyless_taker(act, &mut notes.captured) {
-            Some(rule) => self.claim(rule, act, NO_KEY, notes),
-            None if act.undeclared => {
-                let detail = "the command's keys are unknown, and no rule matches such commands";
-                self.unmatched(true, detail, notes)
-            }
-            None => {
-                let detail =
-                    "the command writes without naming a key, and no rule matches the command's name";
-                self.unmatched(true, detail, notes)
-            }
-        }
-    }
-
-    fn unmatched(&self, write: bool, detail: &'static str, notes: &mut Notes) -> Result<(), Denial> {
-        let (policy, reason) = match write {
-            true => (self.unmatched.writes, Reason::UnmatchedWrite),
-            false => (self.unmatched.reads, Reason::NotAllowed),
+    fn extract_keyless(&self, act: &Act<'_>, notes: &mut Notes) {
+        let detail = match self.keyless_taker(act, &mut notes.captured) {
+            Some(rule) => return rule.claim(act, NO_KEY, notes),
+            None if act.undeclared => "the command's keys are unknown, and no rule matches such commands",
+            None => "the command writes without naming a key, and no rule matches the command's name",
         };
-        if policy == Policy::Deny {
-            return Err(Denial {
-                reason,
-                detail,
-                rule: None,
-                claim: None,
-            });
-        }
-        notes.unmatched_write |= write;
-        Ok(())
-    }
-
-    /// Claims the resources that `rule` names for a key, and checks their tokens.
-    fn claim(&self, rule: &RedisRule, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> Result<(), Denial> {
-        notes.rule = notes.rule.or(Some(rule.index));
-        if rule.excludes(&act.from) {
-            return Err(Denial {
-                reason: Reason::NotAllowed,
-                detail: EXCLUDED,
-                rule: Some(rule.index),
-                claim: None,
-            });
-        }
-        if rule.action == Action::Deny {
-            return rule.refuse(Reason::NotAllowed, "the rule denies it", None, notes);
-        }
-        if !key.write && rule.reads == Reads::Ignore {
-            return Ok(());
-        }
-        for (index, fence) in rule.fences.iter().enumerate() {
-            let presented = act.identity.presents(fence.slot);
-            if !key.write && presented == Presented::Nothing {
-                continue;
-            }
-            let mut stored = rule.name_resource(index, key, notes);
-            if let Presented::Token(token, _) = presented {
-                stored.token = Some(token);
-            }
-            let Some(claim) = self.hold(stored, notes)? else {
-                continue;
-            };
-            let (reason, detail) = match presented {
-                Presented::Malformed(_) => (Reason::MalformedToken, malformed(fence.format)),
-                Presented::Nothing if rule.missing == Missing::Deny => (Reason::MissingToken, MISSING),
-                Presented::Token(..) if rule.allow.as_ref().is_some_and(|allow| !allow.fits(&act.from)) => {
-                    (Reason::NotAllowed, NOT_ALLOWED)
-                }
-                Presented::Token(..) | Presented::Nothing => continue,
-            };
-            rule.refuse(reason, detail, Some(claim), notes)?;
-        }
-        Ok(())
-    }
-
-    /// Adds a claim and returns its index. If the resource has a claim already, both become one. `None` if
-    /// that claim was removed, because its rule only observes and would refuse it.
-    pub(super) fn hold(&self, stored: StoredClaim, notes: &mut Notes) -> Result<Option<usize>, Denial> {
-        let rule = &self.rules[stored.rule];
-        let Some(twin) = notes.twin(&stored, |other| self.rules[other.rule].mode == rule.mode) else {
-            if notes.claims.len() == RESOURCES_MAX {
-                return Err(Denial {
-                    reason: Reason::BadRequest,
-                    detail: TOO_MANY_RESOURCES,
-                    rule: Some(stored.rule),
-                    claim: None,
-                });
-            }
-            return Ok(Some(notes.add(stored)));
-        };
-        let other = &notes.claims[twin];
-        let agree = match (other.token, stored.token) {
-            (Some(a), Some(b)) => a == b && self.fence(other).format == self.fence(&stored).format,
-            (None, None) => true,
-            (Some(_), None) | (None, Some(_)) => {
-                rule.missing == Missing::Pass && self.rules[other.rule].missing == Missing::Pass
-            }
-        };
-        let write = other.write || stored.write;
-        // A claim with a token replaces one without. Of two with a token, the one with the smaller step
-        // counts.
-        let max_step = |claim: &StoredClaim| self.fence(claim).max_step.unwrap_or(u64::MAX);
-        let replaces = match (other.token, stored.token) {
-            (Some(_), Some(_)) => max_step(&stored) < max_step(other),
-            (Some(_), None) => false,
-            (None, _) => true,
-        };
-        if replaces {
-            notes.claims[twin] = stored;
-        }
-        notes.claims[twin].write = write;
-        if agree {
-            return Ok(Some(twin));
-        }
-        rule.refuse(Reason::BadRequest, TWO_TOKENS, Some(twin), notes)
-            .map(|()| None)
-    }
-
-    fn fence(&self, stored: &StoredClaim) -> &RedisFence {
-        &self.rules[stored.rule].fences[stored.fence]
+        notes.claims.meet_no_rule(self.unmatched, true, detail);
     }
 
     /// How the tokens of a claim are written.
@@ -296,42 +149,31 @@ impl RedisRule {
             .any(|command| **command == *name || **command == *first)
     }
 
-    /// A claim without a token for the resource that a fence names for this key. The notes must have the
-    /// key's captures.
+    /// Claims the resources that the rule names for a key. The notes must have the key's captures.
     #[inline]
-    pub(super) fn name_resource(&self, fence: usize, key: Key<'_>, notes: &mut Notes) -> StoredClaim {
-        let start = notes.names.len();
-        let template = &self.fences[fence].resource;
-        template.fill(key.name, &notes.captured, self.fold_case, &mut notes.names);
-        StoredClaim {
-            name: start..notes.names.len(),
-            token: None,
-            rule: self.index,
-            fence,
-            write: key.write,
+    fn claim(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
+        let Notes { claims, captured, .. } = notes;
+        if !claims.meet(self, key.write, &act.from, "the rule denies it") {
+            return;
         }
-    }
-
-    /// Refuses the command. A rule that only observes notes the reason instead, and removes the claim.
-    fn refuse(
-        &self,
-        reason: Reason,
-        detail: &'static str,
-        claim: Option<usize>,
-        notes: &mut Notes,
-    ) -> Result<(), Denial> {
-        if self.mode == Mode::Enforce {
-            return Err(Denial {
-                reason,
-                detail,
-                rule: Some(self.index),
-                claim,
+        for (index, fence) in self.fences.iter().enumerate() {
+            let claim = Extracted {
+                rule: self,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+                token: match act.identity.presents(fence.slot) {
+                    Presented::Token(token, _) => Ok(Some(token)),
+                    Presented::Nothing => Ok(None),
+                    Presented::Malformed(_) => Err(malformed(fence.format)),
+                },
+                write: key.write,
+                from: &act.from,
+            };
+            claims.claim(&claim, |name| {
+                fence.resource.fill(key.name, captured, self.fold_case, name);
+                Ok(())
             });
         }
-        if let Some(claim) = claim {
-            notes.remove(claim);
-        }
-        notes.observed.push((self.index, reason));
-        Ok(())
     }
 }

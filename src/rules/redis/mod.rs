@@ -13,10 +13,11 @@ mod tests;
 use std::ops::Deref;
 
 pub use self::identity::{Carrier, Change, Identity, NoToken, Presented};
-pub use self::judge::{Act, Denial, Key, Verdict};
+pub use self::judge::{Act, Key};
 pub use self::keys::{KeyPattern, KeyTemplate};
-pub use self::notes::{Claimed, Notes, RESOURCES_MAX, TOO_MANY_RESOURCES};
+pub use self::notes::{Claimed, Denial, Notes, Verdict};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
+pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     Action, AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, former, include,
 };

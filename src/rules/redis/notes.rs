@@ -1,48 +1,24 @@
-//! The claims of a Redis command: which resources it names, and which tokens it presents for them.
-
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Range;
+//! The buffers in which a Redis command is judged, and the verdict in the form that other crates read.
 
 use smallvec::SmallVec;
 
 use super::keys::Captured;
 use crate::base::{Reason, Token};
+use crate::rules::verdict::{self, Claims, Merged};
 
 /// What the rules have found out about a command. The buffers are used again for each command.
 #[derive(Debug, Default)]
 pub struct Notes {
-    /// The names of all claimed resources, one after the other.
-    pub(super) names: String,
-    pub(super) claims: SmallVec<[StoredClaim; 2]>,
-    /// The hash of each claim's name, with the claim's index. Empty while there are only a few claims. This
-    /// is a tree, so that a client can't slow it down by names with equal hashes.
-    by_name: BTreeSet<(u64, usize)>,
+    pub(crate) claims: Claims,
     pub(super) captured: Captured,
+    /// The indexes of the claims that [`Notes::claims`] shows.
+    shown: Vec<usize>,
     /// What rules that only observe would have refused: the rule's index, and the reason.
     pub observed: SmallVec<[(usize, Reason); 1]>,
     /// The index of the first rule that took one of the keys.
     pub rule: Option<usize>,
     /// Whether the command writes a key that no rule takes, and may do so.
     pub unmatched_write: bool,
-}
-
-/// The largest number of resources that a command may name. The time for its check grows with them, and other
-/// clients wait.
-pub const RESOURCES_MAX: usize = 10_000;
-/// The error for a command or a transaction that names more resources.
-pub const TOO_MANY_RESOURCES: &str = "it names more than 10000 resources at once; split it";
-/// The number of claims up to which a search without the index is faster.
-const FEW: usize = 16;
-
-#[derive(Clone, Debug)]
-pub(super) struct StoredClaim {
-    /// Where the resource's name stands in [`Notes::names`].
-    pub(super) name: Range<usize>,
-    pub(super) token: Option<Token>,
-    pub(super) rule: usize,
-    pub(super) fence: usize,
-    pub(super) write: bool,
 }
 
 /// A resource that a command names, and the token that its connection presents for it.
@@ -60,94 +36,78 @@ pub struct Claimed<'n> {
     pub write: bool,
 }
 
+/// The result of [`RedisRules::judge`](super::RedisRules::judge).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The command goes through without a comparison.
+    Pass,
+    /// The command's tokens must be compared with the marks. The claims are in the notes.
+    Fenced,
+    /// The command must not reach the server.
+    Refused(Denial),
+}
+
+/// Why a command must not reach the server, whatever the marks are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Denial {
+    /// The reason that the client gets.
+    pub reason: Reason,
+    /// The reason in words.
+    pub detail: &'static str,
+    /// The index of the rule that refuses the command, if there is one.
+    pub rule: Option<usize>,
+    /// The index of the claim that is wrong, if it is about one.
+    pub claim: Option<usize>,
+}
+
 impl Notes {
     /// The claims of the last command. A resource has one claim for each mode of the rules that name it.
     pub fn claims(&self) -> impl ExactSizeIterator<Item = Claimed<'_>> + Clone {
-        self.claims.iter().map(|stored| self.claimed(stored))
+        self.shown.iter().map(|index| {
+            let claim = self
+                .claims
+                .get(*index)
+                .expect("`publish` has taken the index from the claims");
+            Claimed {
+                resource: claim.resource,
+                token: claim.token,
+                rule: claim.rule,
+                fence: claim.fence,
+                write: claim.write,
+            }
+        })
     }
 
     /// The claim of a command that has exactly one.
-    #[inline]
     #[must_use]
     pub fn only_claim(&self) -> Option<Claimed<'_>> {
-        match &self.claims[..] {
-            [stored] => Some(self.claimed(stored)),
-            _ => None,
+        self.claims().next().filter(|_| self.shown.len() == 1)
+    }
+
+    /// Fills the public parts. A rule that only observes and would refuse the command shows no claims.
+    pub(super) fn publish(&mut self) -> Verdict {
+        let claims = &self.claims;
+        let objections = claims
+            .observers()
+            .filter_map(|one| Some((one.rule, one.objection?.reason())));
+        self.observed = objections.collect();
+        (self.rule, self.unmatched_write) = (claims.rule(), claims.writes_unmatched());
+        let is_shown = |claim: &Merged<'_>| self.observed.iter().all(|(rule, _)| *rule != claim.rule);
+        let shown = claims.all().enumerate().filter(|(_, claim)| is_shown(claim));
+        self.shown.clear();
+        self.shown.extend(shown.map(|(index, _)| index));
+        match claims.verdict() {
+            verdict::Verdict::Refuse(objection) => Verdict::Refused(Denial {
+                reason: objection.reason(),
+                detail: objection.detail(),
+                rule: objection.rule,
+                claim: self
+                    .shown
+                    .iter()
+                    .position(|index| Some(*index) == objection.claim),
+            }),
+            _ if self.shown.is_empty() => Verdict::Pass,
+            _ => Verdict::Fenced,
         }
-    }
-
-    #[inline]
-    fn claimed(&self, stored: &StoredClaim) -> Claimed<'_> {
-        Claimed {
-            resource: self.name(stored),
-            token: stored.token,
-            rule: stored.rule,
-            fence: stored.fence,
-            write: stored.write,
-        }
-    }
-
-    #[inline]
-    fn name(&self, stored: &StoredClaim) -> &str {
-        &self.names[stored.name.clone()]
-    }
-
-    fn hash(&self, stored: &StoredClaim) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.name(stored).hash(&mut hasher);
-        hasher.finish()
-    }
-
-    /// The index of a claim for the same resource that `fits`.
-    pub(super) fn twin(
-        &mut self,
-        stored: &StoredClaim,
-        fits: impl Fn(&StoredClaim) -> bool,
-    ) -> Option<usize> {
-        if self.claims.len() >= FEW && self.by_name.is_empty() {
-            let claims = self.claims.iter().enumerate();
-            self.by_name = claims.map(|(index, claim)| (self.hash(claim), index)).collect();
-        }
-        let is_twin = |other: &StoredClaim| self.name(other) == self.name(stored) && fits(other);
-        if self.by_name.is_empty() {
-            return self.claims.iter().position(is_twin);
-        }
-        let hash = self.hash(stored);
-        let mut alike = self.by_name.range((hash, 0)..=(hash, usize::MAX));
-        alike
-            .find(|(_, index)| is_twin(&self.claims[*index]))
-            .map(|(_, index)| *index)
-    }
-
-    /// Adds a claim for a resource that has none, and returns its index.
-    pub(super) fn add(&mut self, stored: StoredClaim) -> usize {
-        let index = self.claims.len();
-        if !self.by_name.is_empty() {
-            self.by_name.insert((self.hash(&stored), index));
-        }
-        self.claims.push(stored);
-        index
-    }
-
-    /// Removes a claim. The last claim gets its index.
-    pub(super) fn remove(&mut self, index: usize) {
-        let last = self.claims.len() - 1;
-        if !self.by_name.is_empty() {
-            let (removed, moved) = (self.hash(&self.claims[index]), self.hash(&self.claims[last]));
-            self.by_name.remove(&(removed, index));
-            self.by_name.remove(&(moved, last));
-            if index != last {
-                self.by_name.insert((moved, index));
-            }
-        }
-        self.claims.swap_remove(index);
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.names.clear();
-        self.claims.clear();
-        self.by_name.clear();
-        self.observed.clear();
-        (self.rule, self.unmatched_write) = (None, false);
     }
 }

@@ -2,9 +2,9 @@
 
 use super::judge::NO_KEY;
 use super::keys::Captured;
-use super::notes::{Notes, StoredClaim};
-use super::{Act, Denial, Key, Presented, RedisFence, RedisRule, RedisRules};
-use crate::rules::Reads;
+use super::notes::Notes;
+use super::{Act, Key, Presented, RedisFence, RedisRule, RedisRules};
+use crate::rules::verdict::{Extracted, Verdict};
 
 impl RedisRules {
     /// Adds the earlier names of all keys. The notes have the claims that the present rules have made.
@@ -13,29 +13,25 @@ impl RedisRules {
         act: &Act<'_>,
         keys: impl Iterator<Item = Key<'k>> + Clone,
         notes: &mut Notes,
-    ) -> Result<(), Denial> {
+    ) {
+        if matches!(notes.claims.verdict(), Verdict::Refuse(_)) {
+            return;
+        }
         for earlier in self.former.iter() {
             if act.write && keys.clone().next().is_none() {
-                self.add_names_of(earlier, act, None, notes)?;
+                self.add_names_of(earlier, act, None, notes);
             }
             for key in keys.clone() {
-                self.add_names_of(earlier, act, Some(key), notes)?;
+                self.add_names_of(earlier, act, Some(key), notes);
             }
         }
-        Ok(())
     }
 
-    fn add_names_of(
-        &self,
-        earlier: &RedisRules,
-        act: &Act<'_>,
-        key: Option<Key<'_>>,
-        notes: &mut Notes,
-    ) -> Result<(), Denial> {
+    fn add_names_of(&self, earlier: &RedisRules, act: &Act<'_>, key: Option<Key<'_>>, notes: &mut Notes) {
         let rule = self.enforcer(act, key, &mut notes.captured);
         // After the present rule, because the names are made from the earlier rule's captures.
         let Some((rule, old)) = rule.zip(earlier.enforcer(act, key, &mut notes.captured)) else {
-            return Ok(());
+            return;
         };
         let key = key.unwrap_or(NO_KEY);
         for (index, old_fence) in old.fences.iter().enumerate() {
@@ -47,21 +43,21 @@ impl RedisRules {
                 Presented::Token(token, _) => act.identity.token_for(old_fence).or(Some(token)),
                 Presented::Nothing | Presented::Malformed(_) => None,
             };
-            if !key.write && (token.is_none() || rule.reads == Reads::Ignore) {
-                continue;
-            }
-            let claim = StoredClaim {
-                token,
-                rule: rule.index,
+            let claim = Extracted {
+                rule,
                 fence,
-                ..old.name_resource(index, key, notes)
+                format: successor.format,
+                max_step: successor.max_step,
+                token: Ok(token),
+                write: key.write,
+                from: &act.from,
             };
-            match notes.twin(&claim, |other| self.rules[other.rule].enforces()) {
-                Some(twin) => notes.claims[twin].write |= key.write,
-                None => drop(self.hold(claim, notes)?),
-            }
+            let mut name = String::new();
+            old_fence
+                .resource
+                .fill(key.name, &notes.captured, old.fold_case, &mut name);
+            notes.claims.claim_former(&claim, &name);
         }
-        Ok(())
     }
 
     /// The rule that takes this key, or a write without keys, if that rule enforces.

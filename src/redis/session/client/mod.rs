@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-pub use self::profile::{Profile, TooMany, Transaction, outdated};
+pub use self::profile::{Profile, Transaction};
 use crate::base::Buf;
 use crate::base::buf::BUF_MIN;
 use crate::net::{Alarm, Stream, linger};

@@ -1,11 +1,8 @@
 //! What a client has set for its connection: its token, whether it wants replies, and its transaction.
 
-use std::collections::{HashMap, HashSet};
-
-use crate::base::Token;
 use crate::redis::session::pending::ReplyKind;
-use crate::redis::session::resource::{Resource, Resources};
-use crate::rules::redis::{Identity, RESOURCES_MAX};
+use crate::rules::redis::Identity;
+use crate::rules::verdict::{Claims, Objection};
 
 /// The client's settings. Those that the server has to accept are noted after its reply.
 #[derive(Debug, Default)]
@@ -28,15 +25,11 @@ pub struct Profile {
 pub struct Transaction {
     /// A command was refused, or `EXEC` was tried already, so the transaction must not be executed.
     aborted: bool,
-    /// The resources of the commands, each with the token that the connection had then.
-    resources: HashSet<Resource>,
-    /// One of them may change something.
-    write: bool,
+    /// The claims of the commands, each with the token that the connection had then.
+    pub claims: Claims,
+    /// One of the commands with claims may change something.
+    pub write: bool,
 }
-
-/// A transaction names more than [`RESOURCES_MAX`] resources.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TooMany;
 
 impl Profile {
     /// `RESET`.
@@ -82,69 +75,32 @@ impl Profile {
 }
 
 impl Transaction {
-    /// Adds a command that was compared for these resources.
+    /// Adds a command with these claims. Conflicts with the claims of other commands count at `EXEC`.
     ///
     /// # Errors
-    /// [`TooMany`]: the command must be refused.
-    pub fn add(&mut self, resources: Resources, write: bool) -> Result<(), TooMany> {
-        self.write |= write;
-        self.resources.extend(resources);
-        match self.resources.len() {
-            ..=RESOURCES_MAX => Ok(()),
-            _ => Err(TooMany),
-        }
+    /// The transaction has become too large, so the command must be refused.
+    pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
+        self.write |= write && claims.enforced().next().is_some();
+        self.claims.absorb(claims)
     }
 
-    /// For `EXEC`: the resources of all commands, and whether any command may change something. `None` if the
-    /// transaction is aborted, and from the second call on.
-    pub fn take(&mut self) -> Option<(Resources, bool)> {
-        let aborted = std::mem::replace(&mut self.aborted, true);
-        let resources = std::mem::take(&mut self.resources);
-        (!aborted).then(|| (resources.into_iter().collect(), self.write))
+    /// For `EXEC`: all that was queued. `None` if the transaction is aborted, and from the second call on.
+    pub fn take(&mut self) -> Option<Transaction> {
+        let queued = std::mem::take(self);
+        self.aborted = true;
+        (!queued.aborted).then_some(queued)
     }
-}
-
-/// Looks for a resource with two tokens. The older one is stale, because the client itself has presented a
-/// newer one. Returns the resource with the older token, and the newer token.
-pub fn outdated(resources: &[Resource]) -> Option<(&Resource, Token)> {
-    let mut seen: HashMap<&str, &Resource> = HashMap::with_capacity(resources.len());
-    resources.iter().find_map(|one| {
-        let other = seen.insert(one.claim().resource, one)?;
-        let (older, newer) = match one.claim().token < other.claim().token {
-            true => (one, other),
-            false => (other, one),
-        };
-        Some((older, newer.claim().token.unwrap_or(Token(0))))
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rules::redis::Claimed;
-
-    fn resource(name: &str, token: u64) -> Resource {
-        Resource::of(&Claimed {
-            resource: name,
-            token: Some(Token(token.into())),
-            rule: 0,
-            fence: 0,
-            write: true,
-        })
-    }
 
     #[test]
-    fn the_older_of_two_tokens_in_one_transaction_is_stale() {
+    fn a_transaction_is_taken_only_once() {
         let mut transaction = Transaction::default();
-        for (name, token) in [("a", 4), ("b", 3), ("a", 4), ("a", 5)] {
-            let resources = Resources::from_iter([resource(name, token)]);
-            assert_eq!(transaction.add(resources, true), Ok(()));
-        }
-        let (resources, write) = transaction.take().unwrap();
-        assert!(write && resources.len() == 3);
-        assert_eq!(outdated(&resources), Some((&resource("a", 4), Token(5))));
-        assert_eq!(outdated(&[resource("a", 4), resource("b", 5)]), None);
-        assert_eq!(transaction.take(), None, "nothing of it may go uncompared");
+        assert!(transaction.take().is_some());
+        assert!(transaction.take().is_none(), "nothing of it may go uncompared");
     }
 
     #[test]

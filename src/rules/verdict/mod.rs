@@ -1,0 +1,381 @@
+//! Decides about a request of any protocol, before any mark is looked at.
+//!
+//! A protocol only matches its rules and extracts claims. It tells [`Claims`] which rules take the request,
+//! which resources they name, and which tokens came. This module applies `action`, `reads`, `missing`,
+//! `allow`, `mode` and `unmatched`, merges the claims on one resource, and gives one [`Verdict`].
+//!
+//! The strictest term wins, and the order of the claims never changes the verdict. Rules that only observe
+//! are judged in the same way, but apart from the rules that enforce.
+
+mod former;
+mod merged;
+mod objection;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+pub(super) use self::former::FormerClaim;
+pub(crate) use self::merged::Merged;
+pub use self::merged::RESOURCES_MAX;
+use self::merged::{Full, Resources, Terms};
+pub use self::objection::TOO_MANY_RESOURCES;
+pub(crate) use self::objection::{Fault, Objection};
+use super::{Action, Missing, Mode, Policy, Reads, RuleTerms, Sender, Unmatched};
+use crate::base::{Token, TokenFormat};
+
+/// What the rules say about a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    /// It goes through without a comparison.
+    Pass,
+    /// It goes through. Only rules that observe have something to say: see [`Claims::observers`].
+    Observe,
+    /// It goes through if the marks admit [`Claims::enforced`]. Rules that observe may have a say too.
+    Compare,
+    /// It must not reach the store, whatever the marks are.
+    Refuse(Objection),
+}
+
+/// What a protocol has found in a request for one fence of a rule.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extracted<'a> {
+    pub(crate) rule: &'a RuleTerms,
+    /// The index of the rule's fence.
+    pub(crate) fence: usize,
+    pub(crate) format: TokenFormat,
+    pub(crate) max_step: Option<u64>,
+    pub(crate) token: Found,
+    /// Whether the request may change the resource.
+    pub(crate) write: bool,
+    pub(crate) from: &'a Sender<'a>,
+}
+
+/// The token for a fence, if one came. The error says why the text in its place is no token.
+pub(crate) type Found = Result<Option<Token>, &'static str>;
+
+/// A rule that only observes, and what it has found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Observer {
+    pub(crate) rule: usize,
+    /// Why the rule would refuse the request. Its claims are not compared then.
+    pub(crate) objection: Option<Objection>,
+}
+
+/// All that the rules have found in one request. The buffers are used again for each request.
+#[derive(Debug, Default)]
+pub(crate) struct Claims {
+    resources: Resources,
+    /// The gravest objection that refuses the request.
+    refusal: Option<Objection>,
+    /// In the order of their rules.
+    observers: SmallVec<[Observer; 1]>,
+    /// The first of the listener's rules that takes a part of the request.
+    rule: Option<usize>,
+    /// The shortest `drain_timeout` of the rules that enforce and have a claim.
+    drain_timeout: Option<Duration>,
+    /// The claims on some resource contradict each other.
+    has_conflict: bool,
+    meets_enforcing_rule: bool,
+    writes_unmatched: bool,
+}
+
+// ---- what a protocol tells
+
+impl Claims {
+    #[inline]
+    pub(crate) fn clear(&mut self) {
+        self.resources.clear();
+        self.observers.clear();
+        (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
+        (
+            self.has_conflict,
+            self.meets_enforcing_rule,
+            self.writes_unmatched,
+        ) = (false, false, false);
+    }
+
+    /// A rule takes the request, or one of its keys. Returns whether the rule wants its fences claimed.
+    /// `denied` is the protocol's text for `action: deny`.
+    #[inline]
+    pub(super) fn meet(
+        &mut self,
+        rule: &RuleTerms,
+        write: bool,
+        from: &Sender<'_>,
+        denied: &'static str,
+    ) -> bool {
+        self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
+        self.meets_enforcing_rule |= rule.mode == Mode::Enforce;
+        // With the gate's credentials the store refuses nobody, so `allow` holds without a token too.
+        if rule.lends_credentials && !rule.allows(from) {
+            self.object(Objection::new(Fault::Excluded, Some(rule)));
+        }
+        if rule.action == Action::Deny {
+            self.object(Objection::new(Fault::Denied(denied), Some(rule)));
+            return false;
+        }
+        write || rule.reads == Reads::Raise
+    }
+
+    /// No rule takes the request, or one of its keys. `detail` says that in the protocol's words.
+    pub(super) fn meet_no_rule(&mut self, unmatched: Unmatched, write: bool, detail: &'static str) {
+        match if write { unmatched.writes } else { unmatched.reads } {
+            Policy::Pass => self.writes_unmatched |= write,
+            Policy::Deny => self.object(Objection::new(Fault::Unmatched { write, detail }, None)),
+        }
+    }
+
+    /// Claims the resource of a fence. `name` appends the resource's name to a text. A read without a token
+    /// claims nothing, and so needs no name.
+    #[inline]
+    pub(super) fn claim(
+        &mut self,
+        claim: &Extracted<'_>,
+        name: impl FnOnce(&mut String) -> Result<(), Fault>,
+    ) {
+        self.add(claim, false, name);
+    }
+
+    /// Claims a name that the resource had under earlier rules. Its token gives way to one that the present
+    /// rules have read for the same name.
+    pub(super) fn claim_former(&mut self, claim: &Extracted<'_>, name: &str) {
+        if claim.write || claim.rule.reads == Reads::Raise {
+            self.add(claim, true, |names| {
+                names.push_str(name);
+                Ok(())
+            });
+        }
+    }
+
+    /// Whether earlier names have to be claimed for a request that this rule takes.
+    pub(super) fn wants_former_names(&self, rule: &RuleTerms) -> bool {
+        rule.enforces() && self.refusal.is_none() && self.drain_timeout.is_some()
+    }
+
+    /// Notes an objection. Of several, the gravest one counts.
+    #[cold]
+    pub(crate) fn object(&mut self, objection: Objection) {
+        let before = match objection.observer() {
+            None => &mut self.refusal,
+            Some(rule) => &mut observer(&mut self.observers, rule).objection,
+        };
+        *before = gravest(&self.resources, before.iter().copied().chain([objection]));
+    }
+
+    /// Adds the enforced claims of another request, because both take effect together.
+    ///
+    /// # Errors
+    /// Together they name too many resources.
+    pub(crate) fn absorb(&mut self, other: &Claims) -> Result<(), Objection> {
+        self.drain_timeout = self.drain_timeout.into_iter().chain(other.drain_timeout).min();
+        for (name, terms) in other.resources.iter() {
+            if terms.mode == Mode::Enforce {
+                let start = self.resources.begin_name();
+                self.resources.names().push_str(name);
+                self.hold(start, terms);
+            }
+        }
+        self.refusal.map_or(Ok(()), Err)
+    }
+
+    #[inline]
+    fn add(
+        &mut self,
+        claim: &Extracted<'_>,
+        is_former: bool,
+        name: impl FnOnce(&mut String) -> Result<(), Fault>,
+    ) {
+        let rule = claim.rule;
+        if !claim.write && claim.token == Ok(None) {
+            return;
+        }
+        let start = self.resources.begin_name();
+        if let Err(fault) = name(self.resources.names()) {
+            self.resources.names().truncate(start);
+            return self.object(Objection::new(fault, Some(rule)));
+        }
+        match rule.mode {
+            Mode::Enforce => {
+                let shortest = self
+                    .drain_timeout
+                    .map_or(rule.drain_timeout, |other| other.min(rule.drain_timeout));
+                self.drain_timeout = Some(shortest);
+            }
+            Mode::Observe => _ = observer(&mut self.observers, rule.index),
+        }
+        let Some(index) = self.hold(start, &Terms::of(claim, is_former)) else {
+            return;
+        };
+        let fault = match claim.token {
+            Err(detail) => Fault::Malformed(detail),
+            Ok(None) if rule.missing == Missing::Deny => Fault::Missing,
+            Ok(Some(_)) if !rule.allows(claim.from) => Fault::MayNotPresent,
+            Ok(_) => return,
+        };
+        self.object(Objection::to_claim(
+            fault,
+            (rule.index, rule.mode),
+            claim.fence,
+            index,
+        ));
+    }
+
+    /// Merges a claim on the resource whose name begins at `start`, and returns the resource's index.
+    #[inline]
+    fn hold(&mut self, start: usize, terms: &Terms) -> Option<usize> {
+        match self.resources.add(start, terms) {
+            Ok((index, has_conflict)) => {
+                self.has_conflict |= has_conflict;
+                Some(index)
+            }
+            Err(Full) => {
+                self.object(Objection::new(Fault::TooMany, None));
+                None
+            }
+        }
+    }
+}
+
+// ---- what is decided
+
+impl Claims {
+    /// The verdict on all that was told so far.
+    #[inline]
+    pub(crate) fn verdict(&self) -> Verdict {
+        if (self.refusal.is_some() || self.has_conflict)
+            && let Some(objection) = self.with_conflicts(self.refusal, None)
+        {
+            return Verdict::Refuse(objection);
+        }
+        match (self.drain_timeout, self.is_observed()) {
+            (Some(_), _) => Verdict::Compare,
+            (None, true) => Verdict::Observe,
+            (None, false) => Verdict::Pass,
+        }
+    }
+
+    /// Why the request is refused, or why the first rule that observes would refuse it.
+    pub(crate) fn objection(&self) -> Option<Objection> {
+        match self.verdict() {
+            Verdict::Refuse(objection) => Some(objection),
+            Verdict::Pass | Verdict::Observe | Verdict::Compare => {
+                self.observers().find_map(|observer| observer.objection)
+            }
+        }
+    }
+
+    /// The rules that only observe, and have a claim or an objection.
+    pub(crate) fn observers(&self) -> impl Iterator<Item = Observer> {
+        self.observers.iter().map(|observer| Observer {
+            objection: self.with_conflicts(observer.objection, Some(observer.rule)),
+            ..*observer
+        })
+    }
+
+    /// Whether there are any [`Claims::observers`].
+    #[inline]
+    pub(crate) fn is_observed(&self) -> bool {
+        !self.observers.is_empty()
+    }
+
+    /// Whether a rule that enforces takes the request, or the request is refused without a rule.
+    pub(crate) fn is_enforced(&self) -> bool {
+        self.meets_enforcing_rule || self.refusal.is_some()
+    }
+
+    /// Whether the request may change something that no rule takes.
+    pub(crate) fn writes_unmatched(&self) -> bool {
+        self.writes_unmatched
+    }
+
+    /// The index of the first of the listener's rules that takes a part of the request.
+    pub(crate) fn rule(&self) -> Option<usize> {
+        self.rule
+    }
+
+    /// How long the request may wait for older writes.
+    pub(crate) fn drain_timeout(&self) -> Duration {
+        self.drain_timeout.unwrap_or_default()
+    }
+
+    /// One claim for each resource, in the order in which the request names them. A resource that rules of
+    /// both modes name has two.
+    #[inline]
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = Merged<'_>> + Clone {
+        self.resources.iter().map(|(name, terms)| terms.on(name))
+    }
+
+    /// The claim with this index in [`Claims::all`].
+    #[inline]
+    pub(crate) fn get(&self, index: usize) -> Option<Merged<'_>> {
+        self.resources.get(index).map(|(name, terms)| terms.on(name))
+    }
+
+    /// The claims that are compared with the durable marks.
+    #[inline]
+    pub(crate) fn enforced(&self) -> impl Iterator<Item = Merged<'_>> + Clone {
+        self.all().filter(|claim| claim.mode == Mode::Enforce)
+    }
+
+    /// The highest token that came for the claim with this index, whose own token is the lowest.
+    pub(crate) fn highest(&self, index: usize) -> Option<Token> {
+        self.resources.get(index).map(|(_, terms)| terms.highest)
+    }
+
+    /// The gravest of `noted` and of the conflicts between claims, for the rules that enforce or for one
+    /// `observer`. Conflicts are found only now, because a later claim can change which rule they belong to.
+    fn with_conflicts(&self, noted: Option<Objection>, observer: Option<usize>) -> Option<Objection> {
+        if !self.has_conflict {
+            return noted;
+        }
+        let resources = self.resources.iter().enumerate();
+        let conflicts = resources.filter_map(|(index, (_, terms))| {
+            Some(Objection::to_claim(
+                terms.conflict()?,
+                (terms.rule, terms.mode),
+                terms.fence,
+                index,
+            ))
+        });
+        let own = conflicts.filter(|conflict| conflict.observer() == observer);
+        gravest(&self.resources, noted.into_iter().chain(own))
+    }
+}
+
+impl RuleTerms {
+    /// Whether a write without a token can go through.
+    pub(crate) fn may_pass_without_token(&self) -> bool {
+        self.missing != Missing::Deny || self.mode == Mode::Observe
+    }
+
+    #[inline]
+    fn allows(&self, from: &Sender<'_>) -> bool {
+        self.allow.as_ref().is_none_or(|allow| allow.fits(from))
+    }
+}
+
+/// Of equally grave objections, the first one counts.
+fn gravest(resources: &Resources, objections: impl Iterator<Item = Objection>) -> Option<Objection> {
+    objections.min_by_key(|objection| {
+        let resource = objection.claim.and_then(|index| resources.get(index));
+        (objection.rank(), resource.map(|(name, _)| name))
+    })
+}
+
+/// The entry of this rule. It is added if there is none.
+fn observer(observers: &mut SmallVec<[Observer; 1]>, rule: usize) -> &mut Observer {
+    let at = observers.partition_point(|observer| observer.rule < rule);
+    if observers.get(at).is_none_or(|observer| observer.rule != rule) {
+        observers.insert(
+            at,
+            Observer {
+                rule,
+                objection: None,
+            },
+        );
+    }
+    &mut observers[at]
+}
