@@ -11,7 +11,7 @@
 //!   postgres/ mysql/
 //!   admin/             the address for operators
 //! 8 database/          what the gates for PostgreSQL and MySQL share: the session after the login
-//! 7 admission/         how a request becomes a flight: the claims, the wait, the connection, the texts of refusals
+//! 7 admission/         how a verdict becomes a flight: the comparison, the wait, the connection, the texts of refusals
 //!   gate/              what all gates have in common, and how a new configuration replaces one
 //! 6 upstream/          connections to the backend. Sending needs a `&Flight`
 //!   watcher/           follows and asks the lock services of the configuration
@@ -20,7 +20,7 @@
 //! 3 config/ observe/   from the text of a configuration to checked settings; logs, metrics and events
 //! 2 locks/             lock services: take a lock, keep it, give it back, and read its number
 //! 1 fence/             pure: the state of one resource, and how it changes. The caller passes the time
-//!   rules/             pure: from a request to its rule, its resources and its tokens
+//!   rules/             pure: from a request to its claims, and from the claims to one verdict
 //!   owner/             pure: which instance may admit writes where several share a store
 //!   wire/              pure: how the protocols are read and written
 //!   net/               sockets, TLS and pipes behind one type; the files of TLS
@@ -30,6 +30,8 @@
 //! These words have one meaning each:
 //!
 //! - *token*: the number that a client sends with a request.
+//! - *claim*: a resource that a request names, with the token that it presents for it.
+//! - *verdict*: what the rules say about a request, before any mark is looked at.
 //! - *mark*: the highest token of a resource that is stored durably.
 //! - *fence*: the state of one resource.
 //! - *raise*: a higher token lifts the mark.

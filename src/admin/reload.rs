@@ -30,6 +30,8 @@ pub struct Reloaded {
     pub warnings: Vec<String>,
     /// The listeners whose requests are also fenced under earlier names.
     pub old_names: Vec<String>,
+    /// How many open sessions were ended, because they could have written past the new rules.
+    pub ended_sessions: usize,
 }
 
 /// Why the new configuration was refused, with a line for each problem.

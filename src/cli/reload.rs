@@ -52,6 +52,12 @@ fn report(reloaded: &Value) -> String {
     } else {
         format!("new requests use the new configuration; changed: {changed}")
     }];
+    if let Some(ended @ 1..) = reloaded["ended_sessions"].as_u64() {
+        let sessions = if ended == 1 { "session" } else { "sessions" };
+        lines.push(format!(
+            "ended {ended} open {sessions} that could have written past the new rules"
+        ));
+    }
     for warning in texts("warnings") {
         lines.push(format!("warning: {warning}"));
     }

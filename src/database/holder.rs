@@ -8,10 +8,12 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use super::link::{ClientLink, End};
-use super::{Database, Dialect};
+use super::{Database, Dialect, Settings};
 use crate::admission::{self, Entrance, Refusal, asks_of};
 use crate::base::{Buf, ClientCert, Reason};
-use crate::gate::{CurrentGate, Gate, GateOnCore, Origin, read_proxy_header};
+use crate::gate::{
+    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
+};
 use crate::keeper::{Cut, Flight, Keeper, Lost, SessionWatch};
 use crate::net::{Alarm, Stream};
 use crate::observe::Decisions;
@@ -29,6 +31,8 @@ pub struct Holder<'k, D: Dialect> {
     pub is_read_only: bool,
     current_gate: CurrentGate<Database<D>>,
     serving: Arc<GateOnCore<Database<D>>>,
+    /// Tells that a reload ends the session.
+    open: OpenSession<Settings<D::Options>>,
     keeper: &'k Arc<Keeper>,
     origin: Origin,
     cert: Option<ClientCert>,
@@ -54,6 +58,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Holder {
             is_read_only: false,
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
+            open: serving.gate.sessions.open(),
             current_gate,
             serving,
             keeper,
@@ -213,8 +218,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
     pub(super) fn has_new_rules(&self) -> bool {
-        self.serving.is_replaced()
-            && self.latest_gate().gate.listener.upstream.url == self.gate().listener.upstream.url
+        self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
     }
 
     // ---- the fences
@@ -240,7 +244,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
     pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
         if self.has_new_rules() {
             self.serving = self.latest_gate();
+            self.open = self.gate().sessions.open();
             self.judge();
+        }
+        if self.open.is_outdated() {
+            return Err(End::new(Reason::Draining, OUTDATED));
         }
         self.require_read_only();
         let gate = &self.serving.gate;
@@ -278,9 +286,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
         }
     }
 
-    /// Ready when a newer holder has come, or when this instance has stopped being the owner. `is_at_rest`
-    /// says that the session is idle and outside a transaction.
+    /// Ready when a newer holder has come, when this instance has stopped being the owner, or when a reload
+    /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
     pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
+        if self.open.poll_outdated(cx).is_ready() {
+            return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));
+        }
         let Some(Poll::Ready(cut)) = self.watch.as_mut().map(|watch| watch.poll_cut(cx)) else {
             return Poll::Pending;
         };

@@ -113,6 +113,11 @@ impl<D: Dialect> Protocol for Database<D> {
         }
     }
 
+    /// A session stays with its server.
+    fn follows(gate: &Gate<Self>, new: &Gate<Self>) -> bool {
+        gate.listener.upstream.url == new.listener.upstream.url
+    }
+
     async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {
         upstream::probe(&gate.listener.upstream.without_tls()).await
     }

@@ -4,38 +4,42 @@
 //!
 //! A gate belongs to one listener of one configuration. When the configuration is replaced, the listener gets
 //! a new gate, and its connections stay. A connection asks [`CurrentGate::get`] before each request, and a
-//! request ends under the gate that it began with.
+//! request ends under the gate that it began with. A session that can't move to the new gate stays under the
+//! old one, unless it could write past the new rules (`sessions.rs`).
 
 mod accept;
+mod any;
 mod explain;
 mod origin;
 mod phase;
+mod sessions;
 
-use std::any::Any;
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use self::any::TypedSettings;
+pub use self::any::{AnyGate, Part, Settings};
 pub(crate) use self::explain::Unit;
 pub use self::explain::{Asked, Lines};
 pub use self::origin::{Origin, read_proxy_header};
 pub use self::phase::Phase;
+use self::sessions::OpenSessions;
+pub(crate) use self::sessions::{OUTDATED, OpenSession};
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
 use crate::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
-use crate::rules::{Mode, Renaming, RuleTerms, Rules, take_over};
+use crate::rules::{Mode, Rules, take_over_all};
 use crate::upstream::{self, Amiss, Pool, Slots};
 
 /// A configuration from whose listeners gates can be made.
@@ -115,6 +119,12 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         upstream::probe(&gate.listener.upstream)
     }
 
+    /// Whether the open connections of `gate` fall under `new`, the listener's next gate, with their next
+    /// request.
+    fn follows(_gate: &Gate<Self>, _new: &Gate<Self>) -> bool {
+        true
+    }
+
     /// Closes connections that have been idle for too long. It runs about once a second.
     fn sweep(_core: &Self::Core) {}
 
@@ -168,6 +178,8 @@ pub struct Gate<P: Protocol> {
     pub shutdown_timeout: Duration,
     /// How many requests may wait at once for older writes.
     pub wait_limit: WaitLimit,
+    /// The sessions that are open under this gate.
+    pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
     /// How many connections to the backend there may be.
     slots: Arc<Slots>,
     /// TLS handshakes of clients that failed.
@@ -178,23 +190,27 @@ pub struct Gate<P: Protocol> {
 }
 
 impl<P: Protocol> Gate<P> {
-    /// The gate of a listener. `before` is the one that it replaces: both together keep to `max_connections`.
+    /// The gate of a listener. `before` are those whose clients may come to it now. It keeps to
+    /// `max_connections` together with the first of them.
     fn new(
         listener: Arc<Listener>,
         settings: Arc<P::Settings>,
         context: &GateContext,
-        before: Option<&Gate<P>>,
+        before: &[&Gate<P>],
     ) -> Gate<P> {
         let rules = P::rules(&settings);
-        if let Some(before) = before.filter(|_| !context.forget_old_names) {
-            take_over(&**rules, P::rules(&before.settings));
+        if !context.forget_old_names && !before.is_empty() {
+            take_over_all(&**rules, before.iter().map(|before| P::rules(&before.settings)));
         }
         let metrics = &context.metrics;
         let decisions = |rule: &str, mode: Mode| metrics.decisions(&listener.name, rule, mode.as_str());
         let by_rule = rules.terms().map(|rule| decisions(&rule.name, rule.mode));
         let unmatched = (!rules.take_all()).then(|| decisions("", Mode::Enforce));
-        let slots_before = before.map(|before| (&before.listener.upstream, &before.slots));
+        let slots_before = before
+            .first()
+            .map(|before| (&before.listener.upstream, &before.slots));
         Gate {
+            sessions: Arc::default(),
             decisions: by_rule.chain(unmatched).collect(),
             wait_limit: WaitLimit::new(P::max_waiting(&settings)),
             slots: Slots::of(&listener.upstream, slots_before),
@@ -290,187 +306,5 @@ impl<P: Protocol> CurrentGate<P> {
     #[must_use]
     pub fn get(&self) -> Arc<GateOnCore<P>> {
         self.0.load_full()
-    }
-}
-
-// ---- the same for the server, which knows no protocol
-
-/// A listener's settings, of any protocol.
-pub trait Settings: Debug + Send + Sync {
-    /// The gate of a listener with these settings. `before` is the gate that it replaces.
-    fn gate(
-        &self,
-        listener: &Arc<Listener>,
-        context: &GateContext,
-        before: Option<&dyn AnyGate>,
-    ) -> Arc<dyn AnyGate>;
-
-    /// See [`Protocol::explain`].
-    ///
-    /// # Errors
-    /// What is wrong with the question.
-    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String>;
-
-    /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
-    fn renames(&self, before: &dyn Settings) -> bool;
-
-    /// See [`Protocol::credentials`].
-    fn credentials(&self) -> Option<Arc<dyn Watched>>;
-
-    /// The protocol's own type of settings.
-    fn as_any(&self) -> &dyn Any;
-}
-
-/// A gate of any protocol.
-pub trait AnyGate: Any + Debug + Send + Sync {
-    /// Makes one core's part.
-    fn part(self: Arc<Self>) -> Box<dyn Part>;
-    /// Whether requests are also fenced under names of earlier configurations.
-    fn keeps_old_names(&self) -> bool;
-    /// Each rule with its counters. `None` stands for the requests that no rule matches.
-    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)>;
-    /// See [`Protocol::explain`]. It may block the thread while it asks the backend.
-    ///
-    /// # Errors
-    /// What is wrong with the question.
-    fn explain(&self, asked: &Asked) -> Result<String, String>;
-    /// See [`Protocol::probe`].
-    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
-}
-
-/// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
-pub trait Part: Debug + Send {
-    /// See [`Protocol::serve`].
-    fn serve(
-        &self,
-        socket: TcpStream,
-        peer: SocketAddr,
-        idle: Arc<Idle>,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
-    /// From now on requests begin under this gate. It must be of the same protocol.
-    fn replace(&self, gate: Arc<dyn AnyGate>);
-    /// See [`Protocol::sweep`].
-    fn sweep(&self);
-    /// See [`Protocol::reset`].
-    fn reset(&self);
-    /// See [`Protocol::end`].
-    fn end(&self);
-}
-
-impl<P: Protocol> Settings for TypedSettings<P> {
-    fn gate(
-        &self,
-        listener: &Arc<Listener>,
-        context: &GateContext,
-        before: Option<&dyn AnyGate>,
-    ) -> Arc<dyn AnyGate> {
-        let before = before.and_then(|before| (before as &dyn Any).downcast_ref::<Gate<P>>());
-        Arc::new(Gate::<P>::new(
-            Arc::clone(listener),
-            Arc::clone(&self.0),
-            context,
-            before,
-        ))
-    }
-
-    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String> {
-        P::explain(listener, &self.0, asked)
-    }
-
-    fn renames(&self, before: &dyn Settings) -> bool {
-        let before = before.as_any().downcast_ref::<P::Settings>();
-        before.is_some_and(|before| P::rules(&self.0).renaming(P::rules(before)) == Renaming::Renamed)
-    }
-
-    fn credentials(&self) -> Option<Arc<dyn Watched>> {
-        P::credentials(&self.0)
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        &*self.0
-    }
-}
-
-/// The settings of a listener that speaks `P`.
-#[derive(Debug)]
-struct TypedSettings<P: Protocol>(Arc<P::Settings>);
-
-impl<P: Protocol> AnyGate for Gate<P> {
-    fn part(self: Arc<Self>) -> Box<dyn Part> {
-        Box::new(CorePart {
-            current_gate: CurrentGate::new(self),
-            replaced: Mutex::default(),
-        })
-    }
-
-    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
-        let rules = P::rules(&self.settings).terms().map(Some);
-        rules.chain([None]).zip(&self.decisions).collect()
-    }
-
-    fn explain(&self, asked: &Asked) -> Result<String, String> {
-        P::explain(&self.listener, &self.settings, asked)
-    }
-
-    fn keeps_old_names(&self) -> bool {
-        !P::rules(&self.settings).former().is_empty()
-    }
-
-    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
-        Box::pin(async move { P::probe(&self).await })
-    }
-}
-
-/// One core's part of a listener, and the earlier gates that are still in use.
-#[derive(Debug)]
-struct CorePart<P: Protocol> {
-    current_gate: CurrentGate<P>,
-    /// Requests that began under an earlier gate give their connections back to it.
-    replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
-}
-
-impl<P: Protocol> CorePart<P> {
-    /// Does this for the core's part of the current gate, and of the earlier ones that are still in use.
-    fn each(&self, act: fn(&P::Core)) {
-        act(&self.current_gate.get().core);
-        self.replaced.lock().retain(|earlier| {
-            let earlier = earlier.upgrade();
-            earlier.iter().for_each(|earlier| act(&earlier.core));
-            earlier.is_some()
-        });
-    }
-}
-
-impl<P: Protocol> Part for CorePart<P> {
-    fn serve(
-        &self,
-        socket: TcpStream,
-        peer: SocketAddr,
-        idle: Arc<Idle>,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
-    }
-
-    fn replace(&self, gate: Arc<dyn AnyGate>) {
-        let gate: Arc<dyn Any + Send + Sync> = gate;
-        let gate = gate
-            .downcast::<Gate<P>>()
-            .expect("a listener that speaks another protocol gets a part of its own");
-        let before = self.current_gate.0.swap(GateOnCore::new(gate));
-        before.is_replaced.store(true, Ordering::Relaxed);
-        before.replacing.notify_waiters();
-        self.replaced.lock().push(Arc::downgrade(&before));
-    }
-
-    fn sweep(&self) {
-        self.each(P::sweep);
-    }
-
-    fn reset(&self) {
-        self.each(P::reset);
-    }
-
-    fn end(&self) {
-        self.each(P::end);
     }
 }

@@ -113,6 +113,12 @@ impl Protocol for Redis {
         }
     }
 
+    /// If the listener has another server now, the old configuration stays, because a connection stays with its
+    /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them.
+    fn follows(gate: &Gate, new: &Gate) -> bool {
+        gate.settings.credentials().is_some() || gate.listener.upstream.url == new.listener.upstream.url
+    }
+
     async fn probe(gate: &Gate) -> Result<(), Amiss> {
         let control = control_for_people(&gate.listener, &gate.settings);
         let table = control.table().await;

@@ -10,7 +10,7 @@ use super::sent::only;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
 use super::{
     AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
-    TokenPattern, Unmatched, former,
+    TokenPattern, Unmatched, former, overlap,
 };
 use crate::base::{Reason, TokenFormat};
 
@@ -218,6 +218,10 @@ impl Rules for DatabaseRules {
 
     fn renaming(&self, before: &Self) -> Renaming {
         former::renaming(&self.rules, &before.rules)
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        overlap::is_stricter((&self.rules, self.unmatched), (&before.rules, before.unmatched))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use super::overlap::Overlaps;
 use super::{AnyRule, Rules};
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
@@ -51,32 +52,39 @@ impl<R> Former<R> {
 /// Gives `rules` the earlier rules of `before`. `before` itself joins them only if it knows names that would
 /// otherwise be lost, so reloads between the same few files don't make the list grow.
 pub fn take_over<R: Rules>(rules: &R, before: &Arc<R>) {
-    let known = before.former().all().iter().map(|(earlier, _)| earlier);
-    let lacks_names = |other: &R| other.renaming(before) != Renaming::Same;
-    let is_needed = lacks_names(rules) && known.clone().all(|earlier| lacks_names(earlier));
-    let all = known.chain(is_needed.then_some(before));
-    let all = all.map(|earlier| (Arc::clone(earlier), rules.renaming(earlier)));
+    take_over_all(rules, [before]);
+}
+
+/// [`take_over`] for rules that replace those of several listeners.
+pub(crate) fn take_over_all<'r, R: Rules + 'r>(rules: &R, replaced: impl IntoIterator<Item = &'r Arc<R>>) {
+    let mut all: Vec<&Arc<R>> = Vec::new();
+    for before in replaced {
+        for (earlier, _) in before.former().all() {
+            if !all.iter().any(|known| Arc::ptr_eq(known, earlier)) {
+                all.push(earlier);
+            }
+        }
+        let lacks_names = |other: &R| other.renaming(before) != Renaming::Same;
+        if lacks_names(rules) && all.iter().all(|earlier| lacks_names(earlier)) {
+            all.push(before);
+        }
+    }
+    let all = all
+        .into_iter()
+        .map(|earlier| (Arc::clone(earlier), rules.renaming(earlier)));
     // This fails only if the same rules replace themselves. Then their earlier rules are set already.
     let _same_rules = rules.former().0.set(all.collect());
 }
 
 /// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
 pub(super) fn renaming<R: AnyRule>(after: &[R], before: &[R]) -> Renaming {
-    // No request of a rule gets past the first rule of the other list that covers it.
-    let cover_in = |rules: &[R], rule: &R| rules.iter().position(|other| other.covers(rule));
-    let covers_before: Vec<_> = after.iter().map(|new| cover_in(before, new)).collect();
+    let overlaps = Overlaps::new(before, after);
     let mut found = Renaming::Same;
     for old in before.iter().filter(|old| old.enforces()) {
-        let cover = cover_in(after, old);
-        if cover.is_none() {
+        if !overlaps.is_covered(old) {
             found = Renaming::Fewer;
         }
-        let takers = after.iter().filter(|new| {
-            cover.is_none_or(|last| new.index <= last)
-                && covers_before[new.index].is_none_or(|last| old.index <= last)
-                && new.may_meet(old)
-        });
-        for new in takers {
+        for new in overlaps.takers(old) {
             if !new.enforces() {
                 found = Renaming::Fewer;
             } else if new.naming() != old.naming() {

@@ -13,6 +13,7 @@ mod glob;
 mod guard;
 mod http;
 mod kinds;
+mod overlap;
 mod pieces;
 pub mod redis;
 mod scratch;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::allow::{Allow, CertPattern, Sender};
+pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, Renaming, take_over};
 pub use self::guard::LockNames;
 pub use self::http::{
@@ -132,6 +134,11 @@ pub trait Rules: Sized {
 
     /// What these rules do with the requests that the rules `before` fenced.
     fn renaming(&self, before: &Self) -> Renaming;
+
+    /// Whether these rules could stop a write that the rules `before` let through.
+    fn is_stricter_than(&self, _before: &Self) -> bool {
+        self.terms().any(|rule| rule.mode == Mode::Enforce)
+    }
 }
 
 /// What a rule does with writes.

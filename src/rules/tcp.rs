@@ -10,7 +10,9 @@ use std::{iter, slice};
 use super::scratch::{Scratch, Unfit};
 use super::sent::Sent;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
-use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, former};
+use super::{
+    AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, former, overlap,
+};
 use crate::base::{Reason, TokenFormat};
 
 /// The rule that all sessions of a listener fall under.
@@ -107,6 +109,13 @@ impl Rules for TcpRule {
 
     fn renaming(&self, before: &Self) -> Renaming {
         former::renaming(slice::from_ref(self), slice::from_ref(before))
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        overlap::is_stricter(
+            (slice::from_ref(self), Policy::Deny),
+            (slice::from_ref(before), Policy::Deny),
+        )
     }
 }
 

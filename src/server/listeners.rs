@@ -11,10 +11,12 @@ use tokio::task::JoinHandle;
 use super::Failure;
 use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
-use crate::config::{Configured, Listener};
-use crate::gate::{AnyGate, GateContext, Phase, Settings};
+use super::succession::{One, may_share_data, predecessors, replaced_by};
+use crate::config::Listener;
+use crate::gate::{AnyGate, GateContext, Phase};
 use crate::keeper::CurrentKeeper;
 use crate::observe::Metrics;
+use crate::rules::Fenced;
 
 /// All listeners of the process.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct Listeners {
     open: Vec<Open>,
     /// Listeners that a new configuration left out, and that still have connections.
     left_out: Vec<Weak<Phase>>,
+    /// Gates that a reload has replaced or removed, and that may still have sessions.
+    retired: Vec<Retired>,
     next: usize,
 }
 
@@ -47,47 +51,18 @@ struct Open {
     listener: Arc<Listener>,
     gate: Arc<dyn AnyGate>,
     phase: Arc<Phase>,
+    /// The number of its rules.
+    rules: usize,
+    fences: Vec<Fenced>,
 }
 
-type One = Configured<Box<dyn Settings>>;
-
-/// Which of the old listeners `before` is replaced by `listener`, one of the new ones `all`. It is the old
-/// listener with the same name. If there is none, it is the one at the same address, unless its name is still
-/// in use.
-pub fn replaced_by<'l>(
-    listener: &Listener,
-    all: &[One],
-    before: impl Iterator<Item = &'l Listener> + Clone,
-) -> Option<usize> {
-    let mut same_name = before.clone();
-    let mut same_address = before;
-    same_name
-        .position(|old| old.name == listener.name && old.protocol == listener.protocol)
-        .or_else(|| {
-            same_address.position(|old| {
-                old.bind == listener.bind && old.protocol == listener.protocol && is_gone(old, all)
-            })
-        })
-}
-
-/// Which of the old listeners `before` hands its names for resources over to `listener`. It is the replaced
-/// one, or else a removed listener with the same backend: its clients may come to the new address now.
-pub fn predecessor<'l>(
-    listener: &Listener,
-    all: &[One],
-    mut before: impl Iterator<Item = &'l Listener> + Clone,
-) -> Option<usize> {
-    replaced_by(listener, all, before.clone()).or_else(|| {
-        before.position(|old| {
-            old.upstream.url == listener.upstream.url
-                && old.protocol == listener.protocol
-                && is_gone(old, all)
-        })
-    })
-}
-
-fn is_gone(old: &Listener, all: &[One]) -> bool {
-    all.iter().all(|one| one.listener.name != old.name)
+/// A gate of an earlier configuration.
+#[derive(Debug)]
+struct Retired {
+    id: Id,
+    listener: Arc<Listener>,
+    gate: Weak<dyn AnyGate>,
+    fences: Vec<Fenced>,
 }
 
 impl Listeners {
@@ -106,6 +81,7 @@ impl Listeners {
             sockets: Vec::new(),
             open: Vec::new(),
             left_out: Vec::new(),
+            retired: Vec::new(),
             next: 0,
         }
     }
@@ -122,16 +98,25 @@ impl Listeners {
         forget_old_names: bool,
     ) -> Result<Vec<String>, Failure> {
         let fresh = self.listen_anew(all)?;
-        let mut before = std::mem::take(&mut self.open);
+        let before = std::mem::take(&mut self.open);
+        let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
         for one in all {
-            let listeners = before.iter().map(|open| &*open.listener);
-            let gate =
-                predecessor(&one.listener, all, listeners.clone()).map(|at| Arc::clone(&before[at].gate));
-            let earlier = replaced_by(&one.listener, all, listeners).map(|at| before.swap_remove(at));
-            let open = self.open(one, earlier, gate.as_deref(), shutdown_timeout, forget_old_names);
+            let gates = predecessors(&one.listener, all, &listeners).into_iter();
+            let gates: Vec<_> = gates.map(|at| &*before[at].gate).collect();
+            let earlier = replaced_by(&one.listener, all, listeners.iter().map(|(old, _)| *old));
+            let open = self.open(
+                one,
+                earlier.map(|at| &before[at]),
+                &gates,
+                shutdown_timeout,
+                forget_old_names,
+            );
             self.open.push(open);
         }
-        for gone in before {
+        for gone in before
+            .iter()
+            .filter(|old| self.open.iter().all(|open| open.id != old.id))
+        {
             tracing::info!(
                 listener = &*gone.listener.name,
                 "no longer listening: requests under way may finish"
@@ -141,9 +126,38 @@ impl Listeners {
             self.left_out.push(Arc::downgrade(&gone.phase));
         }
         self.left_out.retain(|phase| phase.strong_count() > 0);
+        self.retired.retain(|retired| retired.gate.strong_count() > 0);
+        self.retired.extend(before.into_iter().map(|old| Retired {
+            id: old.id,
+            gate: Arc::downgrade(&old.gate),
+            listener: old.listener,
+            fences: old.fences,
+        }));
         self.point_sockets(fresh);
         let keeps = self.open.iter().filter(|open| open.gate.keeps_old_names());
         Ok(keeps.map(|open| open.listener.name.to_string()).collect())
+    }
+
+    /// Ends the sessions under earlier configurations that could write past the rules of `all`, the listeners
+    /// that were given to [`Listeners::replace`] last. Returns their number.
+    pub fn end_outdated_sessions(&self, all: &[One]) -> usize {
+        let end = |retired: &Retired| {
+            let latest = self.open.iter().find(|open| open.id == retired.id);
+            // While a listener stays with its backend, its new sessions can pass other listeners' rules too.
+            let has_left =
+                latest.is_none_or(|latest| latest.listener.upstream.url != retired.listener.upstream.url);
+            let rivals = self.open.iter().zip(all).filter(|(open, one)| {
+                open.id == retired.id || has_left && may_share_data(&retired.listener, &retired.fences, one)
+            });
+            let rivals: Vec<_> = rivals.map(|(open, _)| &*open.gate).collect();
+            Some(
+                retired
+                    .gate
+                    .upgrade()?
+                    .end_outdated_sessions(latest.map(|latest| &*latest.gate), &rivals),
+            )
+        };
+        self.retired.iter().filter_map(end).sum()
     }
 
     /// Listens on addresses that are new.
@@ -169,15 +183,12 @@ impl Listeners {
     fn open(
         &mut self,
         one: &One,
-        before: Option<Open>,
-        predecessor: Option<&dyn AnyGate>,
+        before: Option<&Open>,
+        predecessors: &[&dyn AnyGate],
         shutdown_timeout: Duration,
         forget_old_names: bool,
     ) -> Open {
-        let phase = before
-            .as_ref()
-            .map(|open| Arc::clone(&open.phase))
-            .unwrap_or_default();
+        let phase = before.map(|open| Arc::clone(&open.phase)).unwrap_or_default();
         let context = GateContext {
             phase: Arc::clone(&phase),
             current_keeper: Arc::clone(&self.current_keeper),
@@ -185,7 +196,7 @@ impl Listeners {
             shutdown_timeout,
             forget_old_names,
         };
-        let gate = one.settings.gate(&one.listener, &context, predecessor);
+        let gate = one.settings.merged_gate(&one.listener, &context, predecessors);
         let id = match before {
             Some(open) => {
                 self.cores.tell(|| Message::Replace(open.id, Arc::clone(&gate)));
@@ -203,6 +214,8 @@ impl Listeners {
             listener: Arc::clone(&one.listener),
             gate,
             phase,
+            rules: one.rules,
+            fences: one.fences.iter().map(|(_, fence)| fence.clone()).collect(),
         }
     }
 

@@ -18,6 +18,7 @@ mod reload;
 mod running;
 mod signals;
 mod store;
+mod succession;
 mod systemd;
 mod tenure;
 

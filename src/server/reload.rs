@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::listeners::{predecessor, replaced_by};
+use super::succession::{predecessors, replaced_by};
 use crate::admin::{NotReloaded, Reloaded};
 use crate::gate::Config;
 use crate::keeper::Keeper;
@@ -56,10 +56,14 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .chain(check_kinds(before, after).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
     lines.extend(warnings(before, after));
+    let listeners: Vec<_> = before
+        .listeners
+        .iter()
+        .map(|old| (&*old.listener, old.rules))
+        .collect();
     for one in &after.listeners {
-        let listeners = before.listeners.iter().map(|old| &*old.listener);
-        let earlier = predecessor(&one.listener, &after.listeners, listeners);
-        if earlier.is_some_and(|at| one.settings.renames(&*before.listeners[at].settings)) {
+        let mut earlier = predecessors(&one.listener, &after.listeners, &listeners).into_iter();
+        if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload, requests are fenced under the earlier names too, until \
                  `fencegate reload --forget-old-names`. After a restart they are not, and an old holder's token could come in",
@@ -80,7 +84,8 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
     });
     let left_behind = left_behind.map(|old| {
         format!(
-            "listener {}: sessions that are open to {} keep the earlier rules until they end",
+            "listener {}: sessions that are open to {} keep the earlier rules, unless they could write past a rule that \
+             enforces; then they are ended",
             old.name, old.upstream
         )
     });
@@ -198,6 +203,7 @@ pub fn log(reloaded: &Reloaded) {
     tracing::info!(
         changes = reloaded.changed.len(),
         keys = changed.join(", "),
+        ended_sessions = reloaded.ended_sessions,
         "{}",
         record::RELOADED
     );

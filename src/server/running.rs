@@ -240,6 +240,7 @@ impl Running {
             .listeners
             .replace(&config.listeners, config.shutdown_timeout, forget_old_names)
             .map_err(|failure| NotReloaded(failure.to_string()))?;
+        let ended_sessions = self.listeners.end_outdated_sessions(&config.listeners);
         if let Some(watcher) = watcher {
             watcher.start();
             self.watcher = watcher;
@@ -257,6 +258,7 @@ impl Running {
             file: self.source.path.display().to_string(),
             changed,
             old_names,
+            ended_sessions,
             warnings: Vec::new(),
         })
     }

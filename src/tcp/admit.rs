@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::opening::Opening;
 use super::session::Session;
-use super::{ProxyProtocol, Subject};
+use super::standing::Standing;
+use super::{ProxyProtocol, Settings, Subject};
 use crate::admission::{self, Entrance, Refusal, asks_of};
 use crate::base::{Buf, Reason};
+use crate::gate::OpenSession;
 use crate::keeper::{Cut, Flight, Keeper, Lost};
 use crate::net::{Alarm, Stream};
 use crate::observe::events::Actor;
@@ -20,6 +22,7 @@ impl Subject<'_> {
     /// Serves the session until it ends.
     pub async fn serve(mut self, opening: Opening) {
         let keeper = self.gate.current_keeper.get();
+        let open = self.judge(&opening);
         let entered = self.enter(&keeper, &opening).await;
         let (client, addresses, inbox) = opening.begin();
         let (flight, conn) = match entered {
@@ -35,22 +38,34 @@ impl Subject<'_> {
                 outbox
             }
         };
-        Session::new(&self, client, conn, flight, outbox).run().await;
+        Session::new((&self, &open), client, conn, flight, outbox)
+            .run()
+            .await;
     }
 
-    /// Lets the session through, if its tokens are good, and connects to the backend.
-    async fn enter<'k>(
-        &mut self,
-        keeper: &'k Arc<Keeper>,
-        opening: &Opening,
-    ) -> Result<(Flight<'k>, Conn), Refusal> {
-        let (gate, rule) = (self.gate, &self.gate.settings.rule);
+    /// Extracts the claims of the session, and makes it known to later reloads.
+    fn judge(&mut self, opening: &Opening) -> OpenSession<Settings> {
         let from = Sender {
             ip: self.who.peer(),
             cert: opening.cert.as_ref(),
         };
         let claims = &mut self.scratch.claims;
-        opening.judge(|opening| rule.extract(opening, &from, claims));
+        let standing = opening.judge(|opening| {
+            self.gate.settings.rule.extract(opening, &from, claims);
+            Standing::new(opening, &from, claims)
+        });
+        self.gate
+            .sessions
+            .open_unless(move |settings| standing.obeys(&settings.rule))
+    }
+
+    /// Lets the session through, if its tokens are good, and connects to the backend.
+    async fn enter<'k>(
+        &self,
+        keeper: &'k Arc<Keeper>,
+        opening: &Opening,
+    ) -> Result<(Flight<'k>, Conn), Refusal> {
+        let (gate, rule) = (self.gate, &self.gate.settings.rule);
         let entrance = Entrance {
             decisions: gate.counters(),
             wait_limit: &gate.wait_limit,
@@ -59,7 +74,14 @@ impl Subject<'_> {
         };
         // A client that has only ended its side still wants its session.
         let left = opening.client.broken();
-        let entered = admission::enter(keeper, claims, entrance, &mut Alarm::default(), left).await?;
+        let entered = admission::enter(
+            keeper,
+            &self.scratch.claims,
+            entrance,
+            &mut Alarm::default(),
+            left,
+        )
+        .await?;
         if let Some(observed) = &entered.observed {
             gate.tell(self.who, observed, true);
         }

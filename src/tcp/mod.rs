@@ -10,6 +10,7 @@ mod explain;
 mod opening;
 mod session;
 mod settings;
+mod standing;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,6 +63,10 @@ impl Protocol for Tcp {
     }
 
     /// A session ends under the gate that it began with.
+    fn follows(_gate: &Gate, _new: &Gate) -> bool {
+        false
+    }
+
     async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
         let serving = current_gate.get();
         serve(&serving.gate, &serving.core, socket, peer, &idle).await;

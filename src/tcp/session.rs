@@ -15,8 +15,9 @@ use std::pin::pin;
 use std::time::Instant;
 
 use self::relay_buf::RelayBuf;
-use super::Subject;
+use super::{Settings, Subject};
 use crate::base::{Buf, Reason};
+use crate::gate::{OUTDATED, OpenSession};
 use crate::keeper::{Cut, Flight, LapseWaiter, Watch};
 use crate::net::{Alarm, Stream};
 use crate::upstream::{Conn, Sent};
@@ -24,6 +25,8 @@ use crate::upstream::{Conn, Sent};
 /// A session that is admitted and connected.
 pub struct Session<'a, 'k> {
     subject: &'a Subject<'a>,
+    /// Tells that a reload ends the session. `None` once it has done so.
+    open: Option<&'a OpenSession<Settings>>,
     /// `None` once the client has left or was reset.
     client: Option<Stream>,
     conn: Conn,
@@ -99,7 +102,7 @@ const BUSY_MAX: u32 = 16;
 impl<'a, 'k> Session<'a, 'k> {
     /// A session that begins now. The bytes in `outbox` go to the backend first.
     pub fn new(
-        subject: &'a Subject<'a>,
+        (subject, open): (&'a Subject<'a>, &'a OpenSession<Settings>),
         mut client: Stream,
         conn: Conn,
         flight: Flight<'k>,
@@ -110,6 +113,7 @@ impl<'a, 'k> Session<'a, 'k> {
         conn.stream().keep_alive();
         Session {
             subject,
+            open: Some(open),
             client: Some(client),
             conn,
             flight: Some(flight),
@@ -165,6 +169,9 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Moves the bytes that can be moved, from and to each side.
     fn step(&mut self) -> Result<bool, Stop> {
+        if self.open.take_if(|open| open.is_outdated()).is_some() {
+            self.end_outdated()?;
+        }
         let mut moved = self.pull_client()?;
         moved |= self.push_backend()?;
         moved |= self.pull_backend()?;
@@ -334,6 +341,17 @@ impl<'a, 'k> Session<'a, 'k> {
             }
             Up::Refused => Ok(()),
         }
+    }
+
+    /// A reload ends the session. If its fences wait for it, the backend reads an end, which leaves no doubt.
+    fn end_outdated(&mut self) -> Result<(), Stop> {
+        let is_fenced = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
+        if !is_fenced || !self.is_committed() || !self.outbox.is_empty() {
+            return Err(Stop::Broken(Reason::Draining, OUTDATED.into()));
+        }
+        self.subject.broke(None, OUTDATED, false);
+        self.drop_client();
+        Ok(())
     }
 
     fn is_committed(&self) -> bool {

@@ -13,6 +13,7 @@ for_both!(
     open_session_falls_under_reloaded_rules,
     paused_transaction_falls_under_reloaded_rules,
     statement_from_before_a_reload_is_stopped,
+    session_with_an_earlier_server_ends_when_the_rules_get_stricter,
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
     raise_and_refusal_appear_in_metrics_and_events,
     client_learns_that_the_server_is_unreachable,
@@ -51,6 +52,19 @@ fn statement_from_before_a_reload_is_stopped(db: &Database) {
     gate.reload();
     db.holder(&gate, 34);
     old.answer().unwrap_err();
+}
+
+fn session_with_an_earlier_server_ends_when_the_rules_get_stricter(db: &Database) {
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let mut old = db.holder(&gate, 33);
+    gate.setup = db.setup("mode: observe").url("tcp://localhost:{port}");
+    gate.reload();
+    old.run(&format!("BEGIN; {}", insert(33)));
+    gate.setup = db.setup("").url("tcp://localhost:{port}");
+    gate.reload();
+    gate.wait_for_log("ended_sessions=1");
+    assert!(db.final_writes().is_empty());
+    db.refuses(old.ask("COMMIT"), "draining");
 }
 
 fn clean_stop_waits_for_a_statement_and_leaves_no_doubt(db: &Database) {

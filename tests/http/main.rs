@@ -14,6 +14,7 @@ mod h2_abuse;
 mod h2_shares;
 mod limits;
 mod one_reading;
+mod open_sessions;
 mod policy;
 mod probe;
 mod random_holders;

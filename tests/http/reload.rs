@@ -11,7 +11,7 @@ use crate::harness::gate::{
 
 /// Replaces `from` in the gate's configuration file. Fails if it is not there.
 #[track_caller]
-fn change(gate: &Gate, from: &str, to: &str) {
+pub fn change(gate: &Gate, from: &str, to: &str) {
     let path = gate.folder.path().join("fencegate.yaml");
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.contains(from), "{from:?} is not in {text}");
@@ -30,7 +30,7 @@ fn printed(output: &Output) -> String {
 }
 
 #[track_caller]
-fn reload_ok(gate: &Gate) -> String {
+pub fn reload_ok(gate: &Gate) -> String {
     let output = reload(gate, &[]);
     assert_eq!(output.status.code(), Some(0), "{}", printed(&output));
     printed(&output)

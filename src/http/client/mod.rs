@@ -22,6 +22,7 @@ use super::{Core, Errors, Gate, Settings};
 use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason};
 use crate::config::EXCLUDED_CLIENT;
+use crate::gate::OUTDATED;
 use crate::net::Alarm;
 use crate::rules::verdict::Verdict;
 use crate::rules::{self, Rule, Scratch, why};
@@ -194,6 +195,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
             facts: Some(facts),
             rule,
         };
+        if facts.write && gate.sessions.has_rivals() {
+            return Err(refuse(Answer::new(Reason::Draining, OUTDATED), None));
+        }
         refuse_upgrade(&head, settings).map_err(|answer| refuse(answer, None))?;
         let claimed = claimed.map_err(|detail| refuse(Answer::new(Reason::BadRequest, detail), None))?;
         let request = rules::Request {

@@ -35,7 +35,7 @@ impl Session<'_> {
                 if self.pending.poll_lapsed(cx).is_ready() {
                     return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
                 }
-                if !self.is_calm() {
+                if self.open.poll_outdated(cx).is_ready() || !self.is_calm() {
                     return Poll::Ready(Ok(()));
                 }
                 // A socket that was not ready will wake this task, so it is not asked again.

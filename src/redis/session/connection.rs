@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
         let answer = match transaction.take() {
             None => b"-EXECABORT Transaction discarded because of previous errors.\r\n".to_vec(),
             Some(queued) => {
-                match self.admit_transaction(&queued.claims, queued.write).await {
+                match self.admit_transaction(&queued).await {
                     Ok((flight, resources)) => return Ok(Decision::Send(ReplyKind::Exec, flight, resources)),
                     Err(NotSent::End(end)) => return Err(end.into()),
                     Err(NotSent::Refused(error)) => {

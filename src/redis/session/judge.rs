@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Session;
+use super::client::Transaction;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
 use super::resource::{Resource, Resources, asks, error_reply};
@@ -23,6 +24,7 @@ use crate::redis::command::{lower, may_block};
 use crate::redis::control::ControlError;
 use crate::redis::error_reply::ErrorReply;
 use crate::redis::keys::Keys;
+use crate::rules::Rules;
 use crate::rules::redis::{Act, Table, Touched};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::upstream::Use;
@@ -128,11 +130,21 @@ impl<'a> Session<'a> {
     }
 
     /// Carries out the verdict on all commands of a transaction together.
-    pub(super) async fn admit_transaction(
-        &mut self,
-        claims: &Claims,
-        write: bool,
-    ) -> Result<Admitted<'a>, NotSent> {
+    pub(super) async fn admit_transaction(&mut self, queued: &Transaction) -> Result<Admitted<'a>, NotSent> {
+        // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
+        if queued.writes_without_token && self.is_replaced() {
+            let latest = self.current_gate.get();
+            if latest
+                .gate
+                .settings
+                .rules
+                .is_stricter_than(&self.gate.settings.rules)
+            {
+                let detail = "a reload has brought stricter rules since MULTI; send the transaction again";
+                return Err(ErrorReply::new(Reason::Draining, detail).into());
+            }
+        }
+        let (claims, write) = (&queued.claims, queued.write);
         let resources = Resource::all_of(claims);
         match claims.verdict() {
             Verdict::Pass | Verdict::Observe => Ok((Flight::unfenced(), resources)),

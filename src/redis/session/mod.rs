@@ -31,9 +31,9 @@ use self::pending::{PendingReplies, PendingReply, ReplyKind};
 pub use self::resource::Resource;
 use self::server::Server;
 use super::error_reply::ErrorReply;
-use super::{Core, Gate, Peer, Redis};
+use super::{Core, Gate, Peer, Redis, Settings};
 use crate::base::{Idle, Reason};
-use crate::gate::{CurrentGate, GateOnCore};
+use crate::gate::{CurrentGate, GateOnCore, OUTDATED, OpenSession, Protocol};
 use crate::keeper::{Flight, Keeper};
 use crate::net::{Alarm, Stream};
 use crate::observe::paced;
@@ -47,6 +47,8 @@ pub struct Session<'a> {
     /// The gate with which the session has begun. When a new configuration replaces it, this session ends,
     /// and another one goes on with the connection.
     serving: &'a Arc<GateOnCore<Redis>>,
+    /// Tells that a reload ends the session.
+    open: OpenSession<Settings>,
     gate: &'a Gate,
     core: &'a Core,
     keeper: &'a Arc<Keeper>,
@@ -115,6 +117,7 @@ impl<'a> Session<'a> {
         Session {
             current_gate,
             serving,
+            open: serving.gate.sessions.open(),
             gate: &serving.gate,
             core: &serving.core,
             keeper,
@@ -203,18 +206,31 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Whether there is a new configuration for this connection. If the listener has another server now, the
-    /// old configuration stays, because the connection stays with its server. But a connection with the gate's
-    /// credentials must not outlive the configuration that allowed them.
+    /// Whether there is a new configuration for this connection.
     fn is_replaced(&self) -> bool {
         self.serving.is_replaced()
             && !self.is_ending
-            && (self.gate.settings.credentials().is_some()
-                || self.current_gate.get().gate.listener.upstream.url == self.gate.listener.upstream.url)
+            && Redis::follows(self.gate, &self.current_gate.get().gate)
+    }
+
+    /// A reload ends the session. Fenced writes that the server has got are answered first, because they
+    /// would otherwise be in doubt.
+    #[cold]
+    fn end_outdated(&mut self) -> Result<(), End> {
+        if !std::mem::replace(&mut self.is_ending, true) {
+            paced!(info, listener = &*self.gate.listener.name, client = %self.peer.ip, why = OUTDATED, "a connection is closed");
+        }
+        match self.pending.is_empty() || self.pending.has_committed_write() {
+            true => Ok(()),
+            false => Err(End::Lost(Reason::Draining)),
+        }
     }
 
     /// Moves requests to the server, and replies to the client. It takes no new commands.
     fn relay(&mut self) -> Result<bool, End> {
+        if self.open.is_outdated() {
+            self.end_outdated()?;
+        }
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;

@@ -134,6 +134,9 @@ impl Session<'_> {
                 if pending.poll_lapsed(cx).is_ready() {
                     return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
                 }
+                if !self.is_ending && self.open.poll_outdated(cx).is_ready() {
+                    return Poll::Ready(Ok(Woken::GoOn));
+                }
                 is_shut = watches.iter_mut().any(|watch| watch.poll_shut(cx).is_ready());
                 has_left = wake_on == WakeOn::Hangup && left.as_mut().poll(cx).is_ready();
                 if is_shut || has_left || client.is_ready(reads, cx) || server.is_ready(takes_replies, cx) {

@@ -30,7 +30,7 @@ pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
-use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, former, include};
+use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, former, include, overlap};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -117,6 +117,13 @@ impl Rules for RuleSet {
 
     fn renaming(&self, before: &Self) -> Renaming {
         former::renaming(&self.rules, &before.rules)
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        overlap::is_stricter(
+            (&self.rules, self.unmatched.writes),
+            (&before.rules, before.unmatched.writes),
+        )
     }
 }
 

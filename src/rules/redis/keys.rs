@@ -128,6 +128,16 @@ impl KeyPattern {
             false => self.parts == later.parts && !later.is_open,
         }
     }
+
+    /// False only if no key fits both patterns.
+    pub(super) fn may_meet(&self, other: &KeyPattern) -> bool {
+        match (self.parts.first(), other.parts.first()) {
+            (Some(Part::Text(mine)), Some(Part::Text(theirs))) => {
+                mine.starts_with(theirs) || theirs.starts_with(mine)
+            }
+            _ => true,
+        }
+    }
 }
 
 fn push(parts: &mut Vec<Part>, c: char) {

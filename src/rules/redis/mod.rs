@@ -20,6 +20,7 @@ pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touch
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     Action, AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, former, include,
+    overlap,
 };
 use crate::base::TokenFormat;
 
@@ -45,6 +46,13 @@ impl Rules for RedisRules {
 
     fn renaming(&self, before: &Self) -> Renaming {
         former::renaming(&self.rules, &before.rules)
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        overlap::is_stricter(
+            (&self.rules, self.unmatched.writes),
+            (&before.rules, before.unmatched.writes),
+        )
     }
 }
 
@@ -103,6 +111,11 @@ impl AnyRule for RedisRule {
         // Reads go past a rule that denies.
         let reads = self.action == Action::Fence || later.action == Action::Deny;
         commands && keys && reads && (self.fold_case || !later.fold_case)
+    }
+
+    fn may_meet(&self, other: &RedisRule) -> bool {
+        let patterns = self.keys.as_ref().zip(other.keys.as_ref());
+        patterns.is_none_or(|(mine, theirs)| mine.may_meet(theirs))
     }
 
     fn naming(&self) -> impl PartialEq {

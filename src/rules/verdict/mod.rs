@@ -286,6 +286,13 @@ impl Claims {
         self.meets_enforcing_rule || self.refusal.is_some()
     }
 
+    /// Whether the request may change something without a token that an enforcing rule compares.
+    pub(crate) fn writes_without_token(&self) -> bool {
+        let is_loose =
+            |claim: Merged<'_>| claim.write && (claim.token.is_none() || claim.mode == Mode::Observe);
+        self.writes_unmatched || self.all().any(is_loose) || self.objection().is_some()
+    }
+
     /// Whether the request may change something that no rule takes.
     pub(crate) fn writes_unmatched(&self) -> bool {
         self.writes_unmatched

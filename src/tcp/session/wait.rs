@@ -88,7 +88,7 @@ impl Session<'_, '_> {
         {
             return Poll::Ready(Woken::Disowned);
         }
-        let mut ready = false;
+        let mut ready = self.open.is_some_and(|open| open.poll_outdated(cx).is_ready());
         if let Some(client) = &self.client {
             ready |= self.wants_client() && client.poll_read_ready(cx).is_ready();
             ready |= !self.reply.is_empty() && client.poll_write_ready(cx).is_ready();

@@ -29,6 +29,8 @@ pub struct Transaction {
     pub claims: Claims,
     /// One of the commands with claims may change something.
     pub write: bool,
+    /// One of the commands may change something without a token that is compared.
+    pub writes_without_token: bool,
 }
 
 impl Profile {
@@ -81,6 +83,7 @@ impl Transaction {
     /// The transaction has become too large, so the command must be refused.
     pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
         self.write |= write && claims.enforced().next().is_some();
+        self.writes_without_token |= write && claims.writes_without_token();
         self.claims.absorb(claims)
     }
 

@@ -1,0 +1,253 @@
+//! Settings and gates of any protocol, for the server, which knows no protocol.
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+
+use super::sessions::Rival;
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol};
+use crate::base::Idle;
+use crate::config::Listener;
+use crate::net::Watched;
+use crate::observe::Decisions;
+use crate::rules::{Mode, Renaming, RuleTerms, Rules};
+use crate::upstream::Amiss;
+
+/// A listener's settings, of any protocol.
+pub trait Settings: Debug + Send + Sync {
+    /// The gate of a listener with these settings. `before` is the gate that it replaces.
+    fn gate(
+        &self,
+        listener: &Arc<Listener>,
+        context: &GateContext,
+        before: Option<&dyn AnyGate>,
+    ) -> Arc<dyn AnyGate>;
+
+    /// [`Settings::gate`] for a listener that takes the clients of several gates. The one that it replaces
+    /// comes first.
+    fn merged_gate(
+        &self,
+        listener: &Arc<Listener>,
+        context: &GateContext,
+        before: &[&dyn AnyGate],
+    ) -> Arc<dyn AnyGate> {
+        self.gate(listener, context, before.first().copied())
+    }
+
+    /// See [`Protocol::explain`].
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String>;
+
+    /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
+    fn renames(&self, before: &dyn Settings) -> bool;
+
+    /// See [`Protocol::credentials`].
+    fn credentials(&self) -> Option<Arc<dyn Watched>>;
+
+    /// The protocol's own type of settings.
+    fn as_any(&self) -> &dyn Any;
+}
+
+/// A gate of any protocol.
+pub trait AnyGate: Any + Debug + Send + Sync {
+    /// Makes one core's part.
+    fn part(self: Arc<Self>) -> Box<dyn Part>;
+    /// Whether requests are also fenced under names of earlier configurations.
+    fn keeps_old_names(&self) -> bool;
+    /// Each rule with its counters. `None` stands for the requests that no rule matches.
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)>;
+    /// See [`Protocol::explain`]. It may block the thread while it asks the backend.
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    fn explain(&self, asked: &Asked) -> Result<String, String>;
+    /// See [`Protocol::probe`].
+    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
+    /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
+    /// of `rivals`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
+    fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
+        0
+    }
+}
+
+/// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
+pub trait Part: Debug + Send {
+    /// See [`Protocol::serve`].
+    fn serve(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<Idle>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// From now on requests begin under this gate. It must be of the same protocol.
+    fn replace(&self, gate: Arc<dyn AnyGate>);
+    /// See [`Protocol::sweep`].
+    fn sweep(&self);
+    /// See [`Protocol::reset`].
+    fn reset(&self);
+    /// See [`Protocol::end`].
+    fn end(&self);
+}
+
+impl<P: Protocol> Settings for TypedSettings<P> {
+    fn gate(
+        &self,
+        listener: &Arc<Listener>,
+        context: &GateContext,
+        before: Option<&dyn AnyGate>,
+    ) -> Arc<dyn AnyGate> {
+        self.merged_gate(listener, context, before.as_slice())
+    }
+
+    fn merged_gate(
+        &self,
+        listener: &Arc<Listener>,
+        context: &GateContext,
+        before: &[&dyn AnyGate],
+    ) -> Arc<dyn AnyGate> {
+        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect();
+        Arc::new(Gate::new(
+            Arc::clone(listener),
+            Arc::clone(&self.0),
+            context,
+            &before,
+        ))
+    }
+
+    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String> {
+        P::explain(listener, &self.0, asked)
+    }
+
+    fn renames(&self, before: &dyn Settings) -> bool {
+        let before = before.as_any().downcast_ref::<P::Settings>();
+        before.is_some_and(|before| P::rules(&self.0).renaming(P::rules(before)) == Renaming::Renamed)
+    }
+
+    fn credentials(&self) -> Option<Arc<dyn Watched>> {
+        P::credentials(&self.0)
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        &*self.0
+    }
+}
+
+/// The settings of a listener that speaks `P`.
+#[derive(Debug)]
+pub(super) struct TypedSettings<P: Protocol>(pub(super) Arc<P::Settings>);
+
+impl<P: Protocol> AnyGate for Gate<P> {
+    fn part(self: Arc<Self>) -> Box<dyn Part> {
+        Box::new(CorePart {
+            current_gate: CurrentGate::new(self),
+            replaced: Mutex::default(),
+        })
+    }
+
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
+        let rules = P::rules(&self.settings).terms().map(Some);
+        rules.chain([None]).zip(&self.decisions).collect()
+    }
+
+    fn explain(&self, asked: &Asked) -> Result<String, String> {
+        P::explain(&self.listener, &self.settings, asked)
+    }
+
+    fn keeps_old_names(&self) -> bool {
+        !P::rules(&self.settings).former().is_empty()
+    }
+
+    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
+        Box::pin(async move { P::probe(&self).await })
+    }
+
+    fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, rivals: &[&dyn AnyGate]) -> usize {
+        let follows = latest
+            .and_then(typed)
+            .is_some_and(|latest| P::follows(self, latest));
+        let stricter = rivals
+            .iter()
+            .filter(|_| !follows)
+            .filter_map(|rival| match typed::<P>(*rival) {
+                Some(rival) => {
+                    let is_stricter = P::rules(&rival.settings).is_stricter_than(P::rules(&self.settings));
+                    is_stricter.then(|| Rival::SameProtocol(Arc::clone(&rival.settings)))
+                }
+                None => {
+                    let mut rules = rival.rule_counters().into_iter().filter_map(|(rule, _)| rule);
+                    rules
+                        .any(|rule| rule.mode == Mode::Enforce)
+                        .then_some(Rival::OtherProtocol)
+                }
+            });
+        self.sessions.end_outdated(stricter.collect())
+    }
+}
+
+/// The gate with its own type, if it speaks `P`.
+fn typed<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
+    (gate as &dyn Any).downcast_ref()
+}
+
+/// One core's part of a listener, and the earlier gates that are still in use.
+#[derive(Debug)]
+struct CorePart<P: Protocol> {
+    current_gate: CurrentGate<P>,
+    /// Requests that began under an earlier gate give their connections back to it.
+    replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
+}
+
+impl<P: Protocol> CorePart<P> {
+    /// Does this for the core's part of the current gate, and of the earlier ones that are still in use.
+    fn each(&self, act: fn(&P::Core)) {
+        act(&self.current_gate.get().core);
+        self.replaced.lock().retain(|earlier| {
+            let earlier = earlier.upgrade();
+            earlier.iter().for_each(|earlier| act(&earlier.core));
+            earlier.is_some()
+        });
+    }
+}
+
+impl<P: Protocol> Part for CorePart<P> {
+    fn serve(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<Idle>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
+    }
+
+    fn replace(&self, gate: Arc<dyn AnyGate>) {
+        let gate: Arc<dyn Any + Send + Sync> = gate;
+        let gate = gate
+            .downcast::<Gate<P>>()
+            .expect("a listener that speaks another protocol gets a part of its own");
+        let before = self.current_gate.0.swap(GateOnCore::new(gate));
+        before.is_replaced.store(true, Ordering::Relaxed);
+        before.replacing.notify_waiters();
+        self.replaced.lock().push(Arc::downgrade(&before));
+    }
+
+    fn sweep(&self) {
+        self.each(P::sweep);
+    }
+
+    fn reset(&self) {
+        self.each(P::reset);
+    }
+
+    fn end(&self) {
+        self.each(P::end);
+    }
+}
