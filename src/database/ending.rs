@@ -69,11 +69,13 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     drain.close().await;
                     flight.settle();
                 }
-                Err((reason, why)) => {
+                Err(doubt) => {
+                    let (reason, why) = doubt.words();
                     // The reset comes before the doubt begins, because the kernel could send bytes until then.
                     drop(drain);
                     holder.lose(flight, reason);
-                    let _in_time = timeout(CANCEL_MAX, dialect.cancel(holder.gate(), why == BROKEN)).await;
+                    let _in_time =
+                        timeout(CANCEL_MAX, dialect.cancel(holder.gate(), doubt == Doubt::Broken)).await;
                     let detail = format!("{why}; {UNKNOWN}");
                     refusal = Some(Refusal::new(reason, detail));
                 }
@@ -109,7 +111,28 @@ struct Progress {
 }
 
 /// Why a flight is in doubt.
-type Doubt = (Reason, &'static str);
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    Broken,
+    Silent,
+    Disowned,
+}
+
+impl Doubt {
+    fn words(self) -> (Reason, &'static str) {
+        match self {
+            Doubt::Broken => (Reason::UpstreamFailed, "the connection to the server broke"),
+            Doubt::Silent => (
+                Reason::UpstreamTimeout,
+                "the server did not answer within response_timeout",
+            ),
+            Doubt::Disowned => (
+                Reason::UpstreamFailed,
+                "this instance has stopped being the owner",
+            ),
+        }
+    }
+}
 
 /// Cancels the session's statements, and returns when the gate stops waiting for their answers. If the
 /// client has left by itself, they may run until a newer holder comes (S8).
@@ -157,8 +180,8 @@ async fn give_up<D: Dialect>(
         }
     };
     tokio::select! {
-        () = cancelling => (Reason::UpstreamTimeout, "the server did not answer within response_timeout"),
-        () = lapsed => (Reason::UpstreamFailed, "this instance has stopped being the owner"),
+        () = cancelling => Doubt::Silent,
+        () = lapsed => Doubt::Disowned,
     }
 }
 
@@ -175,7 +198,6 @@ struct Drain<C> {
 impl<C: Conversation> Drain<C> {
     /// Reads answers until the server has finished.
     async fn settle(&mut self, last: &mut LastAnswers<C>, progress: &Progress) -> Result<(), Doubt> {
-        let broken = (Reason::UpstreamFailed, BROKEN);
         let (mut has_ended, mut is_understood) = (false, true);
         loop {
             is_understood = is_understood && self.take_answers(last, progress);
@@ -189,7 +211,7 @@ impl<C: Conversation> Drain<C> {
             }
             if may_wait_for_us && !has_ended && !self.is_broken {
                 last.is_incomplete |= !self.ask_for_answers().await;
-                self.server.end_writes().map_err(|_| broken)?;
+                self.server.end_writes().map_err(|_| Doubt::Broken)?;
                 (has_ended, self.has_unsent) = (true, true);
             }
             match self.server.read_more().await {
@@ -200,7 +222,7 @@ impl<C: Conversation> Drain<C> {
                 {
                     return Ok(());
                 }
-                Err(_) => return Err(broken),
+                Err(_) => return Err(Doubt::Broken),
             }
         }
     }
@@ -259,7 +281,6 @@ impl<C: Conversation> Drain<C> {
 }
 
 const UNKNOWN: &str = "the last statements may or may not have taken effect";
-const BROKEN: &str = "the connection to the server broke";
 const CANCEL_MAX: Duration = Duration::from_secs(2);
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
