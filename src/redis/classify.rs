@@ -18,7 +18,8 @@ impl Kind {
     pub fn of(command: Option<&Command>, keys: &Keys) -> Kind {
         let keyless = keys.is_empty();
         let write = command.is_none_or(|command| {
-            command.writes() || keyless && !command.flags.readonly && !is_harmless(&command.name)
+            let is_harmless = || *keys != Keys::Unknown && is_harmless(&command.name);
+            command.writes() || keyless && !command.flags.readonly && !is_harmless()
         });
         let open = *keys == Keys::Unknown || command.is_none_or(Command::is_script);
         Kind {

@@ -160,7 +160,10 @@ fn hello<'w>(words: &[&'w [u8]]) -> ConnectionCommand<'w> {
 pub fn may_block(name: &str, blocking: bool, words: &[&[u8]]) -> bool {
     match name {
         "wait" | "waitaof" => true,
-        "xread" | "xreadgroup" => words.iter().any(|word| word.eq_ignore_ascii_case(b"block")),
+        "xread" | "xreadgroup" => words.iter().any(|word| {
+            // The server reads the name of an option only up to a NUL.
+            matches!(word.get(5), None | Some(0)) && word[..word.len().min(5)].eq_ignore_ascii_case(b"block")
+        }),
         _ => blocking,
     }
 }

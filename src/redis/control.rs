@@ -17,7 +17,7 @@ use super::{Settings, User};
 use crate::base::Buf;
 use crate::config::{Credentials, Listener};
 use crate::keeper::Flight;
-use crate::rules::redis::Table;
+use crate::rules::redis::{Table, Touched};
 use crate::upstream::{Amiss, Conn, NoConn, Pool, Slots, Use};
 use crate::wire::resp::{Replies, Value, write_command};
 
@@ -151,15 +151,36 @@ impl Control {
         .await
     }
 
-    /// The keys of a command. The server does not execute it.
+    /// The keys of a whole command that the table lacks, or whose keys it can't tell. The server does not
+    /// execute the command.
     ///
     /// # Errors
     /// [`ControlError`].
     pub async fn keys(&self, words: &[&[u8]]) -> Result<Keys, ControlError> {
+        // The table has a renamed command only under its first name. This question finds it by its new one.
+        let entry = tables::read_one(&self.exchange(&[b"COMMAND", b"INFO", words[0]]).await?);
+        let Some(command) = entry
+            .as_ref()
+            .and_then(|entry| entry.called(words.get(1).copied()))
+        else {
+            return Ok(Keys::Unknown);
+        };
+        match command.touched(words, words.len()) {
+            Touched::Keys(places) => return Ok(Keys::At(places)),
+            // The server knows of no keys, and the question would show the command's words in its logs.
+            _ if command.specs.is_empty() && !command.flags.movable => return Ok(Keys::Unknown),
+            Touched::Unclear | Touched::Later => {}
+        }
         let question: [&[u8]; 2] = [b"COMMAND", b"GETKEYSANDFLAGS"];
         let answer = self.exchange(&[&question[..], words].concat()).await?;
         let keys = matches!(answer, Value::List(_)).then(|| answer.list().iter().map(key).collect());
-        Ok(keys.flatten().map_or(Keys::Unknown, Keys::Told))
+        let Some(mut keys): Option<Vec<_>> = keys.flatten() else {
+            return Ok(Keys::Unknown);
+        };
+        if command.understates(keys.iter().map(|(_, changes)| *changes)) {
+            keys.iter_mut().for_each(|(_, changes)| *changes = true);
+        }
+        Ok(Keys::Told(keys))
     }
 
     /// Ends the blocking command of a client with an error. Nothing happens if the client is not in one.

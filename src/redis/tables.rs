@@ -1,6 +1,9 @@
 //! Reads the server's reply to `COMMAND` as a [`Table`]. If the reply describes a command's keys in a way
 //! that the gate doesn't know, the keys count as unknown.
 
+#[cfg(test)]
+pub mod tests;
+
 use super::command::{ConnectionCommand, may_block};
 use crate::rules::redis::{Access, Begin, Command, Find, Flags, KeySpec, Table};
 use crate::wire::resp::Value;
@@ -19,6 +22,11 @@ pub fn read(reply: &Value) -> Option<Table> {
     (!table.is_empty()).then_some(table)
 }
 
+/// Reads the reply to `COMMAND INFO` for one name. `None` if the server has no such command.
+pub fn read_one(reply: &Value) -> Option<Command> {
+    command(reply.list().first()?)
+}
+
 /// Name, arity, flags, first, last, step; from version 7 on: categories, tips, key specifications,
 /// subcommands.
 fn command(entry: &Value) -> Option<Command> {
@@ -26,10 +34,11 @@ fn command(entry: &Value) -> Option<Command> {
     let name = String::from_utf8(parts.first()?.text()?.to_ascii_lowercase()).ok()?;
     let at = |index: usize| parts.get(index).and_then(Value::integer);
     let list = |index: usize| parts.get(index).map(Value::list).unwrap_or_default();
+    let flags = flags(list(2));
     let mut command = Command {
         name: name.replace('|', " ").into(),
-        flags: flags(list(2)),
-        specs: list(8).iter().map(spec).collect(),
+        flags,
+        specs: list(8).iter().map(|value| spec(value, flags.movable)).collect(),
         range: (at(3)?, at(4)?, at(5)?),
         ..Command::default()
     };
@@ -52,7 +61,7 @@ fn flags(words: &[Value]) -> Flags {
     }
 }
 
-fn spec(value: &Value) -> KeySpec {
+fn spec(value: &Value, movable: bool) -> KeySpec {
     let flags = value.get(b"flags").map(Value::list).unwrap_or_default();
     let has = |flag: &[u8]| flags.iter().any(|word| word.text() == Some(flag));
     KeySpec {
@@ -67,7 +76,9 @@ fn spec(value: &Value) -> KeySpec {
             // Also if there is no flag.
             (false, false) => Access::Write,
         },
-        incomplete: has(b"incomplete"),
+        // A module that finds its keys by a function of its own gets these two flags. The specification then
+        // has only the keys that it declared at its start.
+        incomplete: has(b"incomplete") || movable && has(b"variable_flags"),
     }
 }
 

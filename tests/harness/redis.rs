@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -53,6 +54,11 @@ impl Server {
     }
 
     pub fn at(port: u16, lines: &[&str]) -> Server {
+        Server::of(Path::new(installed("/usr/bin/redis-server")), port, lines)
+    }
+
+    /// Starts another program than Debian's Redis.
+    pub fn of(program: &Path, port: u16, lines: &[&str]) -> Server {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("redis.conf");
         let text = format!(
@@ -61,7 +67,7 @@ impl Server {
             lines.join("\n")
         );
         fs::write(&config, text).unwrap();
-        let child = Command::new(installed("/usr/bin/redis-server"))
+        let child = Command::new(program)
             .arg(&config)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -100,6 +106,21 @@ impl Drop for Server {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
+}
+
+/// The program `redis-server` or `valkey-server` that `.ci/setup` has installed from conda-forge. If it is
+/// missing, this says that the test is skipped.
+pub fn newer_server(name: &str) -> Option<PathBuf> {
+    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}/bin/{name}"));
+    if !program.is_file() {
+        // Not `eprintln!`, whose text is shown only for a test that fails.
+        let text = format!(
+            "skipped: a test needs {name} from conda-forge. `.ci/setup` installs it with micromamba\n"
+        );
+        std::io::stderr().write_all(text.as_bytes()).unwrap();
+        return None;
+    }
+    Some(program)
 }
 
 /// The setup of a gate for Redis.

@@ -3,6 +3,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod changed_keys;
 mod credentials;
 mod edges;
 mod late_writes;

@@ -19,9 +19,9 @@ use crate::ledger::memory::MemoryLedger;
 use crate::net::Stream;
 use crate::observe::Metrics;
 use crate::observe::events::Actor;
-use crate::redis::{Gate, Peer, Redis};
+use crate::redis::{Gate, Peer, Redis, tables};
 use crate::rules::Missing;
-use crate::rules::redis::{Carrier, Command, Flags, Table};
+use crate::rules::redis::Carrier;
 use crate::upstream::Use;
 
 /// A gate that serves nobody.
@@ -66,21 +66,6 @@ async fn pair(listener: &TcpListener) -> (TcpStream, TcpStream) {
     (near.unwrap(), far.unwrap().0)
 }
 
-/// What a server says of `SET`.
-fn table() -> Arc<Table> {
-    let mut table = Table::default();
-    table.add(Command {
-        name: "set".into(),
-        flags: Flags {
-            write: true,
-            ..Flags::default()
-        },
-        range: (1, 1, 1),
-        ..Command::default()
-    });
-    Arc::new(table)
-}
-
 /// The session notices the raise when it takes the next piece of the command, and not while it waits.
 #[tokio::test]
 async fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
@@ -100,7 +85,7 @@ async fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
     let (conn, accepted) = tokio::join!(conn, server.accept());
     let mut server = accepted.unwrap().0;
     session.server.connect(conn.unwrap());
-    session.server.table = Some(table());
+    session.server.table = Some(Arc::new(tables::tests::redis_7()));
     session.server.state.is_authenticated = Some(true);
     let token = gate.settings.rules.read_token(Carrier::Fence, b"1").unwrap();
     session.profile.identity.apply(&token);

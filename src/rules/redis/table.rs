@@ -1,10 +1,14 @@
 //! What a Redis server says about its commands, in its reply to `COMMAND`: which commands write, and which of
 //! their words are keys. If the server doesn't say it, the answer here is that the keys are unknown. It is
-//! never a guess.
+//! never a guess. Where the server's description can be read in two ways, the keys of both readings count.
+
+mod options;
 
 use std::collections::HashMap;
 
 use smallvec::SmallVec;
+
+use self::options::{Options, is_keyword};
 
 /// All commands of a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -159,11 +163,7 @@ impl Table {
     /// Finds a command by its first two words. If it has subcommands, the second word must name one of them.
     #[must_use]
     pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&Command> {
-        let command = self.top(first)?;
-        match second {
-            Some(second) if !command.below.is_empty() => look_up(&command.below, second),
-            _ => Some(command),
-        }
+        self.top(first)?.called(second)
     }
 
     /// Whether there is a command with this first word.
@@ -202,6 +202,15 @@ fn look_up<'t>(commands: &'t Named, name: &[u8]) -> Option<&'t Command> {
 }
 
 impl Command {
+    /// The command itself or, if it has subcommands, the one that the second word names.
+    #[inline]
+    pub(crate) fn called(&self, second: Option<&[u8]>) -> Option<&Command> {
+        match second {
+            Some(second) if !self.below.is_empty() => look_up(&self.below, second),
+            _ => Some(self),
+        }
+    }
+
     /// Whether the command counts as a write. It does if the server says so. It also does if the server
     /// doesn't call it a read, and it may change some key.
     #[must_use]
@@ -233,6 +242,7 @@ impl Command {
     pub fn one_key(&self) -> Option<Usual> {
         let write = self.writes();
         let (at, last, step, access) = match &self.specs[..] {
+            _ if self.options().is_some() => return None,
             [] if self.flags.movable || self.script_keys().is_some() => return None,
             [] => {
                 let (first, last, step) = self.range;
@@ -249,27 +259,48 @@ impl Command {
         has_one.then_some(Usual {
             key: usize::try_from(at).ok()?,
             write,
-            changes: write && access == Access::Write,
+            changes: self.flags.write || write && access == Access::Write,
         })
     }
 
     /// Which words are keys, in a command of `count` words. `words` are those that have come.
     #[must_use]
     pub fn touched(&self, words: &[&[u8]], count: usize) -> Touched {
+        if let Some(options) = self.options() {
+            return match words.len() == count {
+                true => Touched::Keys(options.keys(words)),
+                false => Touched::Later,
+            };
+        }
         let mut keys = Places::new();
         let found = if !self.specs.is_empty() {
             self.find_described(words, count, &mut keys)
         } else if let Some(spec) = self.script_keys() {
-            spec.find(words, count, &mut keys)
+            spec.find(words, count, self.writes(), &mut keys)
         } else if self.flags.movable {
             Err(Touched::Unclear)
+        } else if matches!(&*self.name, "config set" | "config") {
+            find_evicted(words, count)
         } else {
             self.find_in_range(words, count, &mut keys)
         };
-        match found {
-            Ok(()) => Touched::Keys(keys),
-            Err(unknown) => unknown,
+        if let Err(unknown) = found {
+            return unknown;
         }
+        if self.understates(keys.iter().map(|(_, access)| *access == Access::Write)) {
+            keys.iter_mut().for_each(|(_, access)| *access = Access::Write);
+        }
+        Touched::Keys(keys)
+    }
+
+    /// Whether the server calls the command a write, but says of each key of a call that it is only read. All
+    /// keys then count as written. `changes` says for each key whether the server calls it written.
+    pub(crate) fn understates(&self, mut changes: impl Iterator<Item = bool>) -> bool {
+        self.flags.write && !changes.any(|changes| changes)
+    }
+
+    fn options(&self) -> Option<Options> {
+        self.flags.movable.then(|| Options::of(&self.name))?
     }
 
     /// Finds the keys by the key specifications.
@@ -279,7 +310,7 @@ impl Command {
             if writes && spec.incomplete {
                 return Err(Touched::Unclear);
             }
-            match spec.find(words, count, keys) {
+            match spec.find(words, count, writes, keys) {
                 // A command that only reads may leave out a key that can't be found.
                 Err(Touched::Unclear) if !writes => {}
                 found => found?,
@@ -327,17 +358,36 @@ impl Command {
 
 impl KeySpec {
     /// Adds the keys to `keys`. The error is [`Touched::Unclear`] or [`Touched::Later`].
-    fn find(&self, words: &[&[u8]], count: usize, keys: &mut Places) -> Result<(), Touched> {
-        let argc = count as i64;
-        let first = match &self.begin {
-            Begin::Index(index) => *index,
-            Begin::Keyword(keyword, from) => match after(keyword, *from, words, argc)? {
-                Some(first) => first,
-                // The keyword is optional. Without it there are no keys.
-                None => return Ok(()),
-            },
+    fn find(&self, words: &[&[u8]], count: usize, writes: bool, keys: &mut Places) -> Result<(), Touched> {
+        let mut places = match &self.begin {
+            Begin::Index(index) => return self.find_from(*index, words, count, keys),
+            Begin::Keyword(keyword, from) => after_each(keyword, *from, words, count as i64),
             Begin::Unknown => return Err(Touched::Unclear),
         };
+        // The keyword is optional. Without it there are no keys.
+        let Some(first) = places.next().transpose()? else {
+            return Ok(());
+        };
+        if !writes {
+            return self.find_from(first, words, count, keys);
+        }
+        // The server describes only the first place, but the command may use another: the first one can be a
+        // value that looks like the keyword, or an option that a later one replaces.
+        let mut places: SmallVec<[i64; 4]> = places.collect::<Result<_, _>>()?;
+        places.insert(0, first);
+        if places.len() == 1 || matches!(self.find, Find::Range { last: 0.., .. }) {
+            return places
+                .iter()
+                .try_for_each(|at| self.find_from(*at, words, count, keys));
+        }
+        // These keys can reach to the end of the command, so that each later word can be one.
+        let first = places.iter().fold(first, |first, at| first.min(*at));
+        place((first, i64::MAX, 1), self.access, (words.len(), count), keys)
+    }
+
+    /// The same, if the search begins at the word `first`.
+    fn find_from(&self, first: i64, words: &[&[u8]], count: usize, keys: &mut Places) -> Result<(), Touched> {
+        let argc = count as i64;
         let range = match self.find {
             Find::Range { last, step, .. } if last >= 0 => (first, first.saturating_add(last), step),
             Find::Range { last, step, limit } => {
@@ -368,6 +418,19 @@ impl KeySpec {
     }
 }
 
+/// `CONFIG SET` names no key. But with a limit on its memory, the server can delete any of them. Before version 7,
+/// the table has only `config`.
+fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), Touched> {
+    let evicts = |name: &&[u8]| is_keyword(name, b"maxmemory") || is_keyword(name, b"maxmemory-policy");
+    match words {
+        _ if words.len() < count => Err(Touched::Later),
+        [_, how, pairs @ ..] if is_keyword(how, b"set") && pairs.iter().step_by(2).any(evicts) => {
+            Err(Touched::Unclear)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Adds every `step`th word from `first` to `last`, up to the end of the command. It has `count` words, and
 /// `come` of them have come.
 fn place(
@@ -390,22 +453,25 @@ fn place(
     Ok(())
 }
 
-/// The place after a keyword, which is searched for as Redis does it. `None` if the command doesn't have the
-/// keyword.
-fn after(keyword: &[u8], from: i64, words: &[&[u8]], argc: i64) -> Result<Option<i64>, Touched> {
+/// The place after each word that is the keyword, in the order in which Redis searches.
+fn after_each(
+    keyword: &[u8],
+    from: i64,
+    words: &[&[u8]],
+    argc: i64,
+) -> impl Iterator<Item = Result<i64, Touched>> {
     let goes_forward = from > 0;
     let (first, last) = match goes_forward {
         true => (from, argc - 2),
         false => (2, argc + from),
     };
-    for place in first..=last {
+    (first..=last).filter_map(move |place| {
         let at = if goes_forward { place } else { first + last - place };
-        let word = words.get(at as usize).ok_or(Touched::Later)?;
-        if word.eq_ignore_ascii_case(keyword) {
-            return Ok(Some(at + 1));
+        match words.get(at as usize) {
+            Some(word) => is_keyword(word, keyword).then_some(Ok(at + 1)),
+            None => Some(Err(Touched::Later)),
         }
-    }
-    Ok(None)
+    })
 }
 
 /// A number of keys, read as Redis does it: without a sign and without leading zeros.

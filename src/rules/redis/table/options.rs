@@ -1,0 +1,142 @@
+//! The commands whose keys stand among options. Their key specifications are not enough, and the server's
+//! answer to `COMMAND GETKEYS` can be wrong too: both can take a key or a value for the name of an option, or
+//! miss a repeated option. So the options are read here in the same way as the command itself reads them.
+
+use super::{Access, Places};
+
+/// The options of one command.
+pub(super) struct Options {
+    /// The key that stands before the options.
+    first_key: Option<(usize, Access)>,
+    /// The index of the first option.
+    from: usize,
+    known: &'static [(&'static str, Follows)],
+}
+
+/// What follows the name of an option.
+#[derive(Clone, Copy)]
+enum Follows {
+    /// This many words that are not keys.
+    Values(usize),
+    /// A key that the command overwrites.
+    Destination,
+    /// Keys, and then as many ids, up to the end of the command.
+    KeysAndIds,
+    /// Keys up to the end of the command. The first key is then an empty word.
+    Keys,
+}
+
+use Follows::{Destination, Keys, KeysAndIds, Values};
+
+impl Options {
+    /// The options of the command with this name, if it is one of these commands.
+    pub(super) fn of(name: &str) -> Option<Options> {
+        let (first_key, from, known) = match name {
+            "sort" => (Some((1, Access::Read)), 2, SORT),
+            "georadius" => (Some((1, Access::Read)), 6, GEORADIUS),
+            "georadiusbymember" => (Some((1, Access::Read)), 5, GEORADIUS),
+            // With COPY the key stays as it is here, but it is written on the other server.
+            "migrate" => (Some((3, Access::Write)), 6, MIGRATE),
+            "xreadgroup" => (None, 1, XREADGROUP),
+            _ => return None,
+        };
+        Some(Options {
+            first_key,
+            from,
+            known,
+        })
+    }
+
+    /// The keys of a whole command. If a destination is named several times, all of them count.
+    pub(super) fn keys(&self, words: &[&[u8]]) -> Places {
+        let mut keys: Places = self
+            .first_key
+            .into_iter()
+            .filter(|(at, _)| *at < words.len())
+            .collect();
+        // An option of a newer server may have values. After it, each word can be the name of an option.
+        let mut is_in_step = true;
+        let mut at = self.from;
+        while let Some(word) = words.get(at) {
+            at += 1;
+            let Some((name, follows)) = self
+                .known
+                .iter()
+                .find(|(name, _)| is_keyword(word, name.as_bytes()))
+            else {
+                is_in_step = false;
+                continue;
+            };
+            let rest = &words[at..];
+            let (count, values) = match *follows {
+                Values(values) => (0, values),
+                Destination => (rest.len().min(1), 1),
+                Keys | KeysAndIds
+                    if !is_in_step && rest.iter().any(|word| is_keyword(word, name.as_bytes())) =>
+                {
+                    return with_written(keys, at, rest.len());
+                }
+                KeysAndIds => return with_written(keys, at, rest.len().div_ceil(2)),
+                Keys => {
+                    keys.retain(|(at, _)| !is_in_step || !words[*at].is_empty());
+                    return with_written(keys, at, rest.len());
+                }
+            };
+            keys = with_written(keys, at, count);
+            if is_in_step {
+                at += values;
+            }
+        }
+        keys
+    }
+}
+
+fn with_written(mut keys: Places, first: usize, count: usize) -> Places {
+    keys.extend((first..first + count).map(|at| (at, Access::Write)));
+    keys
+}
+
+/// Whether the server takes this word for the keyword. It compares them as texts of C, which end at a NUL.
+pub(super) fn is_keyword(word: &[u8], keyword: &[u8]) -> bool {
+    let parts = word.split_at_checked(keyword.len());
+    parts.is_some_and(|(start, rest)| matches!(rest, [] | [0, ..]) && start.eq_ignore_ascii_case(keyword))
+}
+
+const SORT: &[(&str, Follows)] = &[
+    ("store", Destination),
+    ("by", Values(1)),
+    ("get", Values(1)),
+    ("limit", Values(2)),
+    ("asc", Values(0)),
+    ("desc", Values(0)),
+    ("alpha", Values(0)),
+];
+
+const GEORADIUS: &[(&str, Follows)] = &[
+    ("store", Destination),
+    ("storedist", Destination),
+    ("count", Values(1)),
+    ("any", Values(0)),
+    ("asc", Values(0)),
+    ("desc", Values(0)),
+    ("withcoord", Values(0)),
+    ("withdist", Values(0)),
+    ("withhash", Values(0)),
+];
+
+const MIGRATE: &[(&str, Follows)] = &[
+    ("keys", Keys),
+    ("auth", Values(1)),
+    ("auth2", Values(2)),
+    ("copy", Values(0)),
+    ("replace", Values(0)),
+];
+
+const XREADGROUP: &[(&str, Follows)] = &[
+    ("streams", KeysAndIds),
+    ("group", Values(2)),
+    ("count", Values(1)),
+    ("block", Values(1)),
+    ("claim", Values(1)),
+    ("noack", Values(0)),
+];
