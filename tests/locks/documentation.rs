@@ -1,14 +1,17 @@
 //! Runs every example of `docs/locks.md` as it is written there. Kafka, HDFS and Kubernetes are replaced by
-//! scripts that print their answers.
+//! scripts that print their answers. Each recipe has two contenders, and only the one with the lock may get a
+//! number.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Command, Stdio};
 
 use crate::harness::backends::{ProgramOutput, program, run};
-use crate::harness::etcd::Etcd;
-use crate::harness::gate::{self, Stub, start_with};
+use crate::harness::etcd::{self, Etcd};
+use crate::harness::gate::{self, Stub, start_with, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
-use crate::harness::pages::page;
+use crate::harness::pages::{blocks, page};
 use crate::harness::redis::{self, Server};
 use tempfile::TempDir;
 
@@ -54,6 +57,49 @@ fn fake_program(folder: &TempDir, name: &str, text: &str) {
     fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
+/// Asserts that a recipe fails and leaves no number, also in a shell that goes on after an error.
+#[track_caller]
+fn assert_no_number(folder: &TempDir, script: &str, variables: &[(&str, String)]) {
+    let script = format!("set +e\n{script}\nfailed=$?\nprintf %s \"$FENCING_TOKEN\"\nexit $failed");
+    assert_eq!(shell(folder, &script, variables).failed().out, "");
+}
+
+/// A program that has taken a lock or waits for it. It ends when its input is closed.
+struct Contender(Child);
+
+impl Contender {
+    fn start(command: &mut Command, input: &str) -> Contender {
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        child.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+        Contender(child)
+    }
+
+    /// Waits for the first line that is not empty.
+    #[track_caller]
+    fn number(&mut self) -> u64 {
+        let mut lines = BufReader::new(self.0.stdout.as_mut().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        lines
+            .find(|line| !line.is_empty())
+            .expect("the recipe prints a number")
+            .parse()
+            .unwrap()
+    }
+}
+
+impl Drop for Contender {
+    fn drop(&mut self) {
+        // This closes the input first.
+        let _ended = self.0.wait();
+    }
+}
+
 fn folder_with_report() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("report.csv"), "1;2").unwrap();
@@ -65,6 +111,46 @@ fn etcd_variables(etcd: &Etcd) -> [(&'static str, String); 2] {
         ("ETCDCTL_API", "3".into()),
         ("ETCDCTL_ENDPOINTS", etcd.endpoint(0)),
     ]
+}
+
+#[test]
+fn every_recipe_has_a_test() {
+    let tests = include_str!("documentation.rs");
+    let anchors = regex::Regex::new(r#"\bblock\("(.+?)"\)"#).unwrap();
+    let tested: Vec<String> = anchors
+        .captures_iter(tests)
+        .map(|found| block(&found[1]))
+        .collect();
+    for recipe in blocks(&page("docs/locks.md")) {
+        assert!(tested.contains(&(recipe.text.clone() + "\n")), "{}", recipe.text);
+    }
+}
+
+#[test]
+fn a_job_that_waits_for_etcdctl_lock_sends_nothing() {
+    let etcd = Etcd::one();
+    let (stub, gate) = start_with(gate::Setup::default());
+    let folder = folder_with_report();
+    let script = block("With `etcdctl lock`").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
+    let start = |script: &str| {
+        let mut shell = program("/bin/sh", folder.path());
+        Contender::start(shell.args(["-ec", script]).envs(etcd_variables(&etcd)), "")
+    };
+    let mut first = start(&script.replace(
+        "    curl",
+        "    echo $FENCING_TOKEN; while [ ! -e go ]; do sleep 0.05; done; curl",
+    ));
+    let number = first.number();
+    let second = start(&script);
+    wait_until("the second job", || etcd.control().count("nightly/") == 2);
+    let early = stub.tokens();
+    fs::write(folder.path().join("go"), "").unwrap();
+    drop((first, second));
+    let tokens = stub.tokens();
+    assert!(
+        early.is_empty() && tokens.len() == 2 && tokens[0] == number && number < tokens[1],
+        "{tokens:?}"
+    );
 }
 
 #[test]
@@ -90,103 +176,119 @@ fn each_service_gives_its_number_to_its_own_tools() {
     let etcd = Etcd::one();
     let script = block("With a lease and one key");
     let first = token_of(&folder, &script, &etcd_variables(&etcd));
-    shell(&folder, &script, &etcd_variables(&etcd)).failed();
+    assert_no_number(&folder, &script, &etcd_variables(&etcd));
     etcd.control().delete("nightly-key");
     assert!(first < token_of(&folder, &script, &etcd_variables(&etcd)));
 
     let redis = Server::start();
     let script = block("## Redis").replace("redis-cli", &format!("redis-cli -p {}", redis.port));
     let first = token_of(&folder, &script, &[]);
-    assert_eq!(
-        shell(&folder, &format!("{script}\necho \"$FENCING_TOKEN\""), &[])
-            .out
-            .trim(),
-        ""
-    );
+    assert_no_number(&folder, &script, &[]);
     redis.client().ask("DEL nightly");
     assert!(first < token_of(&folder, &script, &[]));
+    // redis-cli prints an error in the place of the reply.
+    redis.client().ask("CONFIG SET requirepass secret");
+    assert_no_number(&folder, &script, &[]);
 
     let consul = Consul::start();
     let address = [("CONSUL_HTTP_ADDR", format!("http://127.0.0.1:{}", consul.port))];
     let script = block("## Consul");
     let first = token_of(&folder, &script, &address);
-    shell(&folder, &script, &address).failed();
+    assert_no_number(&folder, &script, &address);
     consul.delete("jobs/nightly");
     assert!(first < token_of(&folder, &script, &address));
-
-    let zookeeper = Service::zookeeper();
-    let script = block("## ZooKeeper").replace("127.0.0.1:2181", &format!("127.0.0.1:{}", zookeeper.port));
-    let kazoo = || {
-        let printed =
-            run(program("/usr/bin/python3", folder.path()).args(["-c", &format!("{script}client.stop()\n")]));
-        printed.is_fine().out.trim().parse::<u64>().unwrap()
-    };
-    assert!(kazoo() < kazoo());
 }
 
 #[test]
-fn the_databases_count_their_holders() {
-    let folder = tempfile::tempdir().unwrap();
-    let (postgres, mariadb) = (Service::postgres(), Service::mariadb());
-    let last = |printed: &ProgramOutput| {
-        printed
-            .is_fine()
-            .out
-            .lines()
-            .last()
-            .unwrap()
-            .parse::<u64>()
-            .unwrap()
+fn zookeeper_gives_no_number_to_a_client_that_gave_up() {
+    let (zookeeper, folder) = (Service::zookeeper(), tempfile::tempdir().unwrap());
+    let script = block("## ZooKeeper").replace("127.0.0.1:2181", &format!("127.0.0.1:{}", zookeeper.port));
+    let kazoo = |script: &str| {
+        let mut python = program("/usr/bin/python3", folder.path());
+        python.args([
+            "-uc",
+            &format!("{script}import sys\nsys.stdin.read()\nclient.stop()\n"),
+        ]);
+        python
     };
+    let mut first = Contender::start(&mut kazoo(&script), "");
+    let number = first.number();
+    let mut second = Contender::start(&mut kazoo(&script), "");
+    let impatient = script.replace("acquire()", "acquire(blocking=False)");
+    assert_eq!(run(&mut kazoo(&impatient)).is_fine().out, "");
+    drop(first);
+    assert!(number < second.number());
+}
+
+/// While one client of a database has the lock, another one waits for it in vain with `impatient`. Both go on
+/// after an error.
+fn assert_only_the_holder_is_counted(client: impl Fn() -> Command, recipe: &str, impatient: &str) {
+    let output_of = |sql: &str| {
+        let mut contender = Contender::start(&mut client(), sql);
+        drop(contender.0.stdin.take());
+        std::io::read_to_string(contender.0.stdout.as_mut().unwrap()).unwrap()
+    };
+    let mut first = Contender::start(&mut client(), recipe);
+    let number = first.number();
+    assert!(number > 1, "the recipe prints {number} before its number");
+    assert_eq!(output_of(impatient).trim(), "");
+    assert_eq!(
+        output_of("SELECT epoch FROM fencegate_locks;"),
+        format!("{number}\n")
+    );
+    let mut second = Contender::start(&mut client(), recipe);
+    drop(first);
+    assert!(number < second.number());
+}
+
+#[test]
+fn postgres_gives_no_number_after_a_timeout() {
+    let (server, folder) = (Service::postgres(), tempfile::tempdir().unwrap());
     let psql = || {
         let mut psql = program(&postgres_program("psql"), folder.path());
         psql.args([
             "-h",
             "127.0.0.1",
             "-p",
-            &postgres.port.to_string(),
+            &server.port.to_string(),
             "-U",
             "me",
             "-d",
             "app",
             "-Atq",
         ]);
-        psql.args(["-v", "ON_ERROR_STOP=1", "-f", "-"])
-            .env("PGPASSWORD", PASSWORD);
-        last(&run_with_input(psql, &folder, &block("## PostgreSQL")))
+        psql.env("PGPASSWORD", PASSWORD);
+        psql
     };
-    assert!(psql() < psql());
-    let mysql = || {
+    let recipe = block("## PostgreSQL");
+    assert_only_the_holder_is_counted(psql, &recipe, &format!("SET lock_timeout = 50;\n{recipe}"));
+}
+
+#[test]
+fn mysql_gives_no_number_after_a_timeout() {
+    let (server, folder) = (Service::mariadb(), tempfile::tempdir().unwrap());
+    let mariadb = || {
         let mut client = program("/usr/bin/mariadb", folder.path());
         client.args([
             "--no-defaults",
             "-h",
             "127.0.0.1",
             "-P",
-            &mariadb.port.to_string(),
+            &server.port.to_string(),
             "-u",
             "me",
-            "-N",
-            "app",
         ]);
-        last(&run_with_input(
-            client.env("MYSQL_PWD", PASSWORD),
-            &folder,
-            &block("## MySQL and MariaDB"),
-        ))
+        client
+            .args(["-N", "--unbuffered", "--force", "app"])
+            .env("MYSQL_PWD", PASSWORD);
+        client
     };
-    assert!(mysql() < mysql());
-}
-
-/// Runs a client that reads this text from its standard input.
-fn run_with_input(
-    mut client: impl std::borrow::BorrowMut<std::process::Command>,
-    folder: &TempDir,
-    text: &str,
-) -> ProgramOutput {
-    let file = folder.path().join("input.sql");
-    fs::write(&file, text).unwrap();
-    run(client.borrow_mut().stdin(fs::File::open(file).unwrap()))
+    let recipe = block("## MySQL and MariaDB");
+    assert_only_the_holder_is_counted(
+        mariadb,
+        &recipe,
+        &recipe.replace("'nightly', 10)", "'nightly', 0)"),
+    );
 }
 
 #[test]
@@ -200,6 +302,16 @@ fn unchanged_jobs_pass_the_number_on() {
     shell(&folder, &curl, &token("33")).failed();
     let rclone = here(block("`rclone` reads each").replace("\nrclone", "\nrclone --retries 1"));
     shell(&folder, &rclone, &token("33")).failed();
+    // A job that did not get the lock must not send its write without a token.
+    for script in [curl, rclone] {
+        assert!(
+            shell(&folder, &script, &token(""))
+                .failed()
+                .err
+                .contains("FENCING_TOKEN")
+        );
+    }
+    assert_eq!(gate.decided("bucket", "missing"), 0.0);
     assert_eq!(stub.content("/reports/today").as_deref(), Some("1;2"));
 
     let server = Server::start();
@@ -218,9 +330,20 @@ fn unchanged_jobs_pass_the_number_on() {
 #[test]
 fn a_leader_reads_its_number_and_nobody_else() {
     let folder = tempfile::tempdir().unwrap();
-    let etcd = Etcd::one();
-    let term = shell(&folder, &block("**A Raft term.**"), &etcd_variables(&etcd));
-    assert!(term.is_fine().out.trim().parse::<u64>().unwrap() > 0);
+    let etcd = etcd::Setup::members(2).start();
+    let script = block("**A Raft term.**");
+    let on = |member: usize| {
+        [
+            ("ETCDCTL_API", "3".into()),
+            ("ETCDCTL_ENDPOINTS", etcd.endpoint(member)),
+        ]
+    };
+    // On a busy machine the leader can change at any time.
+    wait_until("one member with a term and one without", || {
+        let [a, b] = [0, 1].map(|member| shell(&folder, &script, &on(member)));
+        let (leader, follower) = if etcd.leader() == 0 { (a, b) } else { (b, a) };
+        leader.out.trim().parse::<u64>().is_ok() && follower.code != Some(0) && follower.out.is_empty()
+    });
 
     let node = |id: &str| [("NODE_ID", id.to_owned())];
     fake_program(
@@ -232,6 +355,8 @@ fn a_leader_reads_its_number_and_nobody_else() {
     let script = block("**Kafka's controller.**");
     assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "12\n");
     assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
+    fake_program(&folder, "kafka-metadata-quorum.sh", "");
+    assert_no_number(&folder, &script, &node("0"));
 
     fake_program(
         &folder,
@@ -258,7 +383,11 @@ fn a_leader_reads_its_number_and_nobody_else() {
     let script = block("**HDFS's active NameNode.**");
     assert_eq!(shell(&folder, &script, &nodes).is_fine().out.trim(), "9");
     fs::write(folder.path().join("hdfs"), "#!/bin/sh\nexit 1\n").unwrap();
-    shell(&folder, &script, &nodes).failed();
+    assert_no_number(&folder, &script, &nodes);
+    // This NameNode becomes active after the question, so the answer was its predecessor's number.
+    let takes_over = "#!/bin/sh\nsed -i 's/: 9}/: 10}/' curl\n";
+    fs::write(folder.path().join("hdfs"), takes_over).unwrap();
+    assert_no_number(&folder, &script, &nodes);
 
     fake_program(
         &folder,
@@ -271,5 +400,9 @@ fn a_leader_reads_its_number_and_nobody_else() {
         shell(&folder, &script, &pod("pod-a")).is_fine().out,
         "1767323045.4\n"
     );
-    shell(&folder, &script, &pod("pod-b")).failed();
+    assert_no_number(&folder, &script, &pod("pod-b"));
+    let released =
+        r#"{"metadata": {"creationTimestamp": "2026-01-02T03:04:05Z"}, "spec": {"holderIdentity": ""}}"#;
+    fake_program(&folder, "kubectl", released);
+    assert_no_number(&folder, &script, &pod(""));
 }
