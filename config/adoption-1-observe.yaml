@@ -22,3 +22,17 @@ listeners:
         token: { header: Fencing-Token }
         mode: observe
         missing: deny                   # with mode: observe, a write without a token is only counted
+
+      # The share's own folder belongs to the same resource, because a DELETE of it removes all its files.
+      - name: whole-share
+        match: { path: "/{share}" }
+        resource: "share/{share}"
+        token: { header: Fencing-Token }
+        mode: observe
+        missing: deny
+
+      # These requests would change all shares at once.
+      - name: root
+        match: { path: "/", methods: [DELETE, MOVE, COPY] }
+        action: deny
+        mode: observe

@@ -21,3 +21,15 @@ listeners:
         resource: "share/{share}"
         token: { header: Fencing-Token }
         missing: pass_until_fenced
+
+      # The share's own folder belongs to the same resource, because a DELETE of it removes all its files.
+      - name: whole-share
+        match: { path: "/{share}" }
+        resource: "share/{share}"
+        token: { header: Fencing-Token }
+        missing: pass_until_fenced
+
+      # These requests would change all shares at once.
+      - name: root
+        match: { path: "/", methods: [DELETE, MOVE, COPY] }
+        action: deny

@@ -20,3 +20,10 @@ listeners:
         resource: "share/{share}"
         token: { header: Fencing-Token }
         missing: deny
+
+      # The share's own folder belongs to the same resource, because a DELETE of it removes all its files.
+      - name: whole-share
+        match: { path: "/{share}" }
+        resource: "share/{share}"
+        token: { header: Fencing-Token }
+        missing: deny

@@ -23,6 +23,11 @@ listeners:
         match: { path: "/_replicator/{*rest}" }
         action: deny
 
+      # Below /_node, an administrator can change every database. The last rule would take _node for a database's name.
+      - name: node
+        match: { path: "/_node/{*rest}" }
+        action: deny
+
       # Login and logout change no database, so they pass without a token.
       - name: session
         match: { path: "/_session", methods: [POST, DELETE] }

@@ -2,6 +2,8 @@
 # fencegate in front of PostgreSQL. When a newer holder logs in, older holders can't run any statement, not even COMMIT.
 # docs/databases.md explains how.
 #
+# Don't put pgbouncer or another pooler between the clients and the gate: it mixes the tokens of different clients.
+#
 # A client sends its token with the login:
 #   PGOPTIONS='-c fencegate.token=34' psql -h 127.0.0.1 -p 5433 -U app ledger
 # This command says what the rules do with a login:
@@ -17,10 +19,12 @@ listeners:
     upstream:
       url: "${POSTGRES_URL:-tcp://127.0.0.1:5432}"
       # How long a statement may still take effect after its connection was lost. Set the server's statement_timeout
-      # below this time.
+      # below this time. But statement_timeout doesn't limit a COMMIT, which can run deferred triggers or wait for a
+      # synchronous replica. So this time must also be longer than your slowest COMMIT.
       settle_after: 30s
       #tls: { ca_file: /etc/fencegate/server-ca.pem }
     # The first rule that matches a login takes the session. A session that no rule takes is refused.
+    # Keep `database` in each match: from another database, a stale holder could drop this one.
     rules:
       # This user needs no token. Give it no right to write: a client can leave the read-only mode.
       - name: readers

@@ -56,13 +56,14 @@ listeners:
         mode: observe
         missing: pass
 
-      # These commands write without naming a key, so the rule matches their names.
+      # These commands change the keys or the functions of all holders, but name no key. A resource of their own would
+      # not protect the orders: its mark doesn't rise when an order gets a new holder. Send them to the server directly.
       - name: whole
-        match: { commands: [FLUSHALL, FLUSHDB, FUNCTION] }
-        resource: "everything"
-        token: { connection: true }
+        match: { commands: [FLUSHALL, FLUSHDB, SWAPDB, FUNCTION] }
+        action: deny
 
-      # A script that declares no key could write any key.
+      # A script that declares no key could write any key. Other scripts are fenced by the keys that they declare, so
+      # they must declare each key that they write.
       - name: scripts
         match: { undeclared_keys: true }
         action: deny

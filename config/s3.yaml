@@ -1,6 +1,10 @@
 # fencegate in front of an S3 store (MinIO, Ceph, Garage). Each bucket is one resource.
 #
 # Signed requests stay valid, because fencegate forwards them unchanged. docs/clients.md shows how clients send a token.
+#
+# These rules read the bucket from the path. If the store also accepts the bucket in the host name
+# (BUCKET.s3.example.com), a stale holder gets past them: they take the first part of the object's key for the bucket.
+# Turn this off in the store (MinIO: don't set MINIO_DOMAIN), or use the rule at the end of this file.
 version: 1
 store: { kind: file, path: ./fencegate-data }
 
@@ -39,6 +43,7 @@ listeners:
         resource: "bucket/{bucket}"
         token: *token
 
-      # If the host name contains the bucket (BUCKET.s3.example.com), use one rule instead of the last two:
+      # If the host name contains the bucket (BUCKET.s3.example.com), use one rule instead of the last two. Writes to
+      # other host names are then refused:
       #   match: { host: "*.s3.example.com" }
       #   resource: "bucket/{host}"

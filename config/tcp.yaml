@@ -46,9 +46,10 @@ listeners:
       - { name: by-preface, resource: { preface: true }, token: { preface: true } }
 
   # The whole backend is one resource. Clients without a FENCE line pass until the first client sends one.
+  # It is another backend than above. Otherwise a stale holder of orders/1 could write through this listener.
   - name: one-resource
     protocol: tcp
     bind: "127.0.0.1:7003"
-    upstream: { url: "${BACKEND_URL:-tcp://127.0.0.1:7000}", settle_after: 30s }
+    upstream: { url: "${WHOLE_BACKEND_URL:-tcp://127.0.0.1:7010}", settle_after: 30s }
     rules:
       - { name: whole, resource: backend, token: { preface: true }, missing: pass_until_fenced }

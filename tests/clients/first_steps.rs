@@ -104,8 +104,12 @@ fn the_first_steps_with_redis_protect_a_key() {
 #[test]
 fn the_first_steps_with_a_database_protect_its_sessions() {
     let server = Service::postgres();
-    let steps = first_steps("## PostgreSQL and MySQL");
-    let steps = steps.with("127.0.0.1:5432", server.port);
+    let from_elsewhere = "\n```sh\nPGOPTIONS='-c fencegate.token=33' psql -h 127.0.0.1 -p 5433 -d postgres \
+        -c 'DROP DATABASE app WITH (FORCE)' # fails\n```\n";
+    let page = page("docs/getting-started.md");
+    let steps = Steps::new(&[section(&page, "## PostgreSQL and MySQL"), from_elsewhere]);
+    let mut steps = steps.with("127.0.0.1:5432", server.port);
+    steps.config = steps.config.replace("database: scratch", "database: app");
     steps.with_text("/scratch --", "/app --").run();
 }
 

@@ -224,7 +224,8 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
             &[
                 ("PUT /docs/report | Fencing-Token: 7", "share share/docs=7"),
                 ("PUT /docs/report", bare),
-                ("DELETE /docs", unmatched),
+                ("DELETE /docs | Fencing-Token: 7", "whole-share share/docs=7"),
+                ("POST /", unmatched),
                 ("GET /docs/report", "share passes"),
             ],
         );
@@ -246,9 +247,9 @@ fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
         ("set", "shard:2:x", "shard/2=7 cluster=3"),
         ("set", "cache:x", "cache=34"),
         ("set", "other", "unmatched-write"),
-        ("flushall", "", "everything=34"),
-        ("function load", "", "everything=34"),
-        ("swapdb", "", "unmatched-write"),
+        ("flushall", "", "not-allowed"),
+        ("function load", "", "not-allowed"),
+        ("debug", "", "unmatched-write"),
         ("eval", "", "not-allowed"),
     ] {
         let act = Act {

@@ -16,3 +16,4 @@ mod examples;
 mod history;
 mod schema;
 mod service;
+mod stale_holder;
