@@ -4,6 +4,7 @@
 
 mod alarm;
 mod ask;
+mod dial;
 mod duplex;
 pub mod linger;
 mod session;
@@ -25,6 +26,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 pub use self::alarm::Alarm;
 pub use self::ask::ask;
+pub(crate) use self::dial::{dial, dial_with};
 pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};

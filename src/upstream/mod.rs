@@ -21,7 +21,7 @@ pub use self::probe::{Amiss, probe};
 use crate::base::Buf;
 use crate::config::{Target, Upstream};
 use crate::keeper::{Cut, Flight};
-use crate::net::{ClientTls, SplicePipe, Stream};
+use crate::net::{ClientTls, SplicePipe, Stream, dial_with};
 
 /// One connection to the backend.
 #[derive(Debug)]
@@ -370,7 +370,7 @@ impl Conn {
     }
 }
 
-/// Connects. The name is resolved anew each time, and its addresses are tried in their order.
+/// Connects. The name is resolved anew each time, and the first of its addresses that answers counts.
 /// The connection is outside every pool and limit, so it is not for the requests of clients.
 ///
 /// # Errors
@@ -380,7 +380,8 @@ pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
         match &upstream.url.target {
             Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),
             Target::Tcp { host, port } => {
-                try_addresses(host, *port, |address| connect_to(upstream, address)).await
+                let attempt = |address| connect_to(upstream, address);
+ dial_with((&**host, *port), upstream.connect_timeout, attempt).await
             }
         }
     };
@@ -401,29 +402,6 @@ async fn connect_to(upstream: &Upstream, address: SocketAddr) -> io::Result<Stre
     match &upstream.tls {
         None => Ok(Stream::tcp(socket)),
         Some(tls) => tls.connect(socket).await,
-    }
-}
-
-/// Does `attempt` with each address of the name until one succeeds. Gives the last error if none does.
-async fn try_addresses<T, F: Future<Output = io::Result<T>>>(
-    host: &str,
-    port: u16,
-    attempt: impl Fn(SocketAddr) -> F,
-) -> io::Result<T> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses(host, port).await? {
-        match attempt(address).await {
-            Ok(done) => return Ok(done),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    match host.parse() {
-        Ok(ip) => Ok(vec![SocketAddr::new(ip, port)]),
-        Err(_not_an_address) => Ok(tokio::net::lookup_host((host, port)).await?.collect()),
     }
 }
 

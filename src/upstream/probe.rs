@@ -9,8 +9,9 @@ use std::path::Path;
 
 use tokio::net::TcpSocket;
 
-use super::{connect, resetting_socket, try_addresses};
+use super::{connect, resetting_socket};
 use crate::config::{Target, Upstream};
+use crate::net::dial_with;
 
 /// What is wrong with a backend, and what would be right.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +33,7 @@ pub async fn probe(upstream: &Upstream) -> Result<(), Amiss> {
     let found = match (&upstream.url.target, &upstream.tls) {
         (Target::Unix { path }, _) => is_socket(path),
         (Target::Tcp { host, port }, None) => {
-            let knocked = try_addresses(host, *port, knock);
+            let knocked = dial_with((&**host, *port), upstream.connect_timeout, knock);
             let knocked = tokio::time::timeout(upstream.connect_timeout, knocked).await;
             knocked.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
         }

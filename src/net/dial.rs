@@ -1,0 +1,133 @@
+//! Connects by name. A name can have several addresses, and a silent one must not use up the time of the
+//! others. So the attempts overlap, as in RFC 8305: the next one starts after a short delay, and the first
+//! one that succeeds counts.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use tokio::time::{Instant, sleep_until};
+
+/// How long an address is tried alone.
+const HEAD_START_MAX: Duration = Duration::from_millis(250);
+/// Callers of [`dial`] wait at least so long.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+
+/// Connects to one of the addresses of a name. The caller has to limit the time.
+pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    dial_with(name, PATIENCE_MIN, TcpStream::connect).await
+}
+
+/// Does `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are
+/// then dropped. If all fail, the result is the last error.
+///
+/// All attempts start within the first half of `patience`. The caller has to limit the time.
+pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
+    name: impl ToSocketAddrs,
+    patience: Duration,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, E> {
+    let began = Instant::now();
+    let mut untried = lookup_host(name).await?.collect::<Vec<_>>().into_iter();
+    let count = u32::try_from(untried.len()).unwrap_or(u32::MAX).max(1);
+    let head_start = (patience.saturating_sub(began.elapsed()) / 2 / count).min(HEAD_START_MAX);
+    let mut running = Vec::new();
+    let mut failure = None;
+    loop {
+        running.extend(untried.next().map(|address| Box::pin(attempt(address))));
+        if running.is_empty() {
+            let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
+            return Err(failure.unwrap_or_else(no_address));
+        }
+        let mut next_start = pin!(sleep_until(Instant::now() + head_start));
+        let ended = poll_fn(|cx| match poll_first(&mut running, cx) {
+            Poll::Pending if untried.len() > 0 => next_start.as_mut().poll(cx).map(|()| None),
+            ended => ended.map(Some),
+        });
+        match ended.await {
+            Some(Ok(done)) => return Ok(done),
+            Some(Err(error)) => failure = Some(error),
+            None => {}
+        }
+    }
+}
+
+/// Removes the first attempt that has ended, and gives its result.
+fn poll_first<F: Future>(running: &mut Vec<Pin<Box<F>>>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    for at in 0..running.len() {
+        if let Poll::Ready(result) = running[at].as_mut().poll(cx) {
+            drop(running.remove(at));
+            return Poll::Ready(result);
+        }
+    }
+    Poll::Pending
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep, timeout};
+
+    use super::dial_with;
+
+    const SILENT: (u64, bool) = (3_600_000, false);
+
+    /// Each address answers after so many milliseconds, and accepts or refuses. Gives the number of the
+    /// address that has won, and the milliseconds until then.
+    async fn race(patience_ms: u64, addresses: &[(u64, bool)]) -> io::Result<(u16, u128)> {
+        let named: Vec<SocketAddr> = (0..addresses.len() as u16)
+            .map(|port| ([127, 0, 0, 1], port).into())
+            .collect();
+        let attempt = async |address: SocketAddr| {
+            let (delay_ms, accepts) = addresses[usize::from(address.port())];
+            sleep(Duration::from_millis(delay_ms)).await;
+            let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
+            accepts.then_some(address.port()).ok_or_else(refused)
+        };
+        let (began, patience) = (Instant::now(), Duration::from_millis(patience_ms));
+        let winner = timeout(patience, dial_with(&named[..], patience, attempt)).await??;
+        Ok((winner, began.elapsed().as_millis()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_address_wins_if_it_answers_soon() {
+        assert_eq!(race(2000, &[(200, true), (0, true)]).await.unwrap(), (0, 200));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn next_address_starts_after_a_delay_or_a_refusal() {
+        assert_eq!(race(2000, &[SILENT, (1, true)]).await.unwrap(), (1, 251));
+        assert_eq!(race(2000, &[(1, false), (1, true)]).await.unwrap(), (1, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_address_keeps_all_its_time() {
+        let addresses = [(1900, true), SILENT, (0, false)];
+        assert_eq!(race(2000, &addresses).await.unwrap(), (0, 1900));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn last_of_many_addresses_is_tried_within_a_short_time() {
+        let mut addresses = vec![SILENT; 9];
+        addresses.push((40, true));
+        assert_eq!(race(100, &addresses).await.unwrap().0, 9);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failure_says_what_happened() {
+        for (addresses, kind) in [
+            (&[(0, false), (300, false)][..], io::ErrorKind::ConnectionRefused),
+            (&[SILENT, (0, false)], io::ErrorKind::TimedOut),
+            (&[], io::ErrorKind::NotFound),
+        ] {
+            assert_eq!(race(2000, addresses).await.unwrap_err().kind(), kind);
+        }
+    }
+}
