@@ -9,14 +9,13 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, header};
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use super::failed::Failed;
 use super::text::plain;
 use crate::base::Secret;
 use crate::config::{Admin, read_secret};
-use crate::net::{ClientFiles, ClientTls, Stream, ask};
+use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 /// Where the admin address is, and what the client needs to connect to it.
 #[derive(clap::Args)]
@@ -178,16 +177,14 @@ impl Client {
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Reply, Failed> {
         let address = &self.address;
-        let socket = TcpStream::connect(address)
-            .await
-            .map_err(|error| match error.kind() {
-                std::io::ErrorKind::InvalidInput => {
-                    Failed::wrong(format!("{address:?} is not an address; write HOST:PORT"))
-                }
-                _ => Failed::now(format!(
-                    "no gate answers at {address}: {error}; give its admin address with --admin or -c"
-                )),
-            })?;
+        let socket = dial(address).await.map_err(|error| match error.kind() {
+            std::io::ErrorKind::InvalidInput => {
+                Failed::wrong(format!("{address:?} is not an address; write HOST:PORT"))
+            }
+            _ => Failed::now(format!(
+                "no gate answers at {address}: {error}; give its admin address with --admin or -c"
+            )),
+        })?;
         let stream = match &self.tls {
             None => Stream::tcp(socket),
             Some(tls) => {

@@ -16,7 +16,6 @@ use http_body_util::Full;
 use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::observer::{Changes, LockState, Observer, QUIET_MAX};
@@ -26,7 +25,7 @@ use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, ow
 use crate::base::clock::boot_now;
 use crate::base::percent::encoded;
 use crate::base::{Moment, TokenFormat};
-use crate::net::{ClientFiles, ClientTls, Stream, ask};
+use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["consul"],
@@ -136,7 +135,7 @@ impl ConsulLock {
         let request = request.body(Full::from(body));
         let request = request.map_err(|error| Trouble::Refused(format!("the token or the key: {error}")))?;
         let asking = async {
-            let socket = TcpStream::connect(&self.host).await?;
+            let socket = dial(&self.host).await?;
             let stream = match &self.tls {
                 None => Stream::tcp(socket),
                 Some(tls) => tls.connect(socket).await?,

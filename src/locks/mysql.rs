@@ -5,6 +5,7 @@
 //! microseconds if that is larger. So a replica that lacks the last numbers doesn't go back, as far as the
 //! servers' clocks agree.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use super::url::{Form, Url, name_and_port};
 use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, password, variable};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
+use crate::net::dial_with;
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["mysql", "mariadb"],
@@ -94,9 +96,24 @@ impl MysqlLock {
 
     /// A new connection to one of the servers.
     async fn connect(&mut self) -> Result<Conn, Trouble> {
-        let connect = async |_: &str, options: &mut Opts| Ok(Conn::new(options.clone()).await?);
+        let connect = async |_: &str, options: &mut Opts| log_in(options.clone()).await;
         self.servers.ask(connect).await
     }
+}
+
+/// Logs in at the first of the server's addresses that answers. The library would wait for a silent one.
+async fn log_in(options: Opts) -> Result<Conn, Trouble> {
+    let attempt = |address: SocketAddr| {
+        let options = OptsBuilder::from_opts(options.clone()).resolved_ips(Some([address.ip()]));
+        async {
+            match Conn::new(options).await {
+                Err(error @ Error::Io(_)) => Err(error),
+                answered => Ok(answered),
+            }
+        }
+    };
+    let host = options.ip_or_hostname().trim_matches(['[', ']']);
+    Ok(dial_with((host, options.tcp_port()), PATIENCE, attempt).await??)
 }
 
 impl LockClient for MysqlLock {

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
@@ -24,7 +23,7 @@ use super::url::{Form, Url, name_and_port};
 use super::{Doing, LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, password, variable};
 use crate::base::clock::boot_now;
 use crate::base::{Buf, Moment, TokenFormat};
-use crate::net::{ClientFiles, ClientTls, Duplex, Stream};
+use crate::net::{ClientFiles, ClientTls, Duplex, Stream, dial};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["postgres", "postgresql"],
@@ -240,7 +239,7 @@ pub(super) fn server(url: &Url<'_>, warnings: &mut Vec<String>) -> Result<Server
 impl Server {
     /// A connection that speaks PostgreSQL's protocol, inside TLS if that is wanted.
     pub(crate) async fn connect(&self, host: &str) -> io::Result<Duplex> {
-        let mut socket = TcpStream::connect(host).await?;
+        let mut socket = dial(host).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
             return Ok(Duplex::new(Stream::tcp(socket), Buf::default()));

@@ -7,12 +7,11 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, Response};
-use tokio::net::TcpStream;
 
 use super::{Probe, Verdict, aws, in_time};
 use crate::base::percent::encoded;
 use crate::locks::variable;
-use crate::net::{ClientFiles, ClientTls, Stream, ask};
+use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 enum Login {
     Anonymous,
@@ -169,7 +168,7 @@ impl<'p> File<'p> {
 
     async fn connect(&self) -> io::Result<Stream> {
         let url = &self.probe.url;
-        let socket = TcpStream::connect(url.address()).await?;
+        let socket = dial(url.address()).await?;
         if url.scheme() == "http" {
             return Ok(Stream::tcp(socket));
         }

@@ -7,14 +7,13 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::{Probe, Verdict, in_time};
+use crate::net::dial;
 
 /// A connection for commands whose replies have one line.
 struct Connection(BufReader<TcpStream>);
 
 pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
-    let mut connection = Connection(BufReader::new(
-        in_time(TcpStream::connect(probe.url.address())).await??,
-    ));
+    let mut connection = Connection(BufReader::new(in_time(dial(probe.url.address())).await??));
     // Only a gate knows this command. Without an argument it changes nothing.
     let reply = connection.ask(&["FENCE"]).await?;
     if code(&reply) == "FENCED" || reply.contains("wrong number of arguments") {

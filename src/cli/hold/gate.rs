@@ -3,11 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::tls_options::TlsOptions;
-use crate::net::{ClientFiles, ClientTls, Stream};
+use crate::net::{ClientFiles, ClientTls, Stream, dial};
 
 /// A URL that leads to a gate: `SCHEME://[LOGIN@]HOST[:PORT][REST]`.
 pub(super) struct GateUrl {
@@ -121,11 +120,7 @@ impl GateUrl {
     /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
     /// that has come in part. The connection to a database begins without TLS.
     pub(super) async fn connect(&self) -> io::Result<Stream> {
-        let socket = timeout(
-            CONNECT_MAX,
-            TcpStream::connect((&*self.address.0, self.address.1)),
-        )
-        .await??;
+        let socket = timeout(CONNECT_MAX, dial((&*self.address.0, self.address.1))).await??;
         socket.set_nodelay(true)?;
         let mut stream = Stream::tcp(socket);
         stream.reset_on_drop();
