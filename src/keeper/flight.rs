@@ -207,6 +207,12 @@ impl<'k> Flight<'k> {
         self.keeper.is_none_or(|keeper| sure(keeper))
     }
 
+    /// Whether this is a write after which another instance could take over, even while this process is stopped.
+    #[inline]
+    pub(crate) fn is_leased_write(&self) -> bool {
+        self.kind == Kind::Write && self.keeper.is_some_and(|keeper| keeper.leased)
+    }
+
     /// A waiter that is ready when ownership lapses. `None` if that can't happen, or doesn't matter for this
     /// flight.
     #[must_use]
