@@ -41,7 +41,7 @@ impl AsyncRead for Duplex {
                 inbox.consume(taken);
                 return Poll::Ready(Ok(()));
             }
-            if let Io::Tcp(socket) = &mut stream.0 {
+            if let Io::Tcp(socket) = &mut stream.io {
                 // Without a copy in between.
                 return Pin::new(socket).poll_read(cx, out);
             }
@@ -64,7 +64,7 @@ impl AsyncWrite for Duplex {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let stream = &mut self.get_mut().stream;
         loop {
-            let wrote = match &mut stream.0 {
+            let wrote = match &mut stream.io {
                 Io::Tls(session) => session.try_buffer(bytes),
                 Io::Tcp(_) | Io::Unix(_) => stream.try_write(bytes),
             };
@@ -78,7 +78,7 @@ impl AsyncWrite for Duplex {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().stream.0 {
+        match &mut self.get_mut().stream.io {
             Io::Tls(session) => session.poll_flush(cx),
             Io::Tcp(_) | Io::Unix(_) => Poll::Ready(Ok(())),
         }

@@ -10,13 +10,16 @@ pub mod linger;
 mod session;
 mod splice_pipe;
 mod syscalls;
+mod tcp_info;
 mod tls;
+mod window;
 
 use std::future::{pending, poll_fn};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
-use std::task::{Context, Poll};
+use std::os::fd::AsFd;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BufMut;
@@ -30,15 +33,21 @@ pub(crate) use self::dial::{dial, dial_with};
 pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
+pub(crate) use self::tcp_info::TcpInfo;
 pub use self::tls::{
     ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
 };
+use self::window::Window;
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, ClientCert};
 
 /// A connection.
 #[derive(Debug)]
-pub struct Stream(Io);
+pub struct Stream {
+    io: Io,
+    /// Set while writes keep to the peer's receive window.
+    window: Option<Box<Window>>,
+}
 
 /// How long a half-closed client may still wait for its turn. It is long enough for a new holder's first
 /// write.
@@ -56,25 +65,29 @@ impl Stream {
     /// Over TCP.
     #[must_use]
     pub fn tcp(socket: TcpStream) -> Stream {
-        Stream(Io::Tcp(socket))
+        Stream::of(Io::Tcp(socket))
     }
 
     /// Over a Unix socket.
     #[must_use]
     pub fn unix(socket: UnixStream) -> Stream {
-        Stream(Io::Unix(socket))
+        Stream::of(Io::Unix(socket))
     }
 
     /// TLS over TCP.
     #[must_use]
     pub fn tls(session: Session) -> Stream {
-        Stream(Io::Tls(Box::new(session)))
+        Stream::of(Io::Tls(Box::new(session)))
+    }
+
+    fn of(io: Io) -> Stream {
+        Stream { io, window: None }
     }
 
     /// The state of TLS; `None` without TLS.
     #[must_use]
     pub fn secured(&self) -> Option<&rustls::CommonState> {
-        match &self.0 {
+        match &self.io {
             Io::Tls(session) => Some(session.state()),
             Io::Tcp(_) | Io::Unix(_) => None,
         }
@@ -138,7 +151,7 @@ impl Stream {
 
     /// Waits for the peer's next byte, and tells whether it begins a TLS handshake. The byte is not read.
     pub async fn begins_with_tls(&self) -> bool {
-        let (Io::Tcp(socket), mut first) = (&self.0, [0]) else {
+        let (Io::Tcp(socket), mut first) = (&self.io, [0]) else {
             return false;
         };
         socket.peek(&mut first).await.is_ok() && first == [0x16]
@@ -147,7 +160,7 @@ impl Stream {
     /// The socket of a plain TCP connection, to start TLS on it.
     #[must_use]
     pub fn into_tcp(self) -> Option<TcpStream> {
-        match self.0 {
+        match self.io {
             Io::Tcp(socket) => Some(socket),
             Io::Unix(_) | Io::Tls(_) => None,
         }
@@ -165,7 +178,7 @@ impl Stream {
     /// Those of the socket, `WouldBlock` among them; `UnexpectedEof` where the connection ended without TLS's
     /// own end: somebody on the way may have cut it off.
     pub fn try_read(&mut self, buf: &mut Buf, max: usize) -> io::Result<usize> {
-        match &mut self.0 {
+        match &mut self.io {
             Io::Tcp(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
                 syscalls::recv(socket, end, room.min(max))
@@ -185,16 +198,19 @@ impl Stream {
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match &mut self.0 {
-            Io::Tcp(socket) => syscalls::send(socket, bytes),
+        let window = self.window.as_deref();
+        match &mut self.io {
+            Io::Tcp(socket) => Window::send(window, socket, bytes.len(), |len| {
+                syscalls::send(socket, &bytes[..len])
+            }),
             Io::Unix(socket) => socket.try_write(bytes),
-            Io::Tls(session) => session.try_write(bytes),
+            Io::Tls(session) => session.try_write_within(bytes, window),
         }
     }
 
     /// Ready if a read would give something: bytes, an end, or an error.
     pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
-        match &self.0 {
+        match &self.io {
             Io::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
             Io::Unix(socket) => socket.poll_read_ready(cx).map(drop),
             Io::Tls(session) => session.poll_read_ready(cx),
@@ -227,7 +243,10 @@ impl Stream {
 
     /// Ready if a write could take something, or would give an error.
     pub fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
-        match &self.0 {
+        if let (Some(window), Some(socket)) = (&self.window, self.tcp_socket()) {
+            ready!(window.poll_room(socket, cx));
+        }
+        match &self.io {
             Io::Tcp(socket) => socket.poll_write_ready(cx).map(drop),
             Io::Unix(socket) => socket.poll_write_ready(cx).map(drop),
             Io::Tls(session) => session.poll_write_ready(cx),
@@ -239,7 +258,7 @@ impl Stream {
     /// connection.
     #[must_use]
     pub fn sealed(&self) -> usize {
-        match &self.0 {
+        match &self.io {
             Io::Tls(session) => session.sealed(),
             Io::Tcp(_) | Io::Unix(_) => 0,
         }
@@ -248,7 +267,7 @@ impl Stream {
     /// Whether nothing has come since the last read, neither bytes nor an end. It costs a system call only
     /// with `ask_kernel`.
     pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
-        let read = match &mut self.0 {
+        let read = match &mut self.io {
             Io::Tcp(socket) => socket.try_read(&mut [0]),
             Io::Unix(socket) => socket.try_read(&mut [0]),
             Io::Tls(session) => return session.is_silent(ask_kernel),
@@ -263,7 +282,7 @@ impl Stream {
     /// # Errors
     /// Those of the socket: then the peer sees a reset.
     pub fn end_writes(&mut self) -> io::Result<()> {
-        if let Io::Tls(session) = &mut self.0 {
+        if let Io::Tls(session) = &mut self.io {
             session.say_goodbye();
         }
         self.socket().shutdown(Shutdown::Write)
@@ -275,7 +294,7 @@ impl Stream {
     /// Those of the socket, `WouldBlock` among them.
     pub fn try_discard(&mut self, waste: &mut Vec<u8>) -> io::Result<usize> {
         waste.clear();
-        match &self.0 {
+        match &self.io {
             Io::Tcp(socket) => socket.try_read_buf(waste),
             Io::Unix(socket) => socket.try_read_buf(waste),
             Io::Tls(session) => session.socket().try_read_buf(waste),
@@ -284,7 +303,7 @@ impl Stream {
 
     /// Ready if [`Stream::try_discard`] would give something.
     pub fn poll_discard_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
-        match &self.0 {
+        match &self.io {
             Io::Tls(session) => session.socket().poll_read_ready(cx).map(drop),
             Io::Tcp(_) | Io::Unix(_) => self.poll_read_ready(cx),
         }
@@ -293,14 +312,14 @@ impl Stream {
     /// With `resting`, dropping it from now on is an end in order, and with TLS the peer is told. Between two
     /// requests that is right.
     pub fn rest(&mut self, resting: bool) {
-        if let Io::Tls(session) = &mut self.0 {
+        if let Io::Tls(session) = &mut self.io {
             session.rest(resting);
         }
     }
 
     /// Closes in order. With TLS the peer is told that it has got everything.
     pub fn close(mut self) {
-        if let Io::Tls(session) = &mut self.0 {
+        if let Io::Tls(session) = &mut self.io {
             session.say_goodbye();
         }
     }
@@ -339,9 +358,41 @@ impl Stream {
         }
     }
 
+    /// From now on a write takes only the bytes for which the peer has room. The kernel ends the connection if
+    /// one of them is not acknowledged within `timeout`, even while this process is stopped.
+    pub(crate) fn keep_to_window(&mut self, timeout: Duration) {
+        if self.window.is_none() && self.tcp_socket().is_some() {
+            self.window = Some(Box::new(Window::new(timeout)));
+        }
+    }
+
+    /// Undoes [`Stream::keep_to_window`] if the next write would have to wait because of it.
+    #[inline]
+    pub(crate) fn leave_full_window(&mut self) {
+        if let (Some(window), Some(socket)) = (&self.window, self.tcp_socket())
+            && window.is_full(socket)
+            && SockRef::from(socket).set_tcp_user_timeout(None).is_ok()
+        {
+            self.window = None;
+        }
+    }
+
+    /// From now on the kernel ends the connection if the peer takes no bytes for `timeout`, whatever the reason.
+    /// That also holds after the connection was closed in order.
+    pub(crate) fn give_up_after(&self, timeout: Duration) {
+        if let Some(socket) = self.tcp_socket() {
+            let _best_effort = SockRef::from(socket).set_tcp_user_timeout(Some(timeout));
+        }
+    }
+
+    /// What the kernel knows about the connection. `None` for a Unix socket.
+    pub(crate) fn tcp_info(&self) -> Option<TcpInfo> {
+        TcpInfo::of(self.tcp_socket()?.as_fd()).ok()
+    }
+
     /// The socket of TCP, also under TLS.
-    fn tcp_socket(&self) -> Option<&TcpStream> {
-        match &self.0 {
+    pub(crate) fn tcp_socket(&self) -> Option<&TcpStream> {
+        match &self.io {
             Io::Tcp(socket) => Some(socket),
             Io::Tls(session) => Some(session.socket()),
             Io::Unix(_) => None,
@@ -349,7 +400,7 @@ impl Stream {
     }
 
     fn socket(&self) -> SockRef<'_> {
-        match &self.0 {
+        match &self.io {
             Io::Tcp(socket) => socket.into(),
             Io::Unix(socket) => socket.into(),
             Io::Tls(session) => session.socket().into(),

@@ -12,7 +12,7 @@ use rustix::buffer::spare_capacity;
 use rustls::{CommonState, Connection};
 use tokio::net::TcpStream;
 
-use super::{syscalls, would_block};
+use super::{Window, syscalls, would_block};
 use crate::base::Buf;
 use crate::base::buf::BUF_MAX;
 
@@ -138,6 +138,10 @@ impl Session {
     }
 
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.try_write_within(bytes, None)
+    }
+
+    pub(super) fn try_write_within(&mut self, bytes: &[u8], window: Option<&Window>) -> io::Result<usize> {
         if self.sealed == 0 {
             let next = &bytes[..bytes.len().min(SEAL_MAX)];
             self.tls.writer().write_all(next)?;
@@ -149,7 +153,7 @@ impl Session {
             "a write begins with what the last one began with"
         );
         // One system call and no more, because the caller has to ask the flight before each one.
-        self.push()?;
+        self.push(window)?;
         Ok(if self.out.is_empty() {
             std::mem::take(&mut self.sealed)
         } else {
@@ -285,7 +289,7 @@ impl Session {
     fn flush(&mut self) -> io::Result<()> {
         self.collect()?;
         while !self.out.is_empty() {
-            self.push()?;
+            self.push(None)?;
         }
         Ok(())
     }
@@ -302,8 +306,11 @@ impl Session {
     }
 
     /// One system call.
-    fn push(&mut self) -> io::Result<()> {
-        let taken = syscalls::send(&self.socket, self.out.filled())?;
+    fn push(&mut self, window: Option<&Window>) -> io::Result<()> {
+        let (socket, out) = (&self.socket, self.out.filled());
+        let taken = Window::send(window, socket, out.len(), |len| {
+            syscalls::send(socket, &out[..len])
+        })?;
         self.out.consume(taken);
         if self.out.is_empty() {
             WRITE.set(self.out.take_room());

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use tokio::io::Interest;
 
-use super::{Io, Stream};
+use super::{Io, Stream, Window};
 
 /// The size of a pipe. A larger one would hardly be faster, and a cut would throw more bytes away.
 const PIPE_BYTES: usize = 256 * 1024;
@@ -47,7 +47,7 @@ impl SplicePipe {
     /// large enough.
     #[must_use]
     pub fn between(from: &Stream, to: &Stream) -> Option<SplicePipe> {
-        let (Io::Tcp(_), Io::Tcp(_)) = (&from.0, &to.0) else {
+        let (Io::Tcp(_), Io::Tcp(_)) = (&from.io, &to.io) else {
             return None;
         };
         if let Some(spare) = SPARE.with_borrow_mut(Vec::pop) {
@@ -113,8 +113,11 @@ impl SplicePipe {
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
     pub fn pour(&mut self, to: &Stream) -> io::Result<usize> {
-        let taken = moved(to, Interest::WRITABLE, |socket| {
-            splice(&self.exit, None, socket, None, self.held, SpliceFlags::NONBLOCK)
+        let socket = to.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
+        let taken = Window::send(to.window.as_deref(), socket, self.held, |len| {
+            moved(to, Interest::WRITABLE, |socket| {
+                splice(&self.exit, None, socket, None, len, SpliceFlags::NONBLOCK)
+            })
         })?;
         debug_assert!(taken <= self.held);
         self.held = self.held.saturating_sub(taken);
@@ -150,7 +153,7 @@ fn moved(
     interest: Interest,
     splice: impl FnOnce(BorrowedFd<'_>) -> rustix::io::Result<usize>,
 ) -> io::Result<usize> {
-    let Io::Tcp(socket) = &stream.0 else {
+    let Io::Tcp(socket) = &stream.io else {
         return Err(io::ErrorKind::Unsupported.into());
     };
     socket.try_io(interest, || splice(socket.as_fd()).map_err(io::Error::from))

@@ -3,30 +3,41 @@
 //! All bytes for a backend leave by the methods of [`Conn`]. These take the [`Flight`], so that forwarding
 //! without an admission doesn't compile, and they ask the flight before each system call that could carry the
 //! last byte. A connection that is dropped is reset, so that the kernel sends nothing more of it (S6).
+//!
+//! A backend may pause reading for any time. `silence.rs` gives up one that acknowledges nothing. A stopped
+//! process resets nothing, so where another instance could take over, committed bytes must not wait in the
+//! kernel: see [`Stream::keep_to_window`].
 
+mod connect;
 mod pool;
 mod probe;
+mod silence;
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::{TcpSocket, UnixStream};
 
+pub use self::connect::connect;
 pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
+use self::silence::SilenceWatch;
 use crate::base::Buf;
 use crate::config::{Target, Upstream};
 use crate::keeper::{Cut, Flight};
-use crate::net::{ClientTls, SplicePipe, Stream, dial_with};
+use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
 
 /// One connection to the backend.
 #[derive(Debug)]
 pub struct Conn {
+    /// It stands before the stream, so that it is dropped first.
+    silence: Option<SilenceWatch>,
     stream: Stream,
+    /// How long the backend may owe an acknowledgement.
+    patience: Duration,
+    /// The present request or session has committed a write, and another instance could take over.
+    has_leased_write: bool,
     /// Bytes that came and were not taken yet.
     pub inbox: Buf,
     /// How many bytes of the present request the socket took.
@@ -135,7 +146,9 @@ impl Conn {
         if commits && let Err(cut) = flight.commit() {
             return Sent::Cut(cut);
         }
+        self.pace(commits && flight.is_leased_write());
         let (result, all_taken) = write(&mut self.stream);
+        self.note_write();
         if let Ok(taken) = result {
             // With TLS `taken` can be 0 although a part of a record has left.
             self.sent += taken.max(1) as u64;
@@ -191,7 +204,9 @@ impl Conn {
                 }
             }
         }
+        self.pace(committed.iter().any(|request| request.flight.is_leased_write()));
         let result = self.stream.try_write(&outbox.filled()[..len]);
+        self.note_write();
         if let Ok(taken) = result {
             outbox.consume(taken);
             self.sent += taken as u64;
@@ -202,6 +217,25 @@ impl Conn {
             }
         }
         Sent::of(result, outbox.is_empty())
+    }
+
+    /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That
+    /// is faster, and harmless before the commit point.
+    #[inline]
+    fn pace(&mut self, commits_leased_write: bool) {
+        // An earlier request was answered, so none of its bytes counts any more.
+        self.has_leased_write = commits_leased_write || self.has_leased_write && self.sent > 0;
+        match self.has_leased_write {
+            true => self.stream.keep_to_window(self.patience),
+            false => self.stream.leave_full_window(),
+        }
+    }
+
+    #[inline]
+    fn note_write(&self) {
+        if let Some(silence) = &self.silence {
+            silence.note_write();
+        }
     }
 
     /// Sends from the front of a session's `outbox`. Every byte may take effect, so the flight is asked each
@@ -332,7 +366,10 @@ impl Conn {
         if !self.inbox.is_empty() {
             return Err(io::Error::other("unencrypted data came before the TLS handshake"));
         }
+        // A handshake that fails closes the socket.
+        self.silence = None;
         self.stream = tls.upgrade(self.stream).await?;
+        self.silence = SilenceWatch::start(&self.stream, self.patience)?;
         Ok(self)
     }
 
@@ -360,72 +397,38 @@ impl Conn {
     /// # Errors
     /// Those of the socket.
     pub fn end_writes(&mut self) -> io::Result<()> {
-        self.stream.end_writes()
+        self.stream.end_writes().inspect(|()| self.note_write())
+    }
+
+    /// For a connection that stays open although its flight ends. From now on a backend that pauses reading
+    /// loses it, so that bytes which wait in the kernel don't outlast a doubt.
+    pub(crate) fn allow_no_pause(&self) {
+        self.stream.give_up_after(self.patience);
+        // The kernel looks at that limit with its next probe, and after a long pause this comes too late.
+        let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.patience / 2;
+        if let Some(socket) = self.stream.tcp_socket()
+            && self.stream.tcp_info().is_some_and(is_paused)
+        {
+            let _best_effort = rustix::net::connect_unspec(socket);
+        }
+    }
+
+    /// Whether bytes, or the end of our side, still wait in the kernel.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.stream.tcp_info().is_some_and(|info| info.unsent > 0)
     }
 
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
-    pub fn close(self) {
+    pub fn close(mut self) {
+        self.silence = None;
+        self.stream.give_up_after(self.patience);
         self.stream.forgive();
         self.stream.close();
     }
 }
 
-/// Connects. The name is resolved anew each time, and the first of its addresses that answers counts.
-/// The connection is outside every pool and limit, so it is not for the requests of clients.
-///
-/// # Errors
-/// No address could be connected within `connect_timeout`.
-pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
-    let attempt = async {
-        match &upstream.url.target {
-            Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),
-            Target::Tcp { host, port } => {
-                let attempt = |address| connect_to(upstream, address);
- dial_with((&**host, *port), upstream.connect_timeout, attempt).await
-            }
-        }
-    };
-    let connected = tokio::time::timeout(upstream.connect_timeout, attempt).await;
-    connected.unwrap_or_else(|_elapsed| {
-        Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "no connection within connect_timeout",
-        ))
-    })
-}
-
-async fn connect_to(upstream: &Upstream, address: SocketAddr) -> io::Result<Stream> {
-    let socket = resetting_socket(address)?;
-    socket.set_tcp_user_timeout(Some(user_timeout(upstream.settle_after)))?;
-    socket.set_tcp_nodelay(true)?;
-    let socket = TcpSocket::from_std_stream(socket.into()).connect(address).await?;
-    match &upstream.tls {
-        None => Ok(Stream::tcp(socket)),
-        Some(tls) => tls.connect(socket).await,
-    }
-}
-
-/// A socket for this address that is reset when it is closed, also by kill -9: the kernel then drops what it
-/// has not sent. That is set before it is connected, so it holds from the first byte on.
-fn resetting_socket(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_nonblocking(true)?;
-    socket.set_linger(Some(Duration::ZERO))?;
-    Ok(socket)
-}
-
-/// Whether a new connection leads to the same server, with the same certificate, for as long as the
-/// configuration stays.
-fn is_fixed(upstream: &Upstream) -> bool {
-    upstream.tls.is_none()
-        && match &upstream.url.target {
-            Target::Tcp { host, .. } => host.parse::<IpAddr>().is_ok(),
-            Target::Unix { .. } => true,
-        }
-}
-
-/// A4: stays below `settle_after`, so that the kernel drops what the peer did not acknowledge before the
-/// doubt ends. It is never zero, which would mean the system's default.
-fn user_timeout(settle_after: Duration) -> Duration {
+/// Stays below `settle_after`, so that bytes without an acknowledgement are dropped before a doubt could end
+/// (A4). It is never zero, which the kernel would take for no limit.
+fn patience(settle_after: Duration) -> Duration {
     (settle_after * 3 / 4).max(Duration::from_millis(1))
 }

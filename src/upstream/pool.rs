@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{AGE_MAX, Conn, connect, is_fixed};
+use super::connect::{connect, is_fixed};
+use super::silence::SilenceWatch;
+use super::{AGE_MAX, Conn};
 use crate::base::Buf;
 use crate::config::{Listener, Upstream};
 use crate::keeper::Flight;
@@ -306,8 +308,12 @@ impl Pool {
         let slot = self.slots.take(what, patience).await.ok_or(NoConn::Full)?;
         let stream = connect(&self.upstream).await?;
         let now = Instant::now();
+        let patience = super::patience(self.upstream.settle_after);
         Ok(Conn {
+            silence: SilenceWatch::start(&stream, patience)?,
             stream,
+            patience,
+            has_leased_write: false,
             inbox: Buf::default(),
             sent: 0,
             reused: false,

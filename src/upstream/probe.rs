@@ -9,7 +9,7 @@ use std::path::Path;
 
 use tokio::net::TcpSocket;
 
-use super::{connect, resetting_socket};
+use super::connect::{connect, resetting_socket};
 use crate::config::{Target, Upstream};
 use crate::net::dial_with;
 

@@ -221,7 +221,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         self.watch = None;
         if doubtful {
             // Perhaps a proxy in front of the backend has answered, and the backend still works on the write
-            // (S6).
+            // (S6). The reset comes first, because the kernel may still have the end of the write.
+            self.conn
+                .take_if(|_| self.flight.as_ref().is_some_and(Flight::is_committed));
             self.lose_flight("in-doubt-status");
         } else if let Some(flight) = self.flight.take() {
             flight.settle();

@@ -72,10 +72,11 @@ pub struct Exchange<'a, 'k, S> {
     /// The piece of the request that follows the outbox.
     spliced: Spliced,
     about: About<'a>,
+    /// `None` once it is dropped or back in the pool. It stands before the flight, so that a dropped exchange
+    /// resets the connection before its doubt begins.
+    conn: Option<Conn>,
     /// `None` once it is settled or lost.
     flight: Option<Flight<'k>>,
-    /// `None` once it is dropped or back in the pool.
-    conn: Option<Conn>,
     answer: Progress,
     /// Hides the gate's credentials in the answer's body.
     mask: Option<Box<Mask>>,

@@ -1,0 +1,56 @@
+//! What the kernel knows about the sending side of a TCP connection.
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
+
+/// Some members of Linux's `struct tcp_info`.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct TcpInfo {
+    /// The connection is neither broken nor over.
+    pub is_alive: bool,
+    /// Packets that were sent and are not acknowledged.
+    pub unacknowledged: u32,
+    /// Bytes that the kernel has taken and has not sent.
+    pub unsent: u32,
+    /// How many probes in a row have got no answer.
+    pub probes: u8,
+    pub since_sent: Duration,
+    pub since_acknowledged: Duration,
+    /// How many bytes the peer has room for behind those that it has acknowledged. `None` before Linux 5.4.
+    pub window: Option<u32>,
+}
+
+impl TcpInfo {
+    pub(crate) fn of(socket: BorrowedFd<'_>) -> io::Result<TcpInfo> {
+        const TCP_CLOSE: u8 = 7;
+        // The `libc` crate has only the oldest members. The kernel adds members at the end, and moves none.
+        let mut words = [0u32; 58];
+        let mut len = size_of_val(&words) as libc::socklen_t;
+        let (fd, room) = (socket.as_raw_fd(), words.as_mut_ptr().cast());
+        // SAFETY: the kernel writes at most `len` bytes, and all bytes are valid in `words`.
+        if unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, room, &raw mut len) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        let [state, _, _, probes] = words[0].to_ne_bytes();
+        Ok(TcpInfo {
+            is_alive: state != TCP_CLOSE,
+            unacknowledged: words[6],
+            unsent: words[36],
+            probes,
+            since_sent: Duration::from_millis(words[11].into()),
+            since_acknowledged: Duration::from_millis(words[14].into()),
+            window: (len as usize == size_of_val(&words)).then_some(words[57]),
+        })
+    }
+}
+
+/// How many bytes the kernel has taken that the peer has not acknowledged, sent or not.
+pub(super) fn queued(socket: BorrowedFd<'_>) -> io::Result<usize> {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request writes one `int`.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    usize::try_from(bytes).map_err(io::Error::other)
+}

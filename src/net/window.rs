@@ -1,0 +1,134 @@
+//! Gives the kernel only the bytes for which the peer has room.
+//!
+//! The kernel goes on sending while this process is stopped. Only `TCP_USER_TIMEOUT` limits how late that can
+//! be, but it also ends a connection whose peer merely keeps its receive window closed. Here no byte waits in
+//! the kernel for the window to open. So the timeout only ends a connection whose peer acknowledges nothing.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+
+use super::Alarm;
+use super::tcp_info::{TcpInfo, queued};
+
+/// The kernel has no event for a window that opens, so a writer that waits asks again and again. The pause
+/// between two questions grows with the wait.
+const PAUSE_MIN: Duration = Duration::from_micros(100);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// After this wait the kernel begins to probe the peer.
+const PROBES_AFTER: Duration = Duration::from_millis(100);
+
+/// The peer's receive window, as far as it is known. Only one task uses it, so the lock is always free.
+#[derive(Debug)]
+pub(super) struct Window(Mutex<Known>);
+
+#[derive(Debug)]
+struct Known {
+    /// The value for `TCP_USER_TIMEOUT`.
+    timeout: Duration,
+    has_timeout: bool,
+    has_probes: bool,
+    /// The peer has room for at least so many more bytes. It may not take room back (RFC 9293, 3.8.6), so
+    /// most writes need no question to the kernel.
+    room: usize,
+    /// Since when a writer waits for room.
+    waits_since: Option<Instant>,
+    alarm: Option<Alarm>,
+}
+
+impl Window {
+    /// The kernel will end the connection if a byte is not acknowledged within `timeout`.
+    pub(super) fn new(timeout: Duration) -> Window {
+        Window(Mutex::new(Known {
+            timeout,
+            has_timeout: false,
+            has_probes: false,
+            room: 0,
+            waits_since: None,
+            alarm: None,
+        }))
+    }
+
+    /// Calls `send` with the number of bytes that it may send, at most `len`. `WouldBlock` if there is no room.
+    pub(super) fn send(
+        window: Option<&Window>,
+        socket: &TcpStream,
+        len: usize,
+        send: impl FnOnce(usize) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let Some(window) = window else {
+            return send(len);
+        };
+        let mut known = window.0.lock();
+        match known.room_for(socket, len)? {
+            0 => Err(io::ErrorKind::WouldBlock.into()),
+            room => send(room).inspect(|taken| known.room -= taken),
+        }
+    }
+
+    /// Whether the peer has no room now.
+    pub(super) fn is_full(&self, socket: &TcpStream) -> bool {
+        matches!(self.0.lock().room_for(socket, 1), Ok(0))
+    }
+
+    /// Ready if the peer has room, or if a write would give an error.
+    pub(super) fn poll_room(&self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<()> {
+        let mut known = self.0.lock();
+        while let Ok(0) = known.room_for(socket, 1) {
+            let now = Instant::now();
+            let waited = now - *known.waits_since.get_or_insert(now);
+            if waited >= PROBES_AFTER {
+                known.start_probes(socket);
+            }
+            let again_at = now + (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX);
+            ready!(known.alarm.get_or_insert_default().poll(cx, again_at));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Known {
+    /// For how many of `len` bytes the peer has room.
+    fn room_for(&mut self, socket: &TcpStream, len: usize) -> io::Result<usize> {
+        if self.room < len {
+            self.room = room(socket)?;
+        }
+        if self.room > 0 {
+            self.waits_since = None;
+            // Not earlier, because bytes from before this `Window` may have been waiting for room until now.
+            if !self.has_timeout {
+                SockRef::from(socket).set_tcp_user_timeout(Some(self.timeout))?;
+                self.has_timeout = true;
+            }
+        }
+        Ok(self.room.min(len))
+    }
+
+    /// The kernel has nothing to send, so it would not ask the peer by itself. It would then notice neither
+    /// that the peer is gone, nor that the packet which opens the window was lost.
+    fn start_probes(&mut self, socket: &TcpStream) {
+        if !std::mem::replace(&mut self.has_probes, true) {
+            let pause = (self.timeout / 6).clamp(Duration::from_secs(1), Duration::from_secs(15));
+            let often = TcpKeepalive::new().with_time(pause).with_interval(pause);
+            let _best_effort = SockRef::from(socket).set_tcp_keepalive(&often);
+        }
+    }
+}
+
+/// For how many more bytes the peer has room.
+fn room(socket: &TcpStream) -> io::Result<usize> {
+    // The queue before the window: an acknowledgement between the two calls then makes the result smaller.
+    let queued = queued(socket.as_fd())?;
+    let info = TcpInfo::of(socket.as_fd())?;
+    Ok(match info.window {
+        Some(window) if info.is_alive => (window as usize).saturating_sub(queued),
+        // The write fails if the connection is broken. If the kernel is too old to tell the window, the
+        // timeout alone limits the bytes, and also ends a connection whose peer only pauses.
+        Some(_) | None => usize::MAX,
+    })
+}

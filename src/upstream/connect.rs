@@ -1,0 +1,64 @@
+//! Opens a connection to the backend.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::{TcpSocket, UnixStream};
+
+use crate::config::{Target, Upstream};
+use crate::net::{Stream, dial_with};
+
+/// Connects. The name is resolved anew each time, and the first of its addresses that answers counts.
+/// The connection is outside every pool and limit, so it is not for the requests of clients.
+///
+/// # Errors
+/// No address could be connected within `connect_timeout`.
+pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
+    let attempt = async {
+        match &upstream.url.target {
+            Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),
+            Target::Tcp { host, port } => {
+                let attempt = |address| connect_to(upstream, address);
+                dial_with((&**host, *port), upstream.connect_timeout, attempt).await
+            }
+        }
+    };
+    let connected = tokio::time::timeout(upstream.connect_timeout, attempt).await;
+    connected.unwrap_or_else(|_elapsed| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "no connection within connect_timeout",
+        ))
+    })
+}
+
+async fn connect_to(upstream: &Upstream, address: SocketAddr) -> io::Result<Stream> {
+    let socket = resetting_socket(address)?;
+    socket.set_tcp_nodelay(true)?;
+    let socket = TcpSocket::from_std_stream(socket.into()).connect(address).await?;
+    match &upstream.tls {
+        None => Ok(Stream::tcp(socket)),
+        Some(tls) => tls.connect(socket).await,
+    }
+}
+
+/// A socket for this address that is reset when it is closed, also by kill -9: the kernel then drops what it
+/// has not sent. That is set before it is connected, so it holds from the first byte on.
+pub(super) fn resetting_socket(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_nonblocking(true)?;
+    socket.set_linger(Some(Duration::ZERO))?;
+    Ok(socket)
+}
+
+/// Whether a new connection leads to the same server, with the same certificate, for as long as the
+/// configuration stays.
+pub(super) fn is_fixed(upstream: &Upstream) -> bool {
+    upstream.tls.is_none()
+        && match &upstream.url.target {
+            Target::Tcp { host, .. } => host.parse::<IpAddr>().is_ok(),
+            Target::Unix { .. } => true,
+        }
+}

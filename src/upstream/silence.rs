@@ -1,0 +1,262 @@
+//! Gives up a backend that acknowledges nothing (S6). A backend that only pauses reading keeps its
+//! connection, because its kernel still answers the probes of ours.
+//!
+//! `TCP_USER_TIMEOUT` can't tell the two apart. So one thread asks the kernel about each connection that has
+//! bytes on their way. It runs until the process ends. A write costs no system call for this, and it doesn't
+//! matter what the connection's task waits for.
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use socket2::SockRef;
+
+use crate::net::{Stream, TcpInfo};
+use crate::observe::paced;
+
+/// A lost packet is sent again after 200 ms, and then needs some time for its answer.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+/// Linux answers at most one probe in 500 ms. So two answers of a healthy backend can be 1.2 s apart.
+const PROBES_PATIENCE_MIN: Duration = Duration::from_millis(1500);
+
+/// The registration of one connection. It must be dropped before the connection's socket is closed.
+#[derive(Debug)]
+pub(super) struct SilenceWatch(Arc<Entry>);
+
+#[derive(Debug)]
+struct Entry {
+    /// Bytes were written since the last look, or were still on their way then.
+    is_busy: AtomicBool,
+    /// `None` once the registration is dropped.
+    watched: Mutex<Option<Watched>>,
+}
+
+#[derive(Debug)]
+struct Watched {
+    socket: RawFd,
+    silence: Silence,
+    probes_often: bool,
+}
+
+/// What the thread has not picked up yet.
+struct Arrivals {
+    entries: Vec<Arc<Entry>>,
+    /// The time between two looks. `None` until the thread runs.
+    period: Option<Duration>,
+}
+
+static ARRIVALS: Mutex<Arrivals> = Mutex::new(Arrivals {
+    entries: Vec::new(),
+    period: None,
+});
+static PERIOD_SHORTENED: Condvar = Condvar::new();
+
+impl SilenceWatch {
+    /// The connection is reset if its peer owes an acknowledgement for `patience`. `None` for a Unix socket.
+    pub(super) fn start(stream: &Stream, patience: Duration) -> io::Result<Option<SilenceWatch>> {
+        let Some(socket) = stream.tcp_socket() else {
+            return Ok(None);
+        };
+        let patience = patience.max(PATIENCE_MIN);
+        let entry = Arc::new(Entry {
+            is_busy: AtomicBool::new(false),
+            watched: Mutex::new(Some(Watched {
+                socket: socket.as_raw_fd(),
+                silence: Silence {
+                    patience,
+                    since: None,
+                },
+                probes_often: false,
+            })),
+        });
+        // Three looks can be lost around the patience. Together they must stay within `settle_after`.
+        let period = (patience / 12).min(Duration::from_secs(1));
+        let mut arrivals = ARRIVALS.lock();
+        if arrivals.period.is_none() {
+            std::thread::Builder::new().name("silence".into()).spawn(watch)?;
+        }
+        if arrivals.period.is_none_or(|present| period < present) {
+            arrivals.period = Some(period);
+            PERIOD_SHORTENED.notify_one();
+        }
+        arrivals.entries.push(Arc::clone(&entry));
+        Ok(Some(SilenceWatch(entry)))
+    }
+
+    /// To be called after each write.
+    #[inline]
+    pub(super) fn note_write(&self) {
+        // Pairs with the swap in `Entry::look`, whose question to the kernel then sees this write.
+        self.0.is_busy.store(true, Ordering::Release);
+    }
+}
+
+impl Drop for SilenceWatch {
+    fn drop(&mut self) {
+        *self.0.watched.lock() = None;
+    }
+}
+
+fn watch() {
+    let mut entries = Vec::new();
+    loop {
+        let mut arrivals = ARRIVALS.lock();
+        let period = arrivals.period.unwrap_or_default();
+        PERIOD_SHORTENED.wait_for(&mut arrivals, period);
+        entries.append(&mut arrivals.entries);
+        drop(arrivals);
+        entries.retain(|entry| entry.look());
+    }
+}
+
+impl Entry {
+    /// Resets the connection if its peer is silent. False if the registration was dropped.
+    fn look(&self) -> bool {
+        let mut watched = self.watched.lock();
+        let Some(watched) = &mut *watched else {
+            return false;
+        };
+        if self.is_busy.swap(false, Ordering::Acquire) && watched.look() {
+            self.is_busy.store(true, Ordering::Release);
+        }
+        true
+    }
+}
+
+impl Watched {
+    /// Returns whether bytes are still on their way.
+    fn look(&mut self) -> bool {
+        // SAFETY: the socket is open while it is registered, and the caller holds the registration's lock.
+        let socket = unsafe { BorrowedFd::borrow_raw(self.socket) };
+        let Some(info) = TcpInfo::of(socket).ok().filter(|info| info.is_alive) else {
+            return false;
+        };
+        if self.silence.is_too_long(&info, Instant::now()) {
+            reset(socket);
+        } else if info.unsent > 0 && !std::mem::replace(&mut self.probes_often, true) {
+            probe_every(socket, self.silence.patience / 6);
+        }
+        info.unacknowledged > 0 || info.unsent > 0
+    }
+}
+
+/// Measures for how long a peer has owed an acknowledgement.
+#[derive(Debug)]
+struct Silence {
+    patience: Duration,
+    /// The first look that found the peer in debt, with no acknowledgement since.
+    since: Option<Instant>,
+}
+
+impl Silence {
+    fn is_too_long(&mut self, info: &TcpInfo, now: Instant) -> bool {
+        // A peer that is short of memory drops bytes and closes its window. It then answers each repetition.
+        let has_declined = info.window == Some(0) && info.since_acknowledged <= info.since_sent;
+        let owes_bytes = info.unacknowledged > 0 && !has_declined;
+        // A single probe may be lost.
+        let owes_probes = info.unsent > 0 && info.probes >= 2;
+        let earlier = self.since.filter(|since| now - *since <= info.since_acknowledged);
+        self.since = (owes_bytes || owes_probes).then(|| earlier.unwrap_or(now));
+        match earlier {
+            Some(since) if owes_bytes => now - since >= self.patience,
+            Some(_) if owes_probes => info.since_acknowledged >= self.patience.max(PROBES_PATIENCE_MIN),
+            Some(_) | None => false,
+        }
+    }
+}
+
+/// The kernel drops all bytes that it has. The connection's task wakes up and gets an error.
+fn reset(socket: BorrowedFd<'_>) {
+    let peer = SockRef::from(&socket).peer_addr().ok();
+    if rustix::net::connect_unspec(socket).is_ok() {
+        let backend = peer
+            .and_then(|peer| peer.as_socket())
+            .map(tracing::field::display);
+        paced!(
+            warn,
+            backend,
+            "the backend acknowledges nothing, so its connection is reset; check its host and the network"
+        );
+    }
+}
+
+/// Limits the time between two probes, which otherwise doubles up to two minutes. It needs Linux 6.15.
+fn probe_every(socket: BorrowedFd<'_>, pause: Duration) {
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+    let millis = pause.as_millis().clamp(1000, 120_000) as libc::c_int;
+    let (value, len) = (
+        (&raw const millis).cast(),
+        size_of_val(&millis) as libc::socklen_t,
+    );
+    // SAFETY: the kernel reads `len` bytes of `millis`.
+    let _best_effort =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, len) };
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Silence, TcpInfo};
+
+    /// Looks each second for a minute, with a patience of 6 s. Gives the second at which it gives up.
+    fn gives_up(info_at: impl Fn(u64) -> TcpInfo) -> Option<u64> {
+        let (patience, start) = (seconds(6), Instant::now());
+        let mut silence = Silence {
+            patience,
+            since: None,
+        };
+        (0..60).find(|second| silence.is_too_long(&info_at(*second), start + seconds(*second)))
+    }
+
+    fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    fn sending(since_acknowledged: u64) -> TcpInfo {
+        TcpInfo {
+            unacknowledged: 1,
+            since_acknowledged: seconds(since_acknowledged),
+            ..TcpInfo::default()
+        }
+    }
+
+    fn probing(probes: u64, since_acknowledged: u64) -> TcpInfo {
+        TcpInfo {
+            unsent: 1,
+            probes: probes as u8,
+            since_acknowledged: seconds(since_acknowledged),
+            ..TcpInfo::default()
+        }
+    }
+
+    #[test]
+    fn idle_time_before_a_write_is_no_silence() {
+        assert_eq!(gives_up(|second| sending(1000 + second)), Some(6));
+    }
+
+    #[test]
+    fn long_stream_is_given_up_only_after_its_last_acknowledgement() {
+        assert_eq!(gives_up(|second| sending(second.saturating_sub(30))), Some(36));
+    }
+
+    #[test]
+    fn closed_window_is_given_up_only_if_several_probes_get_no_answer() {
+        assert_eq!(gives_up(|second| probing(0, second)), None);
+        assert_eq!(gives_up(|second| probing(1, second)), None);
+        assert_eq!(gives_up(|second| probing(second, second)), Some(6));
+    }
+
+    #[test]
+    fn peer_that_drops_bytes_and_says_so_is_not_silent() {
+        let declining = |second| TcpInfo {
+            window: Some(0),
+            since_sent: seconds(second % 20),
+            ..sending(second % 20)
+        };
+        assert_eq!(gives_up(declining), None);
+    }
+}
