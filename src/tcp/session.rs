@@ -261,7 +261,8 @@ impl<'a, 'k> Session<'a, 'k> {
         }
         match self.reply.read_backend(&mut self.conn) {
             Ok(0) => {
-                let settles = matches!(self.up, Up::Ended(_));
+                // The backend can't have read an end that still waits in our kernel.
+                let settles = matches!(self.up, Up::Ended(_)) && !self.conn.has_unsent();
                 self.down = Down::Ended { settles };
                 Ok(true)
             }
@@ -367,7 +368,10 @@ impl<'a, 'k> Session<'a, 'k> {
         match self.flight.take() {
             Some(flight) if settles => flight.settle(),
             // It may have closed its side before it had read everything.
-            Some(flight) => self.subject.lose(flight, Reason::UpstreamFailed),
+            Some(flight) => {
+                self.conn.allow_no_pause();
+                self.subject.lose(flight, Reason::UpstreamFailed);
+            }
             None => {}
         }
     }

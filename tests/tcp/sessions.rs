@@ -229,8 +229,7 @@ fn bytes_that_the_backend_had_not_taken_are_not_sent_after_a_cut() {
             waits: true,
             ..Manners::default()
         },
-        // The kernel ends a connection that accepts no data for three quarters of this time.
-        "8s",
+        "2s",
     );
     let mut old = session(&gate, "a", 1, b"");
     old.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
