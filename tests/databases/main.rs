@@ -25,6 +25,7 @@ mod database;
 mod late_writes;
 mod mysql;
 mod operating;
+mod paused_server;
 mod postgres;
 mod programs;
 mod random_holders;

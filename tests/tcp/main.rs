@@ -5,7 +5,9 @@
 mod harness;
 
 mod own_protocol;
+mod paused_store;
 mod random_sessions;
 mod real_programs;
 mod sessions;
+mod silent_address;
 mod standby;

@@ -4,6 +4,7 @@
 //! A test fails if a program that it needs is not installed. `.ci/setup` installs all of them.
 
 mod apache;
+mod namespace;
 mod nginx;
 #[cfg(feature = "demo")]
 mod s3;
@@ -13,6 +14,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub use self::apache::Apache;
+pub use self::namespace::Namespace;
 pub use self::nginx::Nginx;
 #[cfg(feature = "demo")]
 pub use self::s3::{ACCESS_KEY, S3, SECRET_KEY};
