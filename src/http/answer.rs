@@ -151,6 +151,11 @@ impl Answer {
         if let Form::S3 { id, .. } = form {
             // Clients of S3 read the name here, and an answer to a HEAD has no body that could tell it.
             fields.push(("x-amz-request-id", id.to_string()));
+            if head_only {
+                // Without a body, MinIO's SDK would read a 412 as `PreconditionFailed`, which restic retries.
+                fields.push(("x-minio-error-code", s3::code(self).to_owned()));
+                fields.push(("x-minio-error-desc", one_line(&refusal.detail)));
+            }
         }
         if let (Reason::StaleToken, Some(highest)) = (refusal.reason, &refusal.highest) {
             fields.push(("Fencing-Token-Highest", highest.clone()));

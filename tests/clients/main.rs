@@ -3,6 +3,8 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+#[cfg(feature = "demo")]
+mod aws_cli;
 mod bypass;
 mod dav;
 mod dav_race;

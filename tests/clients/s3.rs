@@ -116,7 +116,7 @@ fn a_stale_boto3_is_refused_at_once_whatever_it_was_about_to_do() {
     assert_eq!(calls.iter().filter(stale).count(), 10, "{calls:?}");
     for call in &calls {
         let (status, code) = match stale(&call) {
-            true => (412, "PreconditionFailed".into()),
+            true => (412, "AccessDenied".into()),
             false => (200, serde_json::Value::Null),
         };
         let [_, actual_status, actual_code, retries] = &call.as_array().unwrap()[..] else {
@@ -338,7 +338,7 @@ fn boto3_reads_why_and_tries_a_503_four_times_more_and_nothing_else() {
     });
     assert_eq!(
         codes.into_inner(),
-        ["PreconditionFailed", "AccessDenied", "ServiceUnavailable"]
+        ["AccessDenied", "AccessDenied", "ServiceUnavailable"]
     );
     assert_eq!(sent, [1.0, 1.0, 5.0], "{}", gate.log());
 }

@@ -26,7 +26,7 @@ fn a_refusal_is_the_xml_that_s3_clients_read() {
     let stale = gate.send(put("/orders/a&b?X-Amz-Signature=secret", 33));
     stale.is(412, "stale-token");
     assert_eq!(stale.field("fencing-token-highest"), Some("34"));
-    assert_eq!(element(&stale, "Code"), "PreconditionFailed");
+    assert_eq!(element(&stale, "Code"), "AccessDenied");
     assert_eq!(element(&stale, "Resource"), "/orders/a&amp;b");
     assert_eq!(element(&stale, "Fence"), "bucket/orders");
     assert_eq!(element(&stale, "Highest"), "34");

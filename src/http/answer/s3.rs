@@ -47,12 +47,12 @@ pub(super) fn xml(answer: &Answer, path: &str, id: &str, rule: Option<&str>) -> 
 }
 
 /// The error code of S3 for this answer.
-fn code(answer: &Answer) -> &'static str {
+pub(super) fn code(answer: &Answer) -> &'static str {
     match answer.refusal.reason {
-        // The client would take the code of a failed condition for the store's own answer.
-        Reason::StaleToken if answer.conditional => "AccessDenied",
-        Reason::StaleToken => "PreconditionFailed",
-        Reason::MissingToken
+        // Never `PreconditionFailed`: aws-cli 2 reads it as "exists already" and reports success, and restic
+        // tries again and again.
+        Reason::StaleToken
+        | Reason::MissingToken
         | Reason::UnmatchedWrite
         | Reason::UnknownToken
         | Reason::NotAllowed
@@ -95,6 +95,7 @@ fn escape(xml: &mut String, text: &str) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Form;
     use super::{Answer, code, escape, request_id, xml};
     use crate::base::Reason;
 
@@ -149,11 +150,26 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_token_of_a_conditional_request_is_not_the_stores_failed_condition() {
+    fn a_stale_token_is_never_the_stores_failed_condition() {
         let mut answer = Answer::new(Reason::StaleToken, "");
-        assert_eq!(code(&answer), "PreconditionFailed");
+        assert_eq!((code(&answer), answer.status()), ("AccessDenied", 412));
         answer.conditional = true;
         assert_eq!((code(&answer), answer.status()), ("AccessDenied", 403));
+    }
+
+    #[test]
+    fn an_answer_without_a_body_has_its_code_in_a_field() {
+        let form = Form::S3 {
+            path: "/b/k",
+            id: "1",
+        };
+        let reply = Answer::new(Reason::StaleToken, "too\r\nlow").reply(form, None, true);
+        for (name, value) in [
+            ("x-minio-error-code", "AccessDenied"),
+            ("x-minio-error-desc", "too??low"),
+        ] {
+            assert!(reply.fields.contains(&(name, value.to_owned())), "{reply:?}");
+        }
     }
 
     #[test]
