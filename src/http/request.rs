@@ -60,6 +60,10 @@ impl Facts {
             match field.name.len() {
                 2 => facts.conditional |= field.name.eq_ignore_ascii_case("if"),
                 8 => facts.conditional |= field.name.eq_ignore_ascii_case("if-match"),
+                // WebDAV's client takes a 412 for "the destination exists already" (RFC 4918, 10.6).
+                9 if field.name.eq_ignore_ascii_case("overwrite") => {
+                    facts.conditional |= field.value.trim_ascii().eq_ignore_ascii_case(b"F");
+                }
                 13 => {
                     facts.conditional |= field.name.eq_ignore_ascii_case("if-none-match");
                     // Some backends read `_` as `-`. To be safe, both count as a write in place.

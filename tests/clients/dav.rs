@@ -193,6 +193,20 @@ fn a_stale_rclone_never_deletes_the_new_holders_file() {
     }
 }
 
+/// After a 412 the client would think that the destination exists, and might delete its source.
+#[test]
+fn a_stale_move_that_must_not_overwrite_gets_no_412() {
+    let (_apache, gate, _folder) = share(RULE);
+    gate.raise("bucket/orders", 34);
+    for (overwrite, status) in [("F", 403), ("f", 403), ("T", 412)] {
+        let request = ask("MOVE", "/orders/a")
+            .token(33)
+            .field("Destination", "/orders/b");
+        gate.send(request.field("Overwrite", overwrite))
+            .is(status, "stale-token");
+    }
+}
+
 // ---- cadaver
 
 /// Runs cadaver with these lines as its input.
