@@ -18,6 +18,7 @@ mod open_sessions;
 mod policy;
 mod probe;
 mod random_holders;
+mod redirects;
 mod reload;
 mod renamed;
 mod rules;

@@ -26,7 +26,11 @@ const ADVICE = {
     "Check that the client takes the lock with this name, in the same lock service.",
   ],
   "unmatched-write": ["No rule matches this write", "Correct the client's request, or add a rule for it and reload the configuration."],
-  "not-allowed": ["This request is not allowed", "Check the rule's “action” and “allow”, and the client's address and credentials."],
+  "not-allowed": [
+    "This request is not allowed",
+    "Check the rule's “action” and “allow”, and the client's address and credentials.",
+    "If the upstream has redirected the write past the gate, point the listener at the server that takes the write.",
+  ],
   "upgrade-refused": ["An upgraded connection can't be fenced", "Make the client send the request without an Upgrade header."],
   draining: [
     "Older writes have not settled yet",

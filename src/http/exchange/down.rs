@@ -9,6 +9,7 @@ use super::super::spliced::Unread;
 use super::{Exchange, Failure, Progress, Step};
 use crate::base::Reason;
 use crate::http::answer::Answer;
+use crate::http::redirect::{self, Origin};
 use crate::keeper::Flight;
 use crate::upstream::Conn;
 use crate::wire::http1::{BodyReader, HeaderStorage, Piece, ResponseHead, find_head_end, parse_response};
@@ -174,6 +175,13 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.end_request();
         }
         self.keep_client &= !self.gate.phase.is_draining();
+        let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
+        let doubtful = in_doubt_statuses.contains(&head.status);
+        if self.withhold_redirect(head, doubtful) && self.flight.is_none() {
+            // The write was cut, so the rest of the answer settles nothing.
+            self.conn = None;
+            return Progress::Done;
+        }
         if !self.client_gone {
             self.keep_client = self.side.begin(head, self.keep_client);
         }
@@ -181,13 +189,25 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         // only the client says so, the connection is closed. Otherwise any client could occupy connections
         // for as long as it likes.
         let bound = self.conn.as_ref().is_some_and(Conn::is_own) || head.connection_auth;
-        let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
         Progress::Body {
             reader: BodyReader::new(head.framing, ANSWER_HEAD_MAX),
             reusable: head.keep_alive && self.is_sent && (bound || !self.about.facts.connection_auth),
             bound,
-            doubtful: in_doubt_statuses.contains(&head.status),
+            doubtful,
         }
+    }
+
+    /// Keeps the answer from the client if it would send a write past the gate. Its body is still read, because
+    /// the whole answer settles the flight (S4).
+    fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
+        let leads_past = |origin: &Origin| origin.is_left_by(head, &self.gate.listener);
+        if !self.about.origin.is_some_and(leads_past) {
+            return false;
+        }
+        let is_sent = self.is_sent || self.flight.as_ref().is_some_and(Flight::is_committed);
+        self.instead = Some(Box::new(redirect::refusal(head.status, is_sent, doubtful)));
+        self.client_gone = true;
+        true
     }
 
     /// The answer came before the whole request was sent. Nothing more is sent, and a flight that has not

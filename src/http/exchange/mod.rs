@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use super::answer::Answer;
 use super::credentials::Mask;
+use super::redirect::Origin;
 use super::request::Facts;
 use super::side::{ClientSide, Next};
 use super::spliced::Spliced;
@@ -59,6 +60,8 @@ pub struct About<'a> {
     pub names: &'a Scratch,
     /// The rule that takes it.
     pub rule: Option<&'a Rule>,
+    /// Where a redirect has to lead. `None` if it may lead anywhere.
+    pub origin: Option<&'a Origin>,
 }
 
 /// A request in flight.
@@ -94,7 +97,10 @@ pub struct Exchange<'a, 'k, S> {
     was_blocked: bool,
     /// The client waits for a 100, and has not got one.
     owes_continue: bool,
+    /// The client gets nothing more of the backend's answer, because it has left or gets another one `instead`.
     client_gone: bool,
+    /// The gate's own answer, which the client gets once the backend's answer has come.
+    instead: Option<Box<Answer>>,
     keep_client: bool,
     /// A newer holder waits for the end of this answer.
     raise_wait: Option<RaiseWait>,
@@ -178,6 +184,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             stop_sending: false,
             was_blocked: false,
             client_gone: false,
+            instead: None,
             keep_client: facts.keep_alive,
             raise_wait: None,
             taken: 0,
@@ -225,6 +232,9 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     }
 
     fn answered(&mut self) -> Result<Answered, Failure<'k>> {
+        if let Some(answer) = self.instead.take() {
+            return Err(Failure::Refused(*answer));
+        }
         if self.client_gone {
             return Err(Failure::Reset);
         }
@@ -246,7 +256,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         self.conn = None;
         self.lose_flight(answer.refusal.reason.as_str());
         let is_silent = matches!(self.answer, Progress::Head { .. }) && self.side.is_empty();
-        if is_silent && !self.client_gone {
+        if is_silent && !self.client_gone || self.instead.is_some() {
             Failure::Refused(answer)
         } else {
             Failure::Reset

@@ -31,6 +31,13 @@ impl Settings {
         self.keys.upstream.credentials.as_ref()
     }
 
+    /// Whether a redirect of this request has to lead back to the gate.
+    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> bool {
+        is_write
+            && self.keys.redirects == Redirects::Refuse
+            && rule.is_some_and(|rule| rule.mode == Mode::Enforce)
+    }
+
     /// Refuses a field that must not stand behind a request's body.
     pub(super) fn check_trailer(&self, name: &str) -> Result<(), Answer> {
         if self.rules.reads_header(name) {
@@ -63,6 +70,9 @@ section! {
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
         upgrades: Choice<Upgrades> = "refuse",
+        /// pass lets the backend redirect a write of an enforcing rule to another address than fencegate's.
+        /// fencegate can't fence the write there.
+        redirects: Choice<Redirects> = "refuse",
         /// Whether fencegate adds X-Forwarded-For, X-Forwarded-Proto and Via to requests.
         forwarded: Flag = "true",
         /// Limits for clients.
@@ -141,7 +151,17 @@ pub enum Upgrades {
     Pass,
 }
 
+/// Whether the backend may redirect a fenced write past the gate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Redirects {
+    /// No.
+    Refuse,
+    /// Yes.
+    Pass,
+}
+
 words! {
+    Redirects: "refuse" => Redirects::Refuse, "pass" => Redirects::Pass;
     Errors: "problem" => Errors::Problem, "s3" => Errors::S3;
     Paths: "strict" => Paths::Strict, "lenient" => Paths::Lenient;
     Upgrades: "refuse" => Upgrades::Refuse, "pass" => Upgrades::Pass;
@@ -214,6 +234,14 @@ fn warn_of_rules(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
             places.path("upgrades")
         );
         reader.warn(places.key("upgrades"), message);
+    }
+    if keys.redirects == Redirects::Pass && rules.iter().any(fences) {
+        let message = format!(
+            "{}: fencegate can't fence a write that follows a redirect past it; use this only if all redirects \
+             lead to an address of this gate",
+            places.path("redirects")
+        );
+        reader.warn(places.key("redirects"), message);
     }
     let read = keys.rules.iter().flatten();
     for (rule, read) in rules.iter().zip(read) {

@@ -1,0 +1,300 @@
+//! Finds answers that would send a client past the gate. The client would repeat its write at the new place,
+//! at a time of its own choice, and no token would be compared there.
+//!
+//! Clients differ in how they read an odd `Location`. So only plain spellings count as leading back.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::answer::Answer;
+use crate::base::Reason;
+use crate::config::{Listener, Target};
+use crate::wire::http1::{RequestHead, ResponseHead};
+
+/// The gate's address, as the client of one request has named it.
+#[derive(Debug, Default)]
+pub struct Origin {
+    host: String,
+    /// The request came with TLS.
+    is_secure: bool,
+    /// What a load balancer says in `X-Forwarded-Host`; empty without that field.
+    front_host: String,
+    /// Whether the client has used TLS, which a load balancer may have ended.
+    front_is_secure: bool,
+}
+
+/// The scheme, the host and the port of a URL.
+#[derive(Clone, Copy, Debug)]
+struct Place<'a> {
+    is_secure: bool,
+    /// An IPv6 address has no brackets.
+    host: &'a str,
+    port: u16,
+}
+
+impl Origin {
+    /// Notes the origin of a request. A client that lies here only misleads itself.
+    pub fn note(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
+        head.host.clone_into(&mut self.host);
+        self.front_host.clear();
+        (self.is_secure, self.front_is_secure) = (is_secure, is_secure);
+        // Backwards, because the first value comes from the proxy that is nearest to the client.
+        for field in head.fields.iter().rev() {
+            if field.name.eq_ignore_ascii_case("x-forwarded-proto") {
+                self.front_is_secure = first(field.value).eq_ignore_ascii_case("https");
+            } else if field.name.eq_ignore_ascii_case("x-forwarded-host") {
+                first(field.value).clone_into(&mut self.front_host);
+            }
+        }
+    }
+
+    /// Whether a client could take this answer to a write as the order to repeat it past the gate.
+    pub fn is_left_by(&self, head: &ResponseHead<'_, '_>, listener: &Listener) -> bool {
+        // After a 303 the client reads the result of its write, and a 304 leads nowhere.
+        if !matches!(head.status, 300..=302 | 305..=399) {
+            return false;
+        }
+        let fields = head.fields.iter();
+        let mut locations = fields
+            .filter(|field| field.name.eq_ignore_ascii_case("location"))
+            .peekable();
+        // S3 names the new place in the body. A 308 without a Location asks for the next part of an upload.
+        let is_hidden = locations.peek().is_none() && matches!(head.status, 301 | 307);
+        is_hidden || locations.any(|field| !self.leads_back(field.value, listener.bind, backend(listener)))
+    }
+
+    /// Whether every client that follows this `Location` arrives at the gate.
+    fn leads_back(&self, location: &[u8], bind: SocketAddr, backend: Option<Place<'_>>) -> bool {
+        let location = String::from_utf8_lossy(location.trim_ascii());
+        let before_query = location.split(['?', '#']).next().unwrap_or_default();
+        // Some clients read a backslash as a slash, leave tabs out, or trim all kinds of spaces.
+        let is_odd = |c: char| c == '\\' || c.is_control();
+        if before_query.contains(is_odd) || before_query.starts_with(|c: char| !c.is_ascii()) {
+            return false;
+        }
+        let (is_secure, rest) = match before_query.split_once("//") {
+            Some(("", rest)) => (self.front_is_secure, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http:") => (false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https:") => (true, rest),
+            // Without a colon in its first segment it is only a path.
+            _ => return !before_query.split('/').next().unwrap_or_default().contains(':'),
+        };
+        let authority = rest.split('/').next().unwrap_or_default();
+        Place::read(is_secure, authority).is_some_and(|place| {
+            // A client can name the backend in its Host field, for example for a signature.
+            !backend.is_some_and(|backend| backend.is(place)) && self.is_gate(place, bind)
+        })
+    }
+
+    fn is_gate(&self, place: Place<'_>, bind: SocketAddr) -> bool {
+        let named = match self.front_host.is_empty() {
+            true => [Place::read(self.front_is_secure, &self.host), None],
+            false => [
+                Place::read(self.front_is_secure, &self.front_host),
+                Place::read(self.is_secure, &self.host),
+            ],
+        };
+        let is_bound = place.is_secure == self.is_secure
+            && place.port == bind.port()
+            && place.host.parse() == Ok(bind.ip())
+            && !bind.ip().is_unspecified();
+        is_bound || named.into_iter().flatten().any(|named| named.is(place))
+    }
+}
+
+/// What the client gets instead of a redirect. `is_sent`: the backend has got enough of the write to apply it.
+/// `doubtful`: the status is one of `in_doubt_statuses`.
+pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> Answer {
+    // Only these two ask for the same request again. The others can also follow a write that was applied.
+    let in_doubt = is_sent && (doubtful || !matches!(status, 307 | 308));
+    let outcome = match in_doubt {
+        true => "The backend may have applied the write",
+        false => "The write was not applied",
+    };
+    let detail = format!(
+        "the backend redirects this write ({status}) past the gate, where no token is compared. {outcome}. \
+         Point upstream.url at the server that takes the write, or set `redirects: pass` on the listener"
+    );
+    Answer {
+        in_doubt,
+        ..Answer::new(Reason::NotAllowed, detail)
+    }
+}
+
+impl<'a> Place<'a> {
+    /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`. `None` for anything else, also with a user.
+    fn read(is_secure: bool, authority: &'a str) -> Option<Place<'a>> {
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
+                (host, port.parse().ok()?)
+            }
+            _ => (authority, if is_secure { 443 } else { 80 }),
+        };
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        let host = match host.strip_prefix('[') {
+            Some(inside) => inside
+                .strip_suffix(']')
+                .filter(|ip| ip.parse::<IpAddr>().is_ok())?,
+            None => Some(host).filter(|host| !host.is_empty() && host.bytes().all(is_plain))?,
+        };
+        Some(Place {
+            is_secure,
+            host,
+            port,
+        })
+    }
+
+    fn is(self, other: Place<'_>) -> bool {
+        (self.is_secure, self.port) == (other.is_secure, other.port)
+            && self.host.eq_ignore_ascii_case(other.host)
+    }
+}
+
+/// Where the listener's backend is. `None` for a Unix socket.
+fn backend(listener: &Listener) -> Option<Place<'_>> {
+    match &listener.upstream.url.target {
+        Target::Tcp { host, port } => Some(Place {
+            is_secure: listener.upstream.tls.is_some(),
+            host,
+            port: *port,
+        }),
+        Target::Unix { .. } => None,
+    }
+}
+
+/// The first element of a list in a field.
+fn first(value: &[u8]) -> &str {
+    let text = std::str::from_utf8(value).unwrap_or_default();
+    text.split(',').next().unwrap_or_default().trim_ascii()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Origin, Place};
+    use crate::wire::http1::{HeaderStorage, parse_request};
+
+    /// Checks the locations for a plain request with these fields, at 10.0.0.5:8080 in front of store:9000.
+    #[track_caller]
+    fn check(fields: &str, back: &[&str], past: &[&str]) {
+        let raw = format!("PUT /a/b HTTP/1.1\r\n{fields}\r\n\r\n");
+        let (mut storage, mut origin) = (HeaderStorage::new(), Origin::default());
+        origin.note(&parse_request(raw.as_bytes(), &mut storage).unwrap(), false);
+        let (bind, backend) = ("10.0.0.5:8080".parse().unwrap(), Place::read(false, "store:9000"));
+        for location in back.iter().chain(past) {
+            let leads_back = origin.leads_back(location.as_bytes(), bind, backend);
+            assert_eq!(leads_back, back.contains(location), "{location:?}");
+        }
+    }
+
+    #[test]
+    fn paths_lead_back() {
+        let paths = [
+            "",
+            "/",
+            "/a/c",
+            "c",
+            "../c",
+            "?x=1",
+            "#x",
+            "/a//b",
+            "/a:b",
+            "./a:b",
+            "/ü",
+            "/a b",
+            "/go?to=http://node/",
+            "/go/http://node/",
+            "/a?x=\\",
+        ];
+        check("Host: gate:8080", &paths, &[]);
+    }
+
+    #[test]
+    fn only_the_same_scheme_host_and_port_lead_back() {
+        check(
+            "Host: gate:8080",
+            &[
+                "http://gate:8080",
+                "HTTP://GATE:8080/a",
+                "//gate:8080/a",
+                "http://gate:8080?a@b",
+                "http://10.0.0.5:8080/a",
+            ],
+            &[
+                "http://node:8080/a",
+                "//node/a",
+                "http://gate/a",
+                "http://gate:8081/a",
+                "https://gate:8080/a",
+                "http://a.gate:8080/",
+                "http://gate.node:8080/",
+                "ftp://gate:8080/",
+                "http://10.0.0.5:8081/",
+                "https://10.0.0.5:8080/",
+            ],
+        );
+        check(
+            "Host: gate",
+            &["http://gate:80/a", "//gate"],
+            &["https://gate/a", "http://gate:443/"],
+        );
+        check(
+            "Host: [::1]",
+            &["http://[::1]/a", "//[::1]:80"],
+            &["http://[::1]:81/", "http://[::2]/"],
+        );
+    }
+
+    #[test]
+    fn odd_spellings_do_not_lead_back() {
+        let odd = [
+            "///node/a",
+            "/\\node/a",
+            "\\\\node/a",
+            "/\t/node/a",
+            "ht\ttp://node/",
+            " //node",
+            "\u{a0}//node",
+            "http:node/a",
+            "http:/node/a",
+            "https:node",
+            "http:///node/",
+            "http:\\\\node",
+            "node:9000/a",
+            "http://gate:8080@node/",
+            "http://gate:8080\\@node/",
+            "http://node\\@gate:8080/",
+            "http://node#@gate:8080/",
+            "http://node?@gate:8080/",
+            "http://gate:8080.node/",
+            "http://gate:+8080/",
+            "http://gate:73616/",
+            "http://g%61te:8080/",
+            "http://gate:8080 .node/",
+            "http://gate:/",
+            "//",
+        ];
+        check("Host: gate:8080", &[], &odd);
+    }
+
+    #[test]
+    fn load_balancer_tells_what_the_client_has_named() {
+        check(
+            "Host: shop\r\nX-Forwarded-Proto: https, http\r\nX-Forwarded-Proto: http",
+            &["https://shop/a", "//shop/a", "https://shop:443/"],
+            &["http://shop/a", "https://node/a"],
+        );
+        check(
+            "Host: gate:8080\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: shop, inner",
+            &["https://shop/a", "http://gate:8080/a"],
+            &["http://shop/a", "https://inner/a", "https://gate:8080/a"],
+        );
+    }
+
+    #[test]
+    fn backend_is_past_the_gate_even_if_the_client_names_it() {
+        check(
+            "Host: store:9000",
+            &["/a"],
+            &["http://store:9000/a", "//STORE:9000/a"],
+        );
+    }
+}
