@@ -16,6 +16,7 @@ use self::line::Line;
 use self::refusal::RefusedRequest;
 use super::answer::Answer;
 use super::exchange::{About, Answered, Exchange, Failure};
+use super::redirect::Origin;
 use super::request::{Facts, refuse_upgrade};
 use super::side::{ClientSide, Next};
 use super::{Core, Errors, Gate, Settings};
@@ -66,6 +67,8 @@ pub struct Workspace {
     path: String,
     /// The first line of the current request, for the log.
     line: Line,
+    /// How the client has named the gate in the current request, if that is a write.
+    origin: Origin,
 }
 
 impl Workspace {
@@ -127,12 +130,18 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 alarm,
                 outbox,
                 scratch,
+                origin,
                 ..
             } = &mut *self.space;
             let about = About {
                 facts,
                 names: scratch,
                 rule: plan.rule,
+                origin: self
+                    .gate
+                    .settings
+                    .checks_redirects(facts.write, plan.rule)
+                    .then_some(origin),
             };
             let mut exchange = Exchange::new(
                 self.gate, self.core, self.side, alarm, outbox, about, flight, conn,
@@ -171,6 +180,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             scratch,
             path,
             line,
+            origin,
             ..
         } = &mut *self.space;
         line.clear();
@@ -186,6 +196,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
         // Never the query: it can hold a token or a signature.
         let asked_path = head.target.split('?').next().unwrap_or_default();
         line.note(head.method, asked_path);
+        if facts.write {
+            origin.note(&head, self.peer.secure);
+        }
         path.clear();
         if settings.keys.errors == Errors::S3 {
             path.push_str(asked_path);
