@@ -147,6 +147,10 @@ listeners:
     # connection.
     #upgrades: refuse
 
+    # pass lets the backend redirect a write of an enforcing rule to another address than fencegate's. fencegate can't
+    # fence the write there.
+    #redirects: refuse
+
     # Whether fencegate adds X-Forwarded-For, X-Forwarded-Proto and Via to requests.
     #forwarded: true
 
