@@ -168,6 +168,24 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.judge();
     }
 
+    /// A statement has changed what the client says about its session.
+    pub(crate) fn change_login(&mut self, login: Login) {
+        self.login = login;
+        self.judge();
+    }
+
+    /// Refuses what a client has sent, unless its session passes without a fence anyway.
+    pub(crate) fn object(&self, refusal: Refusal) -> Result<(), End> {
+        if self.claims.is_enforced() {
+            return Err(refusal.into());
+        }
+        if self.rule().is_some() {
+            self.decisions().count_refused(refusal.reason, true);
+            self.tell(&refusal, true);
+        }
+        Ok(())
+    }
+
     /// Whether the session would be under other fences or have other tokens if `login` were its login.
     #[must_use]
     pub fn would_change(&self, login: &Login) -> bool {
@@ -221,6 +239,15 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
     }
 
+    /// Puts the session under the rules of the last reload. It has to be admitted again after that.
+    pub(super) fn take_new_rules(&mut self) {
+        if self.has_new_rules() {
+            self.serving = self.latest_gate();
+            self.open = self.gate().sessions.open();
+            self.judge();
+        }
+    }
+
     // ---- the fences
 
     /// Why the session's next statement would be refused. Nothing is raised.
@@ -242,11 +269,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// # Errors
     /// The session may not run a statement.
     pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
-        if self.has_new_rules() {
-            self.serving = self.latest_gate();
-            self.open = self.gate().sessions.open();
-            self.judge();
-        }
+        self.take_new_rules();
         if self.open.is_outdated() {
             return Err(End::new(Reason::Draining, OUTDATED));
         }

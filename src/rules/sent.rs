@@ -90,7 +90,7 @@ impl TokenPattern {
         String::from_utf8_lossy(&self.0.replace(text.as_bytes(), b"")).into_owned()
     }
 
-    pub(super) fn take<'a>(&self, value: Cow<'a, [u8]>) -> Sent<'a> {
+    pub(crate) fn take<'a>(&self, value: Cow<'a, [u8]>) -> Sent<'a> {
         let mut matches = self.0.captures_iter(&value);
         let group = match (matches.next(), matches.next()) {
             (None, _) => return Sent::Nothing,
