@@ -10,6 +10,7 @@ mod explain;
 mod holder;
 mod last_answers;
 mod link;
+mod names;
 mod session;
 mod settings;
 
@@ -22,6 +23,8 @@ use tokio::net::TcpStream;
 
 pub use self::holder::Holder;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
+pub(crate) use self::names::{SessionNames, check_login, not_read, shown, sources};
+pub use self::session::Screened;
 pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
 use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
@@ -52,6 +55,21 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         holder: &mut Holder<'_, Self>,
         client: ClientLink,
     ) -> impl Future<Output = Option<(Self, Link<Self::Conversation>)>> + Send;
+
+    /// Looks at the client's next `len` bytes before they go to the server. `is_fenced` says that the session has
+    /// a flight under its present tokens. Only without one, the tokens may change.
+    ///
+    /// # Errors
+    /// The bytes set a token or a resource in a way that the gate would ignore.
+    fn screen(
+        &mut self,
+        _holder: &mut Holder<'_, Self>,
+        _link: &Link<Self::Conversation>,
+        _len: usize,
+        _is_fenced: bool,
+    ) -> Result<Screened, End> {
+        Ok(Screened::Fenced)
+    }
 
     /// Handles the client's next `len` bytes: a message that may change the session's token or resource.
     /// Nothing is in flight meanwhile.

@@ -32,12 +32,30 @@ pub struct Session<'k, D: Dialect> {
     pub outbox: Buf,
     /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
     pub answer_len: usize,
+    /// The flight has carried only messages that change no data, so no token was compared for it.
+    is_harmless: bool,
     /// The inbox has no bytes that could be handled.
     wants_client: bool,
     /// The client will send no more.
     has_quit: bool,
     moved_at: Instant,
     alarm: Alarm,
+}
+
+/// What [`Dialect::screen`] has found in the client's next bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Screened {
+    /// They may change data, or present a token. The session has to be admitted.
+    Fenced,
+    /// They change no data. They may go before the session has a token.
+    Harmless,
+    /// They belong to the messages before them, and are harmless if those are.
+    AsBefore,
+    /// More bytes have to come first.
+    Incomplete,
+    /// The server has to answer first.
+    Early,
 }
 
 impl<'k, D: Dialect> Session<'k, D> {
@@ -49,6 +67,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             flight: None,
             outbox: Buf::default(),
             answer_len: 0,
+            is_harmless: false,
             wants_client: false,
             has_quit: false,
             moved_at: Instant::now(),
@@ -88,9 +107,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             return Err(End::Over);
         }
         if self.needs_new_fences() {
-            Box::pin(self.holder.admit(&self.link.client.stream))
-                .await?
-                .settle();
+            Box::pin(self.take_new_rules()).await?;
         }
         self.moved_at = Instant::now();
         poll_fn(|cx| self.poll_wait(cx)).await
@@ -124,8 +141,36 @@ impl<'k, D: Dialect> Session<'k, D> {
             self.wants_client = upcoming == Upcoming::Incomplete;
             match upcoming {
                 Upcoming::Piece(len) => {
-                    if self.flight.is_none() {
-                        self.flight = Some(self.holder.admit(&self.link.client.stream).await?);
+                    let is_fenced = self.is_fenced();
+                    if !is_fenced && self.holder.has_new_rules() {
+                        Box::pin(self.take_new_rules()).await?;
+                    }
+                    match self
+                        .dialect
+                        .screen(&mut self.holder, &self.link, len, is_fenced)?
+                    {
+                        Screened::Incomplete => {
+                            self.wants_client = true;
+                            return Ok(());
+                        }
+                        Screened::Early => {
+                            self.write_server()?;
+                            self.settle();
+                            if is_fenced && self.flight.is_none() {
+                                continue;
+                            }
+                            return Ok(());
+                        }
+                        _ if is_fenced => {}
+                        Screened::AsBefore if self.flight.is_some() => {}
+                        // An open transaction has to be watched under its present rules.
+                        Screened::Harmless if !self.link.conversation.in_transaction() => {
+                            (self.flight, self.is_harmless) = (Some(Flight::unfenced()), true);
+                        }
+                        Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
+                            (self.flight, self.is_harmless) = (None, false);
+                            self.flight = Some(self.holder.admit(&self.link.client.stream).await?);
+                        }
                     }
                     let piece = &self.link.client.inbox.filled()[..len];
                     self.link.conversation.send(piece);
@@ -147,6 +192,20 @@ impl<'k, D: Dialect> Session<'k, D> {
                 Upcoming::Incomplete | Upcoming::Early => return Ok(()),
             }
         }
+    }
+
+    /// An open transaction is admitted at once, so that a newer holder can end it.
+    async fn take_new_rules(&mut self) -> Result<(), End> {
+        self.holder.take_new_rules();
+        if self.link.conversation.in_transaction() {
+            self.holder.admit(&self.link.client.stream).await?.settle();
+        }
+        Ok(())
+    }
+
+    /// Whether the session has a flight for which it was admitted.
+    fn is_fenced(&self) -> bool {
+        self.flight.is_some() && !self.is_harmless
     }
 
     fn write_server(&mut self) -> Result<(), End> {

@@ -13,7 +13,7 @@ use super::Mysql;
 use super::kill::{ServerSession, kill_overtaken};
 use super::packets::Packets;
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, send_server};
+use crate::database::{ClientLink, End, Holder, Link, check_login, send_server};
 use crate::upstream::{Conn, Use};
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error};
@@ -34,8 +34,7 @@ pub async fn log_in(
         Err(end) => Err(end),
     };
     match opened {
-        Ok((session, server)) => {
-            let conversation = MysqlConversation::new(session.login.has_eof_packets());
+        Ok((session, server, conversation)) => {
             return Some((
                 session,
                 Link {
@@ -91,7 +90,7 @@ async fn open(
     packets: &mut Packets,
     (client, mut server): (&mut ClientLink, Conn),
     greeting: &Greeting,
-) -> Result<(Mysql, Conn), End> {
+) -> Result<(Mysql, Conn, MysqlConversation), End> {
     let login = LoginPacket::parse(&holder.in_time(packets.read_client(client)).await?, greeting)?;
     let upstream = &holder.gate().listener.upstream;
     if let Some(tls) = &upstream.tls {
@@ -101,8 +100,8 @@ async fn open(
             .await?;
     }
     let at_server = ServerSession::new(server.same_server(upstream).url, greeting.connection_id);
-    authenticate(holder, packets, (client, &mut server), login.clone()).await?;
-    Ok((Mysql { login, at_server }, server))
+    let conversation = authenticate(holder, packets, (client, &mut server), login.clone()).await?;
+    Ok((Mysql::new(holder, login, at_server), server, conversation))
 }
 
 /// Sends a login to the server, and relays the password check. The client gets the server's OK once the
@@ -112,7 +111,7 @@ pub async fn authenticate(
     packets: &mut Packets,
     (client, server): (&mut ClientLink, &mut Conn),
     mut login: LoginPacket,
-) -> Result<(), End> {
+) -> Result<MysqlConversation, End> {
     login.check_names()?;
     holder.present(&login.user, &login.database, login.attributes.clone());
     if let Some(rule) = holder.rule() {
@@ -130,7 +129,10 @@ pub async fn authenticate(
         server.stream().forgive();
         return Err(end);
     }
-    packets.send_client(client, &success).await
+    packets.send_client(client, &success).await?;
+    let mut conversation = MysqlConversation::new(login.has_eof_packets());
+    conversation.note_login(&success);
+    Ok(conversation)
 }
 
 /// Returns the server's OK.
@@ -183,6 +185,7 @@ async fn admit(
     (client, server): (&ClientLink, &mut Conn),
     login: &LoginPacket,
 ) -> Result<(), End> {
+    check_login(holder, RESERVED)?;
     if server.is_reserved() && !holder.has_token() {
         return Err(End::new(
             Reason::Overloaded,
@@ -202,6 +205,8 @@ async fn admit(
     }
 }
 
+/// The usual name of the token belongs to the gate, also if no rule reads it.
+pub const RESERVED: &str = "fencing_token";
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// `caching_sha2_password` sends this if it has not cached the password. A client with TLS answers in clear text.
 const ASKS_FOR_PASSWORD: [u8; 2] = [1, 4];

@@ -1,5 +1,5 @@
-//! The gate for MySQL and MariaDB: the login, commands that change the user or the database, and `KILL`.
-//! `database/` does the rest.
+//! The gate for MySQL and MariaDB: the login, commands that change the user or the database or set a token, and
+//! `KILL`. `database/` does the rest.
 
 mod kill;
 mod login;
@@ -11,12 +11,15 @@ use crate::admission::Refusal;
 use crate::base::Reason;
 use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text, in_file};
 use crate::database::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, ServerKeys, SessionKeys, Settings,
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, SessionKeys,
+    SessionNames, Settings, shown,
 };
 use crate::gate::Gate;
 use crate::rules::database::Login;
 use crate::section;
-use crate::wire::mysql::{COM_INIT_DB, HEADER, LoginPacket, MysqlConversation, OK, error};
+use crate::wire::mysql::{
+    COM_INIT_DB, HEADER, LoginPacket, MysqlConversation, MysqlStatements, OK, Reading, error,
+};
 
 /// A session with a MySQL server.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub struct Mysql {
     /// The first login. Its capabilities hold for the whole session.
     login: LoginPacket,
     at_server: ServerSession,
+    names: SessionNames,
+    statements: MysqlStatements,
 }
 
 section! {
@@ -89,6 +94,32 @@ impl Dialect for Mysql {
         login::log_in(holder, client).await
     }
 
+    /// Only a login presents a token. A command that tries it in another way ends the session.
+    fn screen(
+        &mut self,
+        holder: &mut Holder<'_, Self>,
+        link: &Link<MysqlConversation>,
+        len: usize,
+        _is_fenced: bool,
+    ) -> Result<Screened, End> {
+        let (piece, names) = (&link.client.inbox.filled()[..len], self.names.of(holder));
+        let subject = match self.statements.read(piece, &link.conversation, names) {
+            Ok(None) => return Ok(Screened::Incomplete),
+            Ok(Some(Reading::Nothing)) => return Ok(Screened::Fenced),
+            Ok(Some(Reading::Variable(name))) => format!("the variable @{}", shown(&name)),
+            Ok(Some(Reading::Attribute(name))) => format!("the query attribute {}", shown(&name)),
+            Err(malformed) => {
+                holder.object(Refusal::new(Reason::BadRequest, malformed.0))?;
+                return Ok(Screened::Fenced);
+            }
+        };
+        let detail = format!(
+            "{subject} can't change the token or the resource; send them in the login of a new connection, or of COM_CHANGE_USER"
+        );
+        holder.object(Refusal::new(Reason::NotAllowed, detail))?;
+        Ok(Screened::Fenced)
+    }
+
     async fn handle(
         &mut self,
         holder: &mut Holder<'_, Self>,
@@ -119,16 +150,26 @@ impl Dialect for Mysql {
 }
 
 impl Mysql {
+    fn new(holder: &Holder<'_, Self>, login: LoginPacket, at_server: ServerSession) -> Mysql {
+        Mysql {
+            names: SessionNames::new(holder, login::RESERVED),
+            statements: MysqlStatements::new(&login),
+            login,
+            at_server,
+        }
+    }
+
     async fn change_user(
-        &self,
+        &mut self,
         holder: &mut Holder<'_, Self>,
         link: &mut Link<MysqlConversation>,
         packets: &mut Packets,
         command: &[u8],
     ) -> Result<(), End> {
         let login = self.login.parse_change(command)?;
-        login::authenticate(holder, packets, (&mut link.client, &mut link.server), login).await?;
-        link.conversation = MysqlConversation::new(self.login.has_eof_packets());
+        self.statements = MysqlStatements::new(&login);
+        link.conversation =
+            login::authenticate(holder, packets, (&mut link.client, &mut link.server), login).await?;
         Ok(())
     }
 }

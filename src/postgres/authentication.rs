@@ -10,7 +10,7 @@ use crate::database::{ClientLink, Database, End, read_server, send_server};
 use crate::gate::Gate;
 use crate::upstream::Conn;
 use crate::wire::Malformed;
-use crate::wire::postgres::{HEADER, Startup, header, message};
+use crate::wire::postgres::{HEADER, PostgresConversation, Startup, header, message};
 
 /// One password check.
 pub struct Authentication<'a> {
@@ -25,7 +25,11 @@ impl<'a> Authentication<'a> {
     }
 
     /// Relays everything before the first ReadyForQuery, and returns the session's key for cancelling.
-    pub async fn run(mut self, startup: &Startup) -> Result<Option<Vec<u8>>, End> {
+    pub async fn run(
+        mut self,
+        startup: &Startup,
+        conversation: &mut PostgresConversation,
+    ) -> Result<Option<Vec<u8>>, End> {
         send_server(self.server, &startup.to_bytes()).await?;
         let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
         loop {
@@ -51,6 +55,7 @@ impl<'a> Authentication<'a> {
                     continue;
                 }
                 (b'R', [0, 0, 0, code, ..]) => is_asked = !matches!(*code, SUCCESS | SASL_FINAL),
+                (b'S', _) => conversation.note_status(&body),
                 (b'K', _) => key = Some(body.clone()),
                 _ => {}
             }

@@ -4,8 +4,9 @@
 use super::Postgres;
 use super::authentication::Authentication;
 use super::cancel::{self, CancelKey};
+use super::set::{self, SessionSettings};
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, read_server, send_server};
+use crate::database::{ClientLink, End, Holder, Link, check_login, read_server, send_server};
 use crate::upstream::{Conn, Use};
 use crate::wire::Malformed;
 use crate::wire::conversation::Conversation;
@@ -20,7 +21,7 @@ enum Wish {
     Session(Startup),
 }
 
-type Opened = (Option<CancelKey>, Conn, PostgresConversation);
+type Opened = (Postgres, Conn, PostgresConversation);
 
 /// See [`crate::database::Dialect::log_in`].
 pub async fn log_in(
@@ -36,9 +37,9 @@ pub async fn log_in(
         }
     };
     match opened {
-        Ok((cancel_key, server, conversation)) => {
+        Ok((session, server, conversation)) => {
             return Some((
-                Postgres { cancel_key },
+                session,
                 Link {
                     client,
                     server,
@@ -100,7 +101,11 @@ async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Re
 async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) -> Result<Opened, End> {
     holder.present(b"", b"", Vec::new());
     holder.admit(&client.stream).await?.settle();
-    Ok((None, connect(holder).await?, PostgresConversation::encrypted()))
+    let session = Postgres {
+        cancel_key: None,
+        settings: None,
+    };
+    Ok((session, connect(holder).await?, PostgresConversation::encrypted()))
 }
 
 async fn open(
@@ -116,6 +121,7 @@ async fn open(
     {
         return Err(refusal.into());
     }
+    check_login(holder, set::RESERVED)?;
     let mut conversation = PostgresConversation::default();
     if holder.must_only_read() {
         startup.set("default_transaction_read_only", "on");
@@ -123,7 +129,9 @@ async fn open(
     }
     let mut server = holder.in_time(connect(holder)).await?;
     let authentication = Authentication::new(holder.gate(), client, &mut server);
-    let key = holder.in_time(authentication.run(&startup)).await?;
+    let key = holder
+        .in_time(authentication.run(&startup, &mut conversation))
+        .await?;
     let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
     if holder.has_token()
         && let Err(end) = holder.admit(&client.stream).await
@@ -134,7 +142,11 @@ async fn open(
         return Err(end);
     }
     client.send(&message(b'Z', b"I")).await?;
-    Ok((key, server, conversation))
+    let session = Postgres {
+        cancel_key: key,
+        settings: Some(SessionSettings::new(holder)),
+    };
+    Ok((session, server, conversation))
 }
 
 async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {

@@ -1,27 +1,30 @@
-//! The gate for PostgreSQL: the login, `SET fencegate.token`, and requests to cancel. `database/` does the
-//! rest.
+//! The gate for PostgreSQL: the login, statements that set a token or a resource, and requests to cancel.
+//! `database/` does the rest.
 
 mod authentication;
 mod cancel;
 mod login;
+mod set;
 
 use self::cancel::CancelKey;
+use self::set::SessionSettings;
 use crate::base::Reason;
 use crate::config::{Configured, Flag, List, ListenerKeys, Reader};
 use crate::database::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, ServerKeys, SessionKeys, Settings,
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, SessionKeys,
+    Settings,
 };
 use crate::gate::Gate;
-use crate::rules::database::Login;
 use crate::section;
-use crate::wire::conversation::Conversation;
-use crate::wire::postgres::{PostgresConversation, message, token_in_query};
+use crate::wire::postgres::PostgresConversation;
 
 /// A session with a PostgreSQL server.
 #[derive(Debug)]
 pub struct Postgres {
     /// `None` if the gate can't read the session, or the server has sent no key.
     cancel_key: Option<CancelKey>,
+    /// `None` if the gate can't read the session.
+    settings: Option<SessionSettings>,
 }
 
 section! {
@@ -59,41 +62,30 @@ impl Dialect for Postgres {
         login::log_in(holder, client).await
     }
 
-    /// Answers `SET fencegate.token = '…'`.
-    async fn handle(
+    fn screen(
         &mut self,
         holder: &mut Holder<'_, Self>,
-        link: &mut Link<PostgresConversation>,
+        link: &Link<PostgresConversation>,
         len: usize,
+        is_fenced: bool,
+    ) -> Result<Screened, End> {
+        let piece = &link.client.inbox.filled()[..len];
+        match &mut self.settings {
+            Some(settings) => settings.screen(holder, &link.conversation, piece, is_fenced),
+            None => Ok(Screened::Fenced),
+        }
+    }
+
+    async fn handle(
+        &mut self,
+        _: &mut Holder<'_, Self>,
+        _: &mut Link<PostgresConversation>,
+        _: usize,
     ) -> Result<(), End> {
-        let token =
-            token_in_query(&link.client.inbox.filled()[..len]).expect("the conversation has found a token");
-        if holder.is_read_only {
-            return Err(End::new(
-                Reason::NotAllowed,
-                "this session is read-only; connect again with the token",
-            ));
-        }
-        // Otherwise the new token could commit what the old one has written.
-        if link.conversation.in_transaction()
-            && holder.would_change(&Login {
-                renewed: Some(token.to_vec()),
-                ..holder.login().clone()
-            })
-        {
-            return Err(End::new(
-                Reason::NotAllowed,
-                "the token can't change inside a transaction; set it before BEGIN",
-            ));
-        }
-        holder.renew(token);
-        link.client.inbox.consume(len);
-        holder.admit(&link.client.stream).await?.settle();
-        let answer = [
-            message(b'C', b"SET\0"),
-            message(b'Z', &[link.conversation.status()]),
-        ];
-        link.client.send(&answer.concat()).await
+        Err(End::new(
+            Reason::BadRequest,
+            "all messages of PostgreSQL are for the server",
+        ))
     }
 
     /// The key is secret, so another server would ignore it.

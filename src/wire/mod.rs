@@ -10,6 +10,7 @@ pub mod postgres;
 pub mod preface;
 pub mod proxy;
 pub mod resp;
+pub mod sql;
 
 /// What is wrong with the bytes of a connection. More bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

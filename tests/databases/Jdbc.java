@@ -14,9 +14,15 @@ public class Jdbc {
         insert.executeBatch();
         old.commit();
         insert.execute();
-        var options = "&preferQueryMode=extendedForPrepared&assumeMinServerVersion=9.0";
-        var pooled = DriverManager.getConnection(arguments[0] + options);
-        pooled.createStatement().execute("SET fencegate.token = '34'");
+        for (var mode : new String[] {"extended", "extendedForPrepared"}) {
+            var pooled = DriverManager.getConnection(arguments[0] + "&assumeMinServerVersion=9.0&preferQueryMode=" + mode);
+            pooled.createStatement().execute("SET fencegate.token = '34'");
+            // The driver gives a statement a name when it comes for the fifth time.
+            var set = pooled.prepareStatement("SET fencegate.token TO 34");
+            for (int time = 0; time < 7; time++) {
+                set.execute();
+            }
+        }
         try {
             old.commit();
         } catch (SQLException error) {

@@ -21,7 +21,12 @@ def with_psycopg():
         copy.write_row([3])
     old.commit()
     old.execute("INSERT INTO writes VALUES (%s)", [33], prepare=True)
-    new.execute("SET fencegate.token = '34'")
+    # psycopg prepares a statement that comes often.
+    for _ in range(7):
+        new.execute("set fencegate.token to 34")
+    new.execute("SELECT set_config(%s, %s, false)", ["app.user", "fencegate.token"])
+    with raises(psycopg.Error, "fencegate: not-allowed: fencegate.token can't be set by set_config"):
+        new.execute("SELECT set_config(%s, %s, false)", ["fencegate.token", "33"])
     with raises(psycopg.Error, "fencegate: stale-token"):
         old.commit()
 
@@ -45,6 +50,17 @@ def with_asyncpg():
             await old.execute("COMMIT")
         with raises(asyncpg.PostgresError, "fencegate: stale-token"):
             await connect("33")
+        async with asyncpg.create_pool(min_size=1, max_size=1, server_settings={"fencegate.token": "34"}) as pool:
+            async with pool.acquire() as pooled:
+                await pooled.fetch("SET fencegate.token='35'")
+                await pooled.execute("SELECT 1")
+            # The pool has reset the connection.
+            async with pool.acquire() as pooled:
+                assert await pooled.fetchval("SELECT 1") == 1
+                stale = await pooled.prepare("SET fencegate.token TO '34'")
+                await pooled.execute("SELECT 1")
+                with raises(Exception, "stale-token|closed"):
+                    await stale.fetch()
 
     asyncio.run(run())
 
@@ -64,7 +80,8 @@ def with_pymysql():
     cursor.execute(f"SELECT '{large}' a")
     assert cursor.fetchone() == (large,)
     cursor.execute("INSERT INTO writes VALUES (33)")
-    connect(34)
+    with raises(pymysql.Error, "1644.*fencegate: not-allowed: the variable @fencing_token"):
+        connect(34).cursor().execute("SET @fencing_token = %s", [33])
     with raises(pymysql.Error, "1644.*fencegate: stale-token"):
         old.commit()
 

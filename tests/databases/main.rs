@@ -30,5 +30,8 @@ mod postgres;
 mod programs;
 mod random_holders;
 mod rules;
+mod set_mysql;
+mod set_postgres;
+mod set_random;
 mod tls;
 mod verdicts;

@@ -51,6 +51,10 @@ fn token_is_found_in_each_spelling_of_the_options() {
     for options in [
         "-cfencegate.token=33",
         "--fencegate.token=33",
+        "--FenceGate.Token=33",
+        "-ec fencegate.token=33",
+        "-eEcfencegate.token=33",
+        "-e-fencegate.token=33",
         r"-c a.b=x\ -cfencegate.token=99  -c fencegate.token=33",
     ] {
         db.refuses(login(options).try_open(), "stale-token");
@@ -326,23 +330,6 @@ fn set_does_not_carry_a_transaction_over_to_a_newer_token() {
         let _refused_or_passed_on = (client.answer(), client.answer());
         db.holder(&gate, 33);
     }
-}
-
-#[test]
-fn no_other_statement_changes_the_token() {
-    let (db, gate) = start();
-    let mut client = db.holder(&gate, 33);
-    for sql in [
-        "RESET ALL",
-        "DISCARD ALL",
-        "BEGIN; SET LOCAL fencegate.token = '99'; ROLLBACK",
-        "SELECT set_config('fencegate.token', '99', false)",
-        "SELECT 1; SET fencegate.token = '99'",
-    ] {
-        client.run(sql);
-    }
-    db.holder(&gate, 34);
-    db.refuses(client.ask(&insert(33)), "stale-token: token 33");
 }
 
 #[test]

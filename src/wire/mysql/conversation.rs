@@ -22,6 +22,8 @@ pub struct MysqlConversation {
     /// The command may open a cursor. Its result then has columns, but no rows.
     wants_cursor: bool,
     in_transaction: bool,
+    /// `sql_mode` has `NO_BACKSLASH_ESCAPES`.
+    lacks_escapes: bool,
 }
 
 /// The next message of a session.
@@ -87,6 +89,18 @@ impl MysqlConversation {
         }
     }
 
+    /// Notes the OK packet that ends a login.
+    pub(crate) fn note_login(&mut self, ok: &[u8]) {
+        self.lacks_escapes = self
+            .status(ok)
+            .is_ok_and(|status| status & NO_BACKSLASH_ESCAPES != 0);
+    }
+
+    /// Whether a backslash in a string takes the next byte with it.
+    pub(super) fn has_escapes(&self) -> bool {
+        !self.lacks_escapes
+    }
+
     fn after_client(&mut self, start: &[u8]) -> Expected {
         if self.expected == Expected::File {
             return if start.is_empty() {
@@ -141,6 +155,7 @@ impl MysqlConversation {
     fn after_result(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
         let status = self.status(start)?;
         self.in_transaction = status & IN_TRANSACTION != 0;
+        self.lacks_escapes = status & NO_BACKSLASH_ESCAPES != 0;
         Ok(if status & MORE_RESULTS == 0 {
             Expected::Command
         } else {
@@ -280,13 +295,14 @@ const EOF: u8 = 0xFE;
 const IN_TRANSACTION: u64 = 0x01;
 const MORE_RESULTS: u64 = 0x08;
 const CURSOR_EXISTS: u64 = 0x40;
+const NO_BACKSLASH_ESCAPES: u64 = 0x200;
 
 const COM_QUIT: u8 = 0x01;
 const COM_FIELD_LIST: u8 = 0x04;
 const COM_STATISTICS: u8 = 0x09;
 const COM_BINLOG_DUMP: u8 = 0x12;
-const COM_STMT_PREPARE: u8 = 0x16;
-const COM_STMT_EXECUTE: u8 = 0x17;
+pub(super) const COM_STMT_PREPARE: u8 = 0x16;
+pub(super) const COM_STMT_EXECUTE: u8 = 0x17;
 const COM_STMT_SEND_LONG_DATA: u8 = 0x18;
 const COM_STMT_CLOSE: u8 = 0x19;
 const COM_STMT_FETCH: u8 = 0x1C;

@@ -3,6 +3,7 @@
 
 use super::{COM_CHANGE_USER, Payload};
 use crate::wire::Malformed;
+use crate::wire::sql::Encoding;
 
 /// The server's first packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -143,7 +144,7 @@ impl LoginPacket {
     /// The server would convert them from another character set, or take quotes away. One database could
     /// then have two names, and so two fences.
     pub fn check_names(&self) -> Result<(), Malformed> {
-        let collation = self.changed_charset.as_deref().unwrap_or(&self.fixed[4..5]);
+        let collation = self.collation();
         let is_utf8 = matches!(collation, [33 | 45 | 46 | 83 | 192..=215 | 224..=247 | 255, rest @ ..] if matches!(rest, [] | [0]));
         // swe7 and the character set for file names give some ASCII bytes another meaning.
         let keeps_ascii = !matches!(collation[0], 10 | 17 | 82);
@@ -163,6 +164,24 @@ impl LoginPacket {
             )),
             false => Ok(()),
         }
+    }
+
+    /// The client's encoding, until a statement changes it.
+    pub(super) fn encoding(&self) -> Encoding {
+        match self.collation() {
+            [_, 1..=255] => Encoding::Ascii,
+            [13 | 88 | 95 | 96, ..] => Encoding::ShiftJis,
+            [1 | 28 | 84 | 87 | 248..=250, ..] => Encoding::Pairs,
+            _ => Encoding::Ascii,
+        }
+    }
+
+    fn collation(&self) -> &[u8] {
+        self.changed_charset.as_deref().unwrap_or(&self.fixed[4..5])
+    }
+
+    pub(super) fn has_query_attributes(&self) -> bool {
+        self.capabilities & QUERY_ATTRIBUTES != 0
     }
 
     /// Sets the database, if the client has named none.
@@ -190,11 +209,7 @@ impl LoginPacket {
     /// The payload of a query in this session.
     #[must_use]
     pub fn query(&self, sql: &str) -> Vec<u8> {
-        let no_parameters: &[u8] = if self.capabilities & QUERY_ATTRIBUTES == 0 {
-            &[]
-        } else {
-            &[0, 1]
-        };
+        let no_parameters: &[u8] = if self.has_query_attributes() { &[0, 1] } else { &[] };
         [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
     }
 

@@ -2,9 +2,13 @@
 
 mod conversation;
 mod handshake;
+mod lexer;
+mod scanner;
+mod statements;
 
 pub use self::conversation::MysqlConversation;
 pub use self::handshake::{Greeting, LoginPacket};
+pub use self::statements::{MysqlStatements, Reading};
 use super::Malformed;
 
 /// The length of a packet and its sequence number take so many bytes.

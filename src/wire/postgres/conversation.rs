@@ -12,6 +12,7 @@ use super::{HEADER, fatal, header};
 use crate::base::Reason;
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::wire::sql::{Encoding, Syntax};
 
 /// The state of one session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -35,6 +36,8 @@ pub struct PostgresConversation {
     /// The status in the last ReadyForQuery, if a transaction is open.
     transaction: Option<u8>,
     is_closing: bool,
+    syntax: Syntax,
+    errors: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -79,16 +82,24 @@ impl PostgresConversation {
         self.transaction.unwrap_or(b'I')
     }
 
-    fn peek_short_query(&self, query: Option<&[u8]>) -> Result<Upcoming, Malformed> {
-        match (query, self.activity()) {
-            (None, _) => Ok(Upcoming::Incomplete),
-            (Some(query), _) if token_in_query(query).is_none() => Ok(Upcoming::Piece(query.len())),
-            (Some(query), Activity::Idle) => Ok(Upcoming::ForGate(query.len())),
-            (Some(_), Activity::Working | Activity::Closing) => Ok(Upcoming::Early),
-            (Some(_), Activity::Unfinished) => Err(Malformed(
-                "the token can't change inside a pipeline or a COPY; end that first",
-            )),
+    /// Notes the body of a ParameterStatus.
+    pub(crate) fn note_status(&mut self, body: &[u8]) {
+        let mut parts = body.split(|byte| *byte == 0);
+        match (parts.next(), parts.next()) {
+            (Some(b"standard_conforming_strings"), Some(value)) => self.syntax.has_escapes = value == b"off",
+            (Some(b"client_encoding"), Some(name)) => self.syntax.encoding = Encoding::named(name),
+            _ => {}
         }
+    }
+
+    /// How the server reads strings, as far as it has announced that.
+    pub(super) fn syntax(&self) -> Syntax {
+        self.syntax
+    }
+
+    /// How many errors the server has sent.
+    pub(super) fn errors(&self) -> u64 {
+        self.errors
     }
 
     /// The server has got a whole message of this type.
@@ -136,9 +147,13 @@ impl PostgresConversation {
                 ));
             }
             // These may come at any time.
-            (b'S' | b'N' | b'A', _) => {}
+            (b'S', _) => self.note_status(body),
+            (b'N' | b'A', _) => {}
             (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyIn::Data, true),
-            (b'E', _) => (self.is_closing, self.has_answered) = (ends_session(body), true),
+            (b'E', _) => {
+                (self.is_closing, self.has_answered) = (ends_session(body), true);
+                self.errors += 1;
+            }
             _ => self.has_answered = true,
         }
         Ok(())
@@ -158,7 +173,6 @@ impl Conversation for PostgresConversation {
         match header(bytes)? {
             None => Ok(Upcoming::Incomplete),
             Some((b'X', _)) => Ok(Upcoming::Quit),
-            Some((b'Q', len @ ..=SHORT_MAX)) => self.peek_short_query(bytes.get(..len)),
             // With a body, these would get an error that belongs to no batch.
             Some((b'S' | b'H', HEADER)) => Ok(Upcoming::Piece(HEADER)),
             Some((b'Q' | b'F' | b'P' | b'B' | b'E' | b'D' | b'C' | b'd' | b'c' | b'f', len)) => {
@@ -240,7 +254,7 @@ impl Conversation for PostgresConversation {
 }
 
 /// The token in a whole Query that is exactly `SET fencegate.token = '…'`. Letter case, white space around
-/// the statement and a semicolon after it don't matter.
+/// the statement and a semicolon after it don't matter. [`super::PostgresStatements`] finds all spellings.
 #[must_use]
 pub fn token_in_query(query: &[u8]) -> Option<&[u8]> {
     const START: &[u8] = b"SET fencegate.token = '";
@@ -259,5 +273,5 @@ fn ends_session(error: &[u8]) -> bool {
     has(b"\0VFATAL\0") && (has(b"\0C57P") || has(b"\0C25P"))
 }
 
-/// The gate reads only messages of up to this length.
+/// The gate reads only those messages of the server that have up to this length.
 const SHORT_MAX: usize = 1024;

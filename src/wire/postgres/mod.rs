@@ -2,10 +2,15 @@
 //! it.
 
 mod conversation;
+mod lexer;
+mod scanner;
 mod startup;
+mod statements;
 
 pub use self::conversation::{PostgresConversation, token_in_query};
+pub use self::scanner::{Assignment, Value, Way};
 pub use self::startup::{FirstPacket, SSL_REQUEST, Startup, first_packet_len};
+pub use self::statements::{Effect, PostgresStatements, Reading};
 use super::Malformed;
 use crate::base::Reason;
 

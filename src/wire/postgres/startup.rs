@@ -1,6 +1,7 @@
 //! The first packet of a connection. It has a length and a code, but no type.
 
 use crate::wire::Malformed;
+use crate::wire::sql::is_space;
 
 /// What a client wants with its first packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -151,7 +152,8 @@ impl Startup {
     }
 }
 
-/// Splits `options` at white space. A backslash takes the next byte as it is. `-c` is joined with its value.
+/// Splits `options` at white space. A backslash takes the next byte as it is. `-c` is joined with its value, and
+/// is split from switches before it, as in `-ec`.
 fn options(text: &[u8]) -> Vec<Vec<u8>> {
     let (mut all, mut word) = (Vec::new(), Vec::new());
     let mut bytes = text.iter().copied();
@@ -161,6 +163,12 @@ fn options(text: &[u8]) -> Vec<Vec<u8>> {
             _ if !is_space(byte) => word.push(byte),
             _ if word != b"-c" => all.push(std::mem::take(&mut word)),
             _ => {}
+        }
+        if let [b'-', switch, next] = word[..]
+            && SWITCHES.contains(&switch)
+        {
+            all.push(vec![b'-', switch]);
+            word = vec![b'-', next];
         }
     }
     all.push(word);
@@ -184,12 +192,10 @@ fn is_special(name: &[u8]) -> bool {
     matches!(name, b"user" | b"database" | b"options")
 }
 
-fn is_space(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t'..=b'\r')
-}
-
 fn with_length(body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
+/// The server's options that take no value.
+const SWITCHES: &[u8] = b"bEeFijlnOPsT";
 const UNKNOWN: Malformed = Malformed("the client does not speak version 3 of PostgreSQL's protocol");

@@ -1,8 +1,12 @@
 //! MySQL: a session reads the same at every split. A greeting or a login that is written again reads the
 //! same. With a model of the server, the conversation is idle exactly when an answer has come whole.
+//! The same name is found in a command wherever it is split.
 
-use fencegate::wire::conversation::{Activity, Conversation};
-use fencegate::wire::mysql::{Greeting, LoginPacket, MysqlConversation, PAYLOAD_MAX, packet};
+use fencegate::wire::conversation::{Activity, Conversation, Upcoming};
+use fencegate::wire::mysql::{
+    Greeting, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Reading, packet,
+};
+use fencegate::wire::sql::Names;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};
@@ -27,6 +31,42 @@ pub fn check(data: &[u8]) {
     let first = LoginPacket::parse(include_bytes!("../seeds/mysql/login"), &greeting).unwrap();
     login_reads_the_same(data, |payload| LoginPacket::parse(payload, &greeting).ok());
     login_reads_the_same(data, |payload| first.parse_change(payload).ok());
+    let command = packet(0, &[&[[0x03, 0x16, 0x17][draw.below(3)]], data].concat());
+    let plain = MysqlStatements::default();
+    // The capability for query attributes, in the greeting and in the login.
+    let (mut greeting, mut login) = (greeting.to_payload(false), first.to_payload(false));
+    let version_end = greeting.iter().position(|byte| *byte == 0).unwrap();
+    greeting[version_end + 20] |= 8;
+    login[3] |= 8;
+    let login = LoginPacket::parse(&login, &Greeting::parse(&greeting).unwrap()).unwrap();
+    assert_eq!(login.query(""), [3, 0, 1]);
+    for statements in [plain, MysqlStatements::new(&login)] {
+        let piece_max = 1 + draw.below(30);
+        assert_eq!(
+            finding(statements.clone(), &command, usize::MAX),
+            finding(statements, &command, piece_max)
+        );
+    }
+}
+
+/// What a command sets, if it comes in pieces of this size. `None` if it is malformed.
+fn finding(mut statements: MysqlStatements, command: &[u8], piece_max: usize) -> Option<Reading> {
+    let (mut conversation, names, mut inbox) = (
+        MysqlConversation::new(true),
+        Names::new(["fencing_token"]),
+        vec![],
+    );
+    for piece in command.chunks(piece_max) {
+        inbox.extend_from_slice(piece);
+        while let Ok(Upcoming::Piece(len)) = conversation.peek(&inbox) {
+            match statements.read(&inbox[..len], &conversation, &names).ok()? {
+                Some(Reading::Nothing) => conversation.send(inbox.drain(..len).as_slice()),
+                Some(found) => return Some(found),
+                None => break,
+            }
+        }
+    }
+    Some(Reading::Nothing)
 }
 
 fn greeting_reads_the_same(data: &[u8], tls: bool) {

@@ -1,10 +1,12 @@
 //! PostgreSQL: a session reads the same at every split. A startup packet that is written again reads the
-//! same. The conversation is never idle while a model of the server can still change data.
+//! same. The conversation is never idle while a model of the server can still change data. The same
+//! assignments are found in a text wherever it is split.
 
 use std::collections::VecDeque;
 
-use fencegate::wire::conversation::{Activity, Conversation};
-use fencegate::wire::postgres::{FirstPacket, PostgresConversation, Startup, message};
+use fencegate::wire::conversation::{Activity, Conversation, Upcoming};
+use fencegate::wire::postgres::{FirstPacket, PostgresConversation, PostgresStatements, Startup, message};
+use fencegate::wire::sql::Names;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};
@@ -18,6 +20,34 @@ pub fn check(data: &[u8]) {
         only_the_token_changes(&startup);
     }
     talk_to_model(&mut draw);
+    assignments(data, 1 + draw.below(30));
+    // Behind so much white space, the text is read in pieces.
+    if draw.one_in(8) {
+        let query = message(b'Q', &[&[b' '; 8 * 1024], data, b"\0"].concat());
+        let first = |piece_max| assignments(&query, piece_max).into_iter().next();
+        assert_eq!(first(usize::MAX), first(1 + draw.below(30)));
+    }
+}
+
+/// The names and values that a client's bytes assign, if they come in pieces of this size.
+fn assignments(data: &[u8], piece_max: usize) -> Vec<String> {
+    let (mut conversation, mut statements) = (PostgresConversation::default(), PostgresStatements::default());
+    let (names, mut inbox, mut found) = (Names::new(["application_name"]), Vec::new(), Vec::new());
+    for piece in data.chunks(piece_max) {
+        inbox.extend_from_slice(piece);
+        while let Ok(Upcoming::Piece(len)) = conversation.peek(&inbox) {
+            match statements.read(&inbox[..len], &conversation, &names) {
+                Ok(Some(reading)) => {
+                    let all = reading.assignments.iter();
+                    found.extend(all.map(|set| format!("{:?} {:?}", set.name, set.value)));
+                }
+                Ok(None) => break,
+                Err(_) => return Vec::new(),
+            }
+            conversation.send(inbox.drain(..len).as_slice());
+        }
+    }
+    found
 }
 
 fn only_the_token_changes(before: &Startup) {

@@ -1,0 +1,165 @@
+//! Finds the statements in a text of MySQL's SQL that set a user variable with one of the gate's names.
+
+use super::lexer::{Lexeme, Lexer};
+use crate::wire::sql::{Encoding, Names, Syntax, contains};
+
+/// The state between two pieces of one text.
+#[derive(Clone, Debug, Default)]
+pub struct Scanner {
+    lexer: Lexer,
+    statement: Statement,
+    /// The text is a string in another statement.
+    is_nested: bool,
+}
+
+/// What is known of the present statement.
+#[derive(Clone, Debug, Default)]
+struct Statement {
+    verb: Option<Verb>,
+    /// The number of open parentheses.
+    depth: usize,
+    /// The list in which a comma begins another target.
+    list: Place,
+    place: Place,
+    /// The lexemes before this one are a variable of the gate's, and maybe a colon. The flag says that `=`
+    /// would assign to it.
+    variable: Option<(Vec<u8>, bool)>,
+    /// The next word may name the client's character set.
+    awaits_charset: bool,
+    /// The syntax after this statement, if it changes.
+    syntax: Option<Syntax>,
+    sets_mode: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verb {
+    Set,
+    /// `PREPARE` or `EXECUTE IMMEDIATE`: its strings are SQL.
+    Dynamic,
+    /// `EXECUTE`, before the next word.
+    Execute,
+    Other,
+}
+
+/// What a variable in this place would be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Place {
+    #[default]
+    Operand,
+    /// The left side in a list after `SET` or `GET DIAGNOSTICS`.
+    Set,
+    /// A target of `INTO`.
+    Into,
+}
+
+impl Scanner {
+    /// The syntax of the session. Statements change it.
+    pub fn syntax(&mut self) -> &mut Syntax {
+        &mut self.lexer.syntax
+    }
+
+    /// Begins another text.
+    pub fn restart(&mut self) {
+        self.lexer.restart();
+        self.statement = Statement::default();
+    }
+
+    /// Reads the next piece of the text, up to the first of the gate's names that it sets.
+    pub fn read(&mut self, mut piece: &[u8], names: &Names) -> Option<Vec<u8>> {
+        while let Some(lexeme) = self.lexer.next(&mut piece) {
+            if let Some(name) = self.take(lexeme, names) {
+                return Some(name);
+            }
+        }
+        None
+    }
+
+    /// The text has ended.
+    pub fn finish(&mut self, names: &Names) -> Option<Vec<u8>> {
+        self.read(b"\n;", names)
+    }
+
+    #[inline]
+    fn take(&mut self, lexeme: Lexeme, names: &Names) -> Option<Vec<u8>> {
+        let (statement, text) = (&mut self.statement, self.lexer.text.bytes());
+        let place = std::mem::take(&mut statement.place);
+        match (lexeme, statement.variable.take()) {
+            (Lexeme::Sign(b'='), Some((name, true))) => return Some(name),
+            (Lexeme::Sign(b':'), Some((name, _))) => statement.variable = Some((name, true)),
+            (Lexeme::Variable, _) if names.has(text) && place == Place::Into => return Some(text.to_vec()),
+            (Lexeme::Variable, _) if names.has(text) => {
+                statement.variable = Some((text.to_vec(), place == Place::Set));
+            }
+            (Lexeme::Quoted, _) if statement.verb == Some(Verb::Dynamic) && !self.is_nested => {
+                return self.read_string(names);
+            }
+            (Lexeme::Sign(b'('), _) => statement.depth += 1,
+            (Lexeme::Sign(b')'), _) => statement.depth = statement.depth.saturating_sub(1),
+            (Lexeme::Sign(b','), _) if statement.depth == 0 => statement.place = statement.list,
+            (Lexeme::Sign(b';'), _) => {
+                self.lexer.syntax = std::mem::take(statement).syntax.unwrap_or(self.lexer.syntax);
+            }
+            (Lexeme::Word, _) => statement.take_word(&self.lexer),
+            _ => {}
+        }
+        if statement.verb == Some(Verb::Set) && matches!(lexeme, Lexeme::Word | Lexeme::Quoted) {
+            statement.follow_syntax(&self.lexer);
+        }
+        None
+    }
+
+    /// Reads the last string as SQL.
+    fn read_string(&self, names: &Names) -> Option<Vec<u8>> {
+        let mut nested = Scanner {
+            is_nested: true,
+            ..Scanner::default()
+        };
+        *nested.syntax() = self.lexer.syntax;
+        nested
+            .read(self.lexer.text.bytes(), names)
+            .or_else(|| nested.finish(names))
+    }
+}
+
+impl Statement {
+    #[inline]
+    fn take_word(&mut self, lexer: &Lexer) {
+        let is = |keyword| lexer.text.is(keyword);
+        self.verb = Some(match self.verb {
+            None if is("set") => Verb::Set,
+            None if is("prepare") => Verb::Dynamic,
+            None if is("execute") => Verb::Execute,
+            Some(Verb::Execute) if is("immediate") => Verb::Dynamic,
+            Some(Verb::Dynamic) if is("using") => Verb::Other,
+            None | Some(Verb::Execute) => Verb::Other,
+            Some(verb) => verb,
+        });
+        if is("into") {
+            (self.list, self.place) = (Place::Into, Place::Into);
+        } else if self.depth == 0 && (is("set") || is("diagnostics")) {
+            (self.list, self.place) = (Place::Set, Place::Set);
+        } else if self.list == Place::Into || is("by") {
+            self.list = Place::Operand;
+        }
+    }
+
+    /// The server doesn't announce the character set. It announces `sql_mode`, but too late for the next
+    /// statements of the same text.
+    fn follow_syntax(&mut self, lexer: &Lexer) {
+        let (text, mut syntax) = (&lexer.text, self.syntax.unwrap_or(lexer.syntax));
+        if self.awaits_charset && !text.is("set") {
+            (syntax.encoding, self.awaits_charset) = (Encoding::named(text.bytes()), false);
+        } else if self.depth == 0 && BEFORE_CHARSET.into_iter().any(|word| text.is(word)) {
+            self.awaits_charset = true;
+        } else if text.is("sql_mode") {
+            // The new mode may be computed from the present one.
+            syntax.has_escapes = !self.sets_mode || syntax.has_escapes && lexer.syntax.has_escapes;
+            self.sets_mode = true;
+        } else if self.sets_mode && contains(text.bytes(), b"no_backslash_escapes") {
+            syntax.has_escapes = false;
+        }
+        self.syntax = Some(syntax);
+    }
+}
+
+const BEFORE_CHARSET: [&str; 4] = ["names", "character", "charset", "character_set_client"];

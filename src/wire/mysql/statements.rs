@@ -1,0 +1,170 @@
+//! Reads a client's commands before they go to the server, and finds those that set one of the gate's names: as
+//! a user variable, or as a query attribute. A long command is read in pieces, and its last piece is read before
+//! the server gets it.
+
+use memchr::memchr;
+
+use super::conversation::{COM_STMT_EXECUTE, COM_STMT_PREPARE};
+use super::scanner::Scanner;
+use super::{COM_QUERY, HEADER, LoginPacket, MysqlConversation, PAYLOAD_MAX, Payload, SHORT, header};
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::sql::{Encoding, Names, contains};
+
+/// What the commands of one session have to do with the gate's names.
+#[derive(Clone, Debug, Default)]
+pub struct MysqlStatements {
+    has_attributes: bool,
+    encoding_of_login: Encoding,
+    scanner: Scanner,
+    /// Of a text that is being read: the bytes of its present packet that are still to come, and whether another
+    /// packet follows.
+    rest: Option<(usize, bool)>,
+}
+
+/// What a piece of a command does.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Reading {
+    /// It sets none of the gate's names.
+    Nothing,
+    /// It sets the user variable with this name.
+    Variable(Vec<u8>),
+    /// It has a query attribute with this name.
+    Attribute(Vec<u8>),
+}
+
+impl MysqlStatements {
+    /// For the session that this login begins.
+    #[must_use]
+    pub fn new(login: &LoginPacket) -> Self {
+        let mut statements = Self {
+            has_attributes: login.has_query_attributes(),
+            encoding_of_login: login.encoding(),
+            ..Self::default()
+        };
+        statements.scanner.syntax().encoding = login.encoding();
+        statements
+    }
+
+    /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
+    /// of the command has to come first. After a finding, the rest of the command is not read.
+    ///
+    /// # Errors
+    /// The gate can't find the end of the query attributes.
+    pub fn read(
+        &mut self,
+        piece: &[u8],
+        conversation: &MysqlConversation,
+        names: &Names,
+    ) -> Result<Option<Reading>, Malformed> {
+        if conversation.is_sending() || conversation.activity() != Activity::Idle {
+            return Ok(Some(self.read_rest(piece, names)));
+        }
+        let (len, _) = header(piece).expect("peek has read this header");
+        let (mut rest, left) = (Payload(&piece[HEADER..]), HEADER + len - piece.len());
+        let command = rest.take(1)?[0];
+        self.rest = None;
+        match self.attributes(command, &mut rest, names) {
+            Ok(None) => {}
+            Ok(Some(name)) => return Ok(Some(Reading::Attribute(name.to_vec()))),
+            Err(SHORT) if left > 0 && piece.len() < ATTRIBUTES_MAX => return Ok(None),
+            Err(SHORT) if left > 0 => return Err(Malformed("the query attributes are longer than 1 MiB")),
+            Err(malformed) => return Err(malformed),
+        }
+        if command == COM_RESET_CONNECTION {
+            self.scanner.syntax().encoding = self.encoding_of_login;
+        }
+        let is_whole = left == 0 && len < PAYLOAD_MAX;
+        if !matches!(command, COM_QUERY | COM_STMT_PREPARE) || is_whole && !may_matter(rest.0) {
+            return Ok(Some(Reading::Nothing));
+        }
+        self.scanner.restart();
+        self.scanner.syntax().has_escapes = conversation.has_escapes();
+        Ok(Some(self.read_text(rest.0, (left, len == PAYLOAD_MAX), names)))
+    }
+
+    fn read_rest(&mut self, piece: &[u8], names: &Names) -> Reading {
+        match (self.rest.take(), header(piece)) {
+            (Some((0, _)), Some((len, _))) => {
+                let left = HEADER + len - piece.len();
+                self.read_text(&piece[HEADER..], (left, len == PAYLOAD_MAX), names)
+            }
+            (Some((left, continues)), _) => self.read_text(piece, (left - piece.len(), continues), names),
+            (None, _) => Reading::Nothing,
+        }
+    }
+
+    fn read_text(&mut self, text: &[u8], rest: (usize, bool), names: &Names) -> Reading {
+        let mut found = self.scanner.read(text, names);
+        match rest {
+            _ if found.is_some() => {}
+            (0, false) => found = self.scanner.finish(names),
+            _ => self.rest = Some(rest),
+        }
+        found.map_or(Reading::Nothing, Reading::Variable)
+    }
+
+    /// Reads the query attributes, up to the first one with a name of the gate's. Otherwise `rest` is then at
+    /// the text of a query.
+    fn attributes<'a>(
+        &self,
+        command: u8,
+        rest: &mut Payload<'a>,
+        names: &Names,
+    ) -> Result<Option<&'a [u8]>, Malformed> {
+        let count = match command {
+            _ if !self.has_attributes => 0,
+            COM_QUERY => (rest.varint()?, rest.varint()?).0,
+            // The parameters of the statement stand in the same list, without names.
+            // `peek` has waited for the first 21 bytes.
+            COM_STMT_EXECUTE if rest.take(9).is_ok() && !rest.0.is_empty() => rest.varint()?,
+            _ => 0,
+        };
+        if count == 0 {
+            return Ok(None);
+        }
+        let nulls = rest.take(usize::try_from(count.div_ceil(8)).map_err(|_| SHORT)?)?;
+        if rest.number(1)? == 0 {
+            return Ok(None);
+        }
+        let mut types = Payload(rest.0);
+        for _ in 0..count {
+            let (_type, name) = (rest.take(2)?, rest.counted()?);
+            if names.has(name) {
+                return Ok(Some(name));
+            }
+        }
+        for index in (0..count as usize).take_while(|_| command == COM_QUERY) {
+            let (kind, _name) = (types.take(2)?[0], types.counted()?);
+            if nulls[index / 8] >> (index % 8) & 1 == 0 {
+                take_value(rest, kind)?;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// False for most statements, which then need no scanner.
+fn may_matter(sql: &[u8]) -> bool {
+    let may_set_charset = || contains(sql, b"names") || contains(sql, b"char");
+    memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_charset()
+}
+
+/// Takes a value of this type, in the binary form.
+fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8], Malformed> {
+    match kind {
+        6 => rest.take(0),
+        1 => rest.take(1),
+        2 | 13 => rest.take(2),
+        3 | 4 | 9 => rest.take(4),
+        5 | 8 => rest.take(8),
+        _ => rest.counted(),
+    }
+}
+
+const COM_RESET_CONNECTION: u8 = 0x1F;
+const ATTRIBUTES_MAX: usize = 1024 * 1024;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,338 @@
+//! Splits PostgreSQL's SQL into words, strings and signs, as the server does. The text may come in any pieces,
+//! and only the start of each lexeme is kept.
+
+use std::borrow::Cow;
+
+use memchr::{memchr, memchr2};
+
+use crate::wire::Malformed;
+use crate::wire::sql::{Encoding, KEPT_MAX, Kept, Syntax, is_in_word, is_space};
+
+/// The kind of a lexeme. Its text is in [`Lexer::text`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lexeme {
+    /// A keyword, or a name without quotes.
+    Word,
+    /// A name in double quotes.
+    Name,
+    String,
+    Number,
+    /// `$1`. The text has the digits.
+    Parameter,
+    Sign(u8),
+}
+
+/// The state between two bytes of one text.
+#[derive(Clone, Debug, Default)]
+pub struct Lexer {
+    /// The last lexeme, without its quotes. Its escapes are not resolved.
+    pub text: Kept,
+    /// The escapes that the last string or name can have.
+    pub escapes: Escapes,
+    syntax: Syntax,
+    state: State,
+    is_in_pair: bool,
+    /// The delimiter of a string in dollar quotes.
+    tag: Vec<u8>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Escapes {
+    #[default]
+    None,
+    /// As in `E'\n'`.
+    Backslash,
+    /// As in `U&'\000A'`.
+    Unicode,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum State {
+    #[default]
+    Between,
+    Word,
+    Number,
+    Parameter,
+    /// After a `-` or a `/`, which may begin a comment.
+    After(u8),
+    LineComment,
+    Comment {
+        depth: u32,
+        last: u8,
+    },
+    /// After `U&`.
+    Ampersand,
+    /// Inside these quotes.
+    Quoted(u8),
+    Backslash,
+    /// After a quote, which ends the lexeme unless it is doubled.
+    Quote(u8),
+    /// Behind a string. After a line break, another string continues it.
+    Gap {
+        has_newline: bool,
+        dashes: u8,
+    },
+    Tag,
+    /// Inside dollar quotes, after so many bytes of the closing delimiter.
+    Dollars(usize),
+}
+
+/// What a byte does to the present lexeme.
+enum Step {
+    Continues,
+    /// The byte is the last one of this lexeme.
+    Ends(Lexeme),
+    /// The byte has to be read again, in the new state.
+    Follows(Option<Lexeme>),
+}
+
+impl Lexer {
+    /// Begins another text.
+    pub fn restart(&mut self, syntax: Syntax) {
+        (self.syntax, self.state, self.is_in_pair) = (syntax, State::Between, false);
+    }
+
+    /// Takes bytes up to the end of the next lexeme. `None` if they end before it.
+    ///
+    /// # Errors
+    /// The end of a string can't be found with bounded memory.
+    #[inline]
+    pub fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Lexeme>, Malformed> {
+        loop {
+            self.take_run(bytes);
+            let Some((&byte, rest)) = bytes.split_first() else {
+                return Ok(None);
+            };
+            let mut is_in_pair = self.is_in_pair;
+            let lexeme = match self.step(self.syntax.encoding.unmask(byte, &mut is_in_pair))? {
+                Step::Follows(None) => continue,
+                Step::Follows(lexeme) => return Ok(lexeme),
+                Step::Continues => None,
+                Step::Ends(lexeme) => Some(lexeme),
+            };
+            (*bytes, self.is_in_pair) = (rest, is_in_pair);
+            if lexeme.is_some() {
+                return Ok(lexeme);
+            }
+        }
+    }
+
+    /// The text of the last lexeme, with the escapes resolved. Unicode escapes begin with a backslash.
+    pub fn value(&self) -> Cow<'_, [u8]> {
+        let text = self.text.bytes();
+        match self.escapes {
+            Escapes::Backslash if text.contains(&b'\\') => resolve_backslashes(text).into(),
+            Escapes::Unicode => resolve_unicode(text, b'\\').into(),
+            Escapes::None | Escapes::Backslash => text.into(),
+        }
+    }
+
+    /// Takes at once the bytes that can't end the present word or string.
+    #[inline]
+    fn take_run(&mut self, bytes: &mut &[u8]) {
+        let end = match self.state {
+            _ if self.syntax.encoding != Encoding::Ascii => return,
+            State::Word => bytes.iter().position(|byte| !is_in_word(*byte)),
+            State::Quoted(quote) => memchr2(quote, b'\\', bytes),
+            State::Dollars(0) => memchr(b'$', bytes),
+            _ => return,
+        };
+        let (run, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
+        self.text.extend(run);
+        *bytes = rest;
+    }
+
+    #[inline]
+    fn step(&mut self, byte: u8) -> Result<Step, Malformed> {
+        Ok(match (self.state, byte) {
+            (State::Between, _) => self.begin(byte),
+
+            (State::Word, _) if is_in_word(byte) => self.keep(byte, State::Word),
+            (State::Word, b'\'') if self.text.is("e") => self.open(byte, Escapes::Backslash),
+            (State::Word, b'\'') if self.text.is("b") || self.text.is("x") => self.open(byte, Escapes::None),
+            (State::Word, b'&') if self.text.is("u") => self.go(State::Ampersand),
+            (State::Ampersand, b'\'' | b'"') => self.open(byte, Escapes::Unicode),
+            (State::Word | State::Ampersand, _) => self.end_before(Lexeme::Word),
+            (State::Number, b'.' | b'_') => self.keep(byte, State::Number),
+            (State::Number, _) if byte.is_ascii_alphanumeric() => self.keep(byte, State::Number),
+            (State::Number, _) => self.end_before(Lexeme::Number),
+            (State::Parameter, b'0'..=b'9') => self.keep(byte, State::Parameter),
+            (State::Parameter, _) => self.end_before(Lexeme::Parameter),
+
+            (State::After(b'-'), b'-') => self.go(State::LineComment),
+            (State::After(b'/'), b'*') => self.go(State::Comment { depth: 1, last: 0 }),
+            (State::After(sign), _) => self.end_before(Lexeme::Sign(sign)),
+            (State::LineComment, b'\n' | b'\r') => self.go(State::Between),
+            (State::LineComment, _) => Step::Continues,
+            (State::Comment { depth, last }, _) => self.go(in_comment(depth, last, byte)),
+
+            (State::Quoted(quote), _) if byte == quote => self.go(State::Quote(quote)),
+            (State::Quoted(_), b'\\') if self.escapes == Escapes::Backslash => {
+                self.keep(byte, State::Backslash)
+            }
+            (State::Quoted(quote), _) => self.keep(byte, State::Quoted(quote)),
+            (State::Backslash, _) => self.keep(byte, State::Quoted(b'\'')),
+            (State::Quote(quote), _) if byte == quote => self.keep(byte, State::Quoted(quote)),
+            (State::Quote(b'"'), _) => self.end_before(Lexeme::Name),
+            (State::Quote(_), _) => self.in_gap(false, 0, byte),
+            (State::Gap { has_newline, dashes }, _) => self.in_gap(has_newline, dashes, byte),
+
+            (State::Tag, _) => self.in_tag(byte)?,
+            (State::Dollars(matched), _) => self.in_dollars(matched, byte),
+        })
+    }
+
+    #[inline]
+    fn begin(&mut self, byte: u8) -> Step {
+        self.text.clear();
+        self.escapes = Escapes::None;
+        match byte {
+            _ if is_space(byte) => Step::Continues,
+            b'0'..=b'9' => self.keep(byte, State::Number),
+            b'$' => self.keep(byte, State::Tag),
+            _ if is_in_word(byte) => self.keep(byte, State::Word),
+            b'\'' if self.syntax.has_escapes => self.open(byte, Escapes::Backslash),
+            b'\'' | b'"' => self.open(byte, Escapes::None),
+            b'-' | b'/' => self.go(State::After(byte)),
+            _ => Step::Ends(Lexeme::Sign(byte)),
+        }
+    }
+
+    fn in_gap(&mut self, has_newline: bool, dashes: u8, byte: u8) -> Step {
+        let gap = |has_newline, dashes| State::Gap { has_newline, dashes };
+        match (dashes, byte) {
+            (0 | 1, b'-') => self.go(gap(has_newline, dashes + 1)),
+            (1, _) => {
+                self.state = State::After(b'-');
+                Step::Follows(Some(Lexeme::String))
+            }
+            (_, b'\n' | b'\r') => self.go(gap(true, 0)),
+            (0, b'\'') if has_newline => self.go(State::Quoted(byte)),
+            (0, _) if !is_space(byte) => self.end_before(Lexeme::String),
+            _ => self.go(gap(has_newline, dashes)),
+        }
+    }
+
+    fn in_tag(&mut self, byte: u8) -> Result<Step, Malformed> {
+        Ok(match byte {
+            b'0'..=b'9' if self.text.is("$") => {
+                self.text.clear();
+                self.keep(byte, State::Parameter)
+            }
+            b'$' if self.text.bytes().len() >= KEPT_MAX => {
+                return Err(Malformed("the tag of a string in dollar quotes is too long"));
+            }
+            b'$' => {
+                self.tag = [self.text.bytes(), b"$"].concat();
+                self.text.clear();
+                self.go(State::Dollars(0))
+            }
+            _ if is_in_word(byte) => self.keep(byte, State::Tag),
+            _ => self.end_before(Lexeme::Sign(b'$')),
+        })
+    }
+
+    fn in_dollars(&mut self, matched: usize, byte: u8) -> Step {
+        self.text.push(byte);
+        if byte != self.tag[matched] {
+            return self.go(State::Dollars((byte == b'$').into()));
+        }
+        if matched + 1 < self.tag.len() {
+            return self.go(State::Dollars(matched + 1));
+        }
+        self.text.drop_last(self.tag.len());
+        self.state = State::Between;
+        Step::Ends(Lexeme::String)
+    }
+
+    fn open(&mut self, quote: u8, escapes: Escapes) -> Step {
+        self.text.clear();
+        self.escapes = escapes;
+        self.go(State::Quoted(quote))
+    }
+
+    fn keep(&mut self, byte: u8, state: State) -> Step {
+        self.text.push(byte);
+        self.go(state)
+    }
+
+    fn go(&mut self, state: State) -> Step {
+        self.state = state;
+        Step::Continues
+    }
+
+    fn end_before(&mut self, lexeme: Lexeme) -> Step {
+        self.state = State::Between;
+        Step::Follows(Some(lexeme))
+    }
+}
+
+/// Comments can be nested.
+fn in_comment(depth: u32, last: u8, byte: u8) -> State {
+    let (depth, last) = match (last, byte) {
+        (b'*', b'/') if depth == 1 => return State::Between,
+        (b'*', b'/') => (depth - 1, 0),
+        (b'/', b'*') => (depth.saturating_add(1), 0),
+        _ => (depth, byte),
+    };
+    State::Comment { depth, last }
+}
+
+/// Resolves the escapes of `E'…'`.
+fn resolve_backslashes(mut text: &[u8]) -> Vec<u8> {
+    let mut value = Vec::new();
+    while let Some(&byte) = text.split_off_first() {
+        let Some(&kind) = text.first().filter(|_| byte == b'\\') else {
+            value.push(byte);
+            continue;
+        };
+        if let Some(code) = take_number(&mut text, 8, 3) {
+            value.push(code as u8);
+            continue;
+        }
+        text = &text[1..];
+        match kind {
+            b'x' => value.push(take_number(&mut text, 16, 2).map_or(kind, |code| code as u8)),
+            b'u' => push_character(&mut value, take_number(&mut text, 16, 4)),
+            b'U' => push_character(&mut value, take_number(&mut text, 16, 8)),
+            _ => value.push(memchr(kind, b"bfnrtv").map_or(kind, |at| b"\x08\x0C\n\r\t\x0B"[at])),
+        }
+    }
+    value
+}
+
+/// Resolves the escapes of `U&'…'` and `U&"…"`.
+pub fn resolve_unicode(mut text: &[u8], escape: u8) -> Vec<u8> {
+    let mut value = Vec::new();
+    while let Some(&byte) = text.split_off_first() {
+        match text.split_first() {
+            _ if byte != escape => value.push(byte),
+            Some((&next, rest)) if next == escape => {
+                text = rest;
+                value.push(escape);
+            }
+            Some((b'+', rest)) => {
+                text = rest;
+                push_character(&mut value, take_number(&mut text, 16, 6));
+            }
+            _ => push_character(&mut value, take_number(&mut text, 16, 4)),
+        }
+    }
+    value
+}
+
+fn take_number(text: &mut &[u8], radix: u32, digits_max: usize) -> Option<u32> {
+    let digits = text.iter().take(digits_max);
+    let len = digits
+        .take_while(|byte| char::from(**byte).is_digit(radix))
+        .count();
+    u32::from_str_radix(str::from_utf8(text.split_off(..len)?).ok()?, radix).ok()
+}
+
+/// Half of a surrogate pair becomes a byte that is not UTF-8, so that nobody takes the value for a good one.
+fn push_character(value: &mut Vec<u8>, code: Option<u32>) {
+    match code.and_then(char::from_u32) {
+        Some(character) => value.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+        None => value.push(0xFF),
+    }
+}

@@ -1,0 +1,430 @@
+//! Reads a client's messages before they go to the server, and says which of the gate's names they set.
+//!
+//! A Query assigns its values at once. The text of a Parse assigns them with each Bind, so such statements are
+//! remembered. A long message is read in pieces, and its last piece is read before the server gets it.
+
+use std::collections::BTreeMap;
+
+use memchr::memchr;
+
+use super::scanner::{Assignment, Finding, Scanner, Way, syntax_change};
+use super::{HEADER, PostgresConversation, header};
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::sql::{Encoding, Names, Syntax, contains};
+
+/// What the statements of one session have to do with the gate's names.
+#[derive(Clone, Debug, Default)]
+pub struct PostgresStatements {
+    /// The first one reads the text as the server has announced. Others read it in the other possible ways.
+    scanners: Vec<Scanner>,
+    /// The text whose rest is still to come.
+    text: Option<Text>,
+    prepared: BTreeMap<Vec<u8>, Prepared>,
+    /// The statements whose Parse may still fail, each with the number of errors before it.
+    unconfirmed: Vec<(Vec<u8>, u64)>,
+    /// The portal that the last Bind has made of a statement that only assigns.
+    portal: Option<Vec<u8>>,
+    may_change_syntax: bool,
+}
+
+/// What a piece of a message does.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Reading {
+    /// The values that it gives the gate's names, in order.
+    pub assignments: Vec<Assignment>,
+    /// What else it does.
+    pub effect: Effect,
+}
+
+/// What a message can do beside its assignments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Effect {
+    /// It may run any statement.
+    #[default]
+    Any,
+    /// It changes no data.
+    None,
+    /// It describes or completes the messages before it.
+    AsBefore,
+}
+
+#[derive(Clone, Debug)]
+enum Text {
+    Query,
+    /// The text of the statement with this name.
+    Parse(Vec<u8>),
+}
+
+/// A statement at the server that sets one of the gate's names, or may do so.
+#[derive(Clone, Debug, Default)]
+struct Prepared {
+    assignments: Vec<Assignment>,
+    /// See [`Finding::TakesName`].
+    parameters: u64,
+    /// It does nothing else, and the server surely has no other statement under its name.
+    only_assigns: bool,
+    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
+    is_released: bool,
+}
+
+impl PostgresStatements {
+    /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
+    /// of the message has to come first. The first piece of a message may be read more than once.
+    ///
+    /// # Errors
+    /// The gate can't tell what the message sets.
+    pub fn read(
+        &mut self,
+        piece: &[u8],
+        conversation: &PostgresConversation,
+        names: &Names,
+    ) -> Result<Option<Reading>, Malformed> {
+        if conversation.is_sending() {
+            return self.read_text(piece, names, false).map(Some);
+        }
+        let (kind, len) = header(piece)?.expect("peek has read this header");
+        let (body, missing) = (&piece[HEADER..], len - piece.len());
+        self.text = None;
+        self.confirm(conversation);
+        let needed = if matches!(kind, b'B' | b'F') {
+            VALUES_MAX
+        } else {
+            START_MAX
+        };
+        let may_wait = missing > 0 && piece.len() < needed;
+        let reading = match kind {
+            b'Q' | b'P' if may_wait => None,
+            b'Q' => Some(self.begin_text(Text::Query, body, conversation, names)?),
+            b'P' => self.parse(body, conversation, names)?,
+            b'B' => self.bind(body, names),
+            b'F' => call(body, names),
+            b'E' => self.execute(body),
+            b'C' => self.close(body),
+            b'D' | b'S' | b'H' => Some(Reading::of(Effect::AsBefore)),
+            _ => Some(Reading::default()),
+        };
+        match reading {
+            None if may_wait => Ok(None),
+            // The message ends too early, so the server refuses it.
+            None if missing == 0 => Ok(Some(Reading::default())),
+            None => Err(Malformed(
+                "the name of a statement or of a setting stands too far from the start of its message",
+            )),
+            // The rest of a message belongs to the flight of its beginning.
+            Some(reading) if missing > 0 && !matches!(kind, b'B' | b'E' | b'C' | b'D') => Ok(Some(Reading {
+                effect: Effect::Any,
+                ..reading
+            })),
+            Some(reading) => Ok(Some(reading)),
+        }
+    }
+
+    // ---- texts
+
+    fn parse(
+        &mut self,
+        mut body: &[u8],
+        conversation: &PostgresConversation,
+        names: &Names,
+    ) -> Result<Option<Reading>, Malformed> {
+        let Some(name) = take_name(&mut body) else {
+            return Ok(None);
+        };
+        self.prepared.remove(name);
+        let mut reading = self.begin_text(Text::Parse(name.to_vec()), body, conversation, names)?;
+        if let Some(prepared) = self.prepared.get_mut(name) {
+            prepared.only_assigns = reading.effect == Effect::None && self.unconfirmed.len() < PREPARED_MAX;
+            match prepared.only_assigns {
+                true => self.unconfirmed.push((name.to_vec(), conversation.errors())),
+                false => reading.effect = Effect::Any,
+            }
+        }
+        Ok(Some(reading))
+    }
+
+    fn begin_text(
+        &mut self,
+        text: Text,
+        body: &[u8],
+        conversation: &PostgresConversation,
+        names: &Names,
+    ) -> Result<Reading, Malformed> {
+        let whole = memchr(0, body).map(|end| &body[..end]);
+        if whole.is_some_and(|sql| !self.may_matter(sql)) {
+            return Ok(Reading::default());
+        }
+        let syntax = conversation.syntax();
+        self.may_change_syntax |= syntax != Syntax::default();
+        // The server announces a change only when it has finished the statements before this one.
+        let is_unsure = self.may_change_syntax
+            && conversation.activity() != Activity::Idle
+            && whole.is_none_or(|sql| sql.contains(&b'\\') || !sql.is_ascii());
+        let others = SYNTAXES.into_iter().filter(|other| is_unsure && *other != syntax);
+        self.scanners
+            .resize_with(1 + others.clone().count(), Scanner::default);
+        for (scanner, syntax) in self.scanners.iter_mut().zip([syntax].into_iter().chain(others)) {
+            scanner.restart(syntax);
+        }
+        self.text = Some(text);
+        self.read_text(body, names, true)
+    }
+
+    /// False for most statements, which then need no scanner. `RESET`, `set_config` and `pg_settings` contain
+    /// `set`, unless they are written with `U&`.
+    fn may_matter(&self, sql: &[u8]) -> bool {
+        !self.prepared.is_empty() || contains(sql, b"set") || memchr(b'&', sql).is_some()
+    }
+
+    fn read_text(&mut self, piece: &[u8], names: &Names, is_first: bool) -> Result<Reading, Malformed> {
+        let Some(text) = self.text.take() else {
+            return Ok(Reading::of(Effect::AsBefore));
+        };
+        let (end, mut found) = (memchr(0, piece), Vec::new());
+        for (index, scanner) in self.scanners.iter_mut().enumerate() {
+            let before = found.len();
+            scanner.read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
+            if end.is_some() {
+                scanner.finish(names, &mut found)?;
+            }
+            if index > 0 || !is_first {
+                found[before..].iter_mut().for_each(make_later);
+            }
+        }
+        let has_others = |scanner: &Scanner| scanner.has_others || scanner.is_in_statement();
+        let assigns = found.iter().any(|finding| matches!(finding, Finding::Assigns(_)));
+        let only_assigns = assigns && is_first && end.is_some() && !self.scanners.iter().any(has_others);
+        let mut reading = Reading::of(if only_assigns { Effect::None } else { Effect::Any });
+        for finding in found {
+            self.note(finding, &text, &mut reading.assignments)?;
+        }
+        self.text = end.is_none().then_some(text);
+        Ok(reading)
+    }
+
+    fn note(&mut self, finding: Finding, text: &Text, now: &mut Vec<Assignment>) -> Result<(), Malformed> {
+        let assignments = match finding {
+            Finding::Assigns(assignment) => vec![assignment],
+            Finding::Executes(name, mention) => self.executed(&name, mention),
+            Finding::ChangesSyntax => {
+                self.may_change_syntax = true;
+                return Ok(());
+            }
+            Finding::TakesName(parameters) => {
+                if let Text::Parse(name) = text {
+                    self.remember(name)?.parameters |= parameters;
+                }
+                return Ok(());
+            }
+            Finding::Prepares(name, parameters) => return self.prepare(cut(&name), parameters),
+            Finding::Releases(name) => {
+                let all = self.prepared.iter_mut();
+                let named = all.filter(|(other, _)| name.as_ref().is_none_or(|name| cut(name) == *other));
+                named.for_each(|(_, prepared)| prepared.is_released = true);
+                return Ok(());
+            }
+        };
+        match text {
+            Text::Query => now.extend(assignments),
+            Text::Parse(_) if assignments.is_empty() => {}
+            Text::Parse(name) => {
+                let kept = &mut self.remember(name)?.assignments;
+                kept.extend(assignments);
+                // The server refuses a Parse with several statements.
+                kept.truncate(2 * SYNTAXES.len());
+            }
+        }
+        Ok(())
+    }
+
+    /// What the statement `EXECUTE name` assigns.
+    fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<Assignment> {
+        let Some(prepared) = self.prepared.get(cut(name)) else {
+            return Vec::new();
+        };
+        let by_parameter = mention.filter(|_| prepared.parameters != 0);
+        let mut all = prepared.assignments.clone();
+        all.iter_mut().for_each(Assignment::make_later);
+        all.extend(by_parameter.map(|name| Assignment::by_function(&name)));
+        all
+    }
+
+    // ---- prepared statements
+
+    /// The statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
+    fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), Malformed> {
+        if self.prepared.get(name).is_some_and(|older| older.is_released) {
+            self.prepared.remove(name);
+        }
+        if parameters != 0 || self.prepared.contains_key(name) {
+            let prepared = self.remember(name)?;
+            (prepared.parameters, prepared.only_assigns) = (prepared.parameters | parameters, false);
+        }
+        Ok(())
+    }
+
+    fn remember(&mut self, name: &[u8]) -> Result<&mut Prepared, Malformed> {
+        if self.prepared.len() >= PREPARED_MAX {
+            self.prepared.retain(|_, prepared| !prepared.is_released);
+        }
+        if self.prepared.len() >= PREPARED_MAX && !self.prepared.contains_key(name) {
+            return Err(Malformed(
+                "the session has more than 1000 prepared statements that set settings; send them without preparing",
+            ));
+        }
+        Ok(self.prepared.entry(name.to_vec()).or_default())
+    }
+
+    /// If a Parse fails, the server may keep an older statement under its name.
+    fn confirm(&mut self, conversation: &PostgresConversation) {
+        for (name, errors) in &self.unconfirmed {
+            if let Some(prepared) = self.prepared.get_mut(name) {
+                prepared.only_assigns &= *errors == conversation.errors();
+            }
+        }
+        if conversation.activity() == Activity::Idle {
+            self.unconfirmed.clear();
+        }
+    }
+
+    fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Reading> {
+        self.portal = None;
+        if self.prepared.is_empty() {
+            return Some(Reading::default());
+        }
+        let (portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
+        let Some(prepared) = self.prepared.get(name) else {
+            return Some(Reading::default());
+        };
+        let mut assignments = prepared.assignments.clone();
+        for value in values(body, prepared.parameters)? {
+            self.may_change_syntax |= syntax_change(value).is_some();
+            let is_ours = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
+            assignments.extend(is_ours.then(|| Assignment::by_function(value)));
+        }
+        self.portal = prepared.only_assigns.then(|| portal.to_vec());
+        let effect = if prepared.only_assigns {
+            Effect::None
+        } else {
+            Effect::Any
+        };
+        Some(Reading { assignments, effect })
+    }
+
+    fn execute(&mut self, mut body: &[u8]) -> Option<Reading> {
+        let Some(portal) = &self.portal else {
+            return Some(Reading::default());
+        };
+        let is_bound = take_name(&mut body)? == portal;
+        Some(Reading::of(if is_bound { Effect::AsBefore } else { Effect::Any }))
+    }
+
+    fn close(&mut self, body: &[u8]) -> Option<Reading> {
+        let (b'S', mut rest) = body.split_first()? else {
+            return Some(Reading::of(Effect::AsBefore));
+        };
+        self.prepared.remove(take_name(&mut rest)?);
+        Some(Reading::of(Effect::None))
+    }
+}
+
+impl Reading {
+    fn of(effect: Effect) -> Reading {
+        let assignments = Vec::new();
+        Reading { assignments, effect }
+    }
+}
+
+impl Assignment {
+    fn make_later(&mut self) {
+        if self.way == Way::Leading {
+            self.way = Way::Later;
+        }
+    }
+}
+
+fn make_later(finding: &mut Finding) {
+    if let Finding::Assigns(assignment) = finding {
+        assignment.make_later();
+    }
+}
+
+/// Reads a FunctionCall.
+fn call(mut body: &[u8], names: &Names) -> Option<Reading> {
+    let is_set_config = body.split_off(..4)? == SET_CONFIG.to_be_bytes();
+    let ours = values(body, is_set_config.into())?
+        .into_iter()
+        .filter(|name| names.has(name));
+    Some(Reading {
+        assignments: ours.map(Assignment::by_function).collect(),
+        effect: Effect::Any,
+    })
+}
+
+/// The wanted values of a Bind or a FunctionCall. `body` begins with their formats. Text looks the same in both
+/// formats.
+fn values(mut body: &[u8], wanted: u64) -> Option<Vec<&[u8]>> {
+    let mut all = Vec::new();
+    if wanted == 0 {
+        return Some(all);
+    }
+    let count = |body: &mut &[u8]| Some(u16::from_be_bytes(*body.split_off(..2)?.first_chunk()?));
+    let formats = count(&mut body)?;
+    body.split_off(..2 * usize::from(formats))?;
+    for index in 0..count(&mut body)? {
+        let rest = if wanted == u64::MAX {
+            wanted
+        } else {
+            wanted >> index
+        };
+        if rest == 0 {
+            break;
+        }
+        let len = i32::from_be_bytes(*body.split_off(..4)?.first_chunk()?);
+        // A null has the length -1.
+        let value = body.split_off(..usize::try_from(len).unwrap_or(0))?;
+        all.extend((rest & 1 == 1).then_some(value));
+    }
+    Some(all)
+}
+
+/// The name of a statement or a portal.
+fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = memchr(0, body)?;
+    Some(cut(&body.split_off(..=len)?[..len]))
+}
+
+/// The part of a name by which the server finds a statement or a portal.
+fn cut(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(63)]
+}
+
+/// A text is read once it has come whole, or so many bytes of it have.
+const START_MAX: usize = 8 * 1024;
+/// A parameter that can be the name of a setting must end within so many bytes.
+const VALUES_MAX: usize = 1024 * 1024;
+const PREPARED_MAX: usize = 1000;
+/// The OID of the function `set_config`.
+const SET_CONFIG: u32 = 2078;
+
+const SYNTAXES: [Syntax; 6] = {
+    const fn syntax(has_escapes: bool, encoding: Encoding) -> Syntax {
+        Syntax {
+            has_escapes,
+            encoding,
+        }
+    }
+    [
+        syntax(false, Encoding::Ascii),
+        syntax(true, Encoding::Ascii),
+        syntax(false, Encoding::Pairs),
+        syntax(true, Encoding::Pairs),
+        syntax(false, Encoding::ShiftJis),
+        syntax(true, Encoding::ShiftJis),
+    ]
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,162 @@
+//! What the scanners for PostgreSQL's and MySQL's SQL share. They look for one thing only: statements that set
+//! a name from which the gate reads tokens or resources. They never decide whether a statement writes.
+
+/// The names that belong to the gate: all that begin with `fencegate.`, and some others. Letter case doesn't
+/// matter.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Names(Vec<String>);
+
+impl Names {
+    /// The names that begin with `fencegate.`, and these.
+    pub fn new<'a>(others: impl IntoIterator<Item = &'a str>) -> Names {
+        Names(others.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Whether this is one of the names.
+    #[must_use]
+    pub fn has(&self, name: &[u8]) -> bool {
+        begins_with(name, PREFIX) || self.others().any(|other| other.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether more text behind `start` could make one of the names.
+    pub(super) fn may_begin_with(&self, start: &[u8]) -> bool {
+        let mut all = self.others().chain([PREFIX]);
+        !start.is_empty() && all.any(|name| begins_with(name, start))
+    }
+
+    /// Whether a text contains one of the names, or the word that most of them begin with.
+    pub(super) fn is_in(&self, text: &[u8]) -> bool {
+        let mut all = self.others().chain([PREFIX]);
+        text.eq_ignore_ascii_case(b"fencegate") || all.any(|name| contains(text, name))
+    }
+
+    fn others(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(String::as_bytes)
+    }
+}
+
+/// How the server finds the end of a string.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Syntax {
+    /// In a plain string, a backslash takes the next byte with it.
+    pub has_escapes: bool,
+    pub encoding: Encoding,
+}
+
+/// The client's encoding, as far as a scanner has to know it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Encoding {
+    /// A byte below 128 is always an ASCII character, as in UTF-8.
+    #[default]
+    Ascii,
+    /// A byte from 129 on begins a pair, whose second byte can look like a backslash. So it is in Big5 and GBK.
+    Pairs,
+    /// The same, but some of these bytes are characters of their own.
+    ShiftJis,
+}
+
+impl Encoding {
+    /// By its name in PostgreSQL or MySQL.
+    pub(super) fn named(name: &[u8]) -> Encoding {
+        match &name.to_ascii_lowercase()[..] {
+            b"sjis" | b"shift_jis_2004" | b"cp932" => Encoding::ShiftJis,
+            b"big5" | b"gbk" | b"gb18030" | b"uhc" | b"johab" => Encoding::Pairs,
+            _ => Encoding::Ascii,
+        }
+    }
+
+    /// The byte as a lexer has to see it: the second byte of a pair never looks like ASCII.
+    #[inline]
+    pub(super) fn unmask(self, byte: u8, is_in_pair: &mut bool) -> u8 {
+        if self == Encoding::Ascii {
+            return byte;
+        }
+        if std::mem::take(is_in_pair) && byte >= b'0' {
+            return byte | 0x80;
+        }
+        *is_in_pair = byte > 0x80 && !(self == Encoding::ShiftJis && (0xA0..=0xDF).contains(&byte));
+        byte
+    }
+}
+
+/// The start of a word or a string.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Kept {
+    bytes: Vec<u8>,
+    /// The length of the whole text.
+    len: usize,
+}
+
+impl Kept {
+    pub fn clear(&mut self) {
+        self.truncate(0);
+    }
+
+    #[inline]
+    pub fn push(&mut self, byte: u8) {
+        if self.len < KEPT_MAX {
+            self.bytes.push(byte);
+        }
+        self.len += 1;
+    }
+
+    #[inline]
+    pub fn extend(&mut self, more: &[u8]) {
+        let room = KEPT_MAX.saturating_sub(self.len);
+        self.bytes.extend_from_slice(&more[..more.len().min(room)]);
+        self.len += more.len();
+    }
+
+    /// Removes bytes from the end of the whole text.
+    pub fn drop_last(&mut self, count: usize) {
+        self.truncate(self.len - count);
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.bytes.truncate(len);
+        self.len = len;
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub fn is_whole(&self) -> bool {
+        self.len <= KEPT_MAX
+    }
+
+    /// Whether the text is this keyword.
+    #[inline]
+    pub fn is(&self, keyword: &str) -> bool {
+        self.bytes.eq_ignore_ascii_case(keyword.as_bytes())
+    }
+}
+
+/// Whether a byte can be a part of a name without quotes.
+#[inline]
+pub(super) fn is_in_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+}
+
+#[inline]
+pub(crate) fn is_space(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// Whether `text` contains `part`, in any letter case.
+pub(super) fn contains(text: &[u8], part: &[u8]) -> bool {
+    let Some(first) = part.first() else {
+        return false;
+    };
+    memchr::memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), text)
+        .any(|at| begins_with(&text[at..], part))
+}
+
+fn begins_with(text: &[u8], start: &[u8]) -> bool {
+    text.get(..start.len())
+        .is_some_and(|text| text.eq_ignore_ascii_case(start))
+}
+
+const PREFIX: &[u8] = b"fencegate.";
+/// So many bytes of a word or a string are kept.
+pub(super) const KEPT_MAX: usize = 1024;
