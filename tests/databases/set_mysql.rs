@@ -1,6 +1,6 @@
 //! In MySQL only a login presents a token. Every other way to set it is an error.
 
-use crate::client::PACKET_MAX;
+use crate::client::{Client, PACKET_MAX};
 use crate::database::{BY_USER, Database, fails, insert};
 
 for_both!(login_with_a_name_that_its_rule_does_not_read_is_refused);
@@ -53,6 +53,7 @@ fn statement_that_sets_the_token_ends_the_session_before_it_runs() {
         "PREPARE s FROM 'SET @fencing_token = ?'",
         "EXECUTE IMMEDIATE 'SET @fencing_token = ''33'''",
         r"SET sql_mode = 'NO_BACKSLASH_ESCAPES'; DO '\'; SET @fencing_token = 33",
+        r#"SET sql_mode = ANSI; SELECT 1 "a\"; SET @fencing_token = 33"#,
         &long,
     ] {
         let mut client = db.holder(&gate, 34);
@@ -95,9 +96,8 @@ fn strings_end_where_the_server_ends_them() {
         ("SET NAMES gbk", b"DO '\x95\\'"),
     ] {
         let mut client = db.holder(&gate, 34);
-        let ask = |client: &mut crate::client::Client, rest: &str| {
-            client.command(3, [start, rest.as_bytes()].concat()).answer()
-        };
+        let ask =
+            |client: &mut Client, rest: &str| client.command(3, [start, rest.as_bytes()].concat()).answer();
         client.run(change);
         client.command(0x1f, "").answer().unwrap();
         ask(&mut client, "; SET @fencing_token = 33'").unwrap();

@@ -94,7 +94,10 @@ fn mysql_scanner_finds_the_variable_that_the_server_sets() {
         ],
     };
     for _ in 0..rounds(3000, 200_000) {
-        let (sql, mode) = (language.text(&mut dice), dice.pick(&["", "NO_BACKSLASH_ESCAPES"]));
+        let (sql, mode) = (
+            language.text(&mut dice),
+            dice.pick(&["", "NO_BACKSLASH_ESCAPES", "ANSI_QUOTES"]),
+        );
         let (mut conversation, mut statements) = (MysqlConversation::new(true), MysqlStatements::default());
         let prelude = format!("SET @fencegate.token = 'before', sql_mode = '{mode}'");
         conversation.send(&server.query(&prelude));

@@ -22,8 +22,8 @@ pub struct MysqlConversation {
     /// The command may open a cursor. Its result then has columns, but no rows.
     wants_cursor: bool,
     in_transaction: bool,
-    /// `sql_mode` has `NO_BACKSLASH_ESCAPES`.
-    lacks_escapes: bool,
+    /// The last status flags. Some of them show parts of `sql_mode`.
+    flags: u64,
 }
 
 /// The next message of a session.
@@ -91,14 +91,17 @@ impl MysqlConversation {
 
     /// Notes the OK packet that ends a login.
     pub(crate) fn note_login(&mut self, ok: &[u8]) {
-        self.lacks_escapes = self
-            .status(ok)
-            .is_ok_and(|status| status & NO_BACKSLASH_ESCAPES != 0);
+        self.flags = self.status(ok).unwrap_or_default();
     }
 
     /// Whether a backslash in a string takes the next byte with it.
     pub(super) fn has_escapes(&self) -> bool {
-        !self.lacks_escapes
+        self.flags & NO_BACKSLASH_ESCAPES == 0
+    }
+
+    /// Whether MariaDB has said that double quotes hold a name. MySQL doesn't say it.
+    pub(super) fn has_ansi_quotes(&self) -> bool {
+        self.flags & ANSI_QUOTES != 0
     }
 
     fn after_client(&mut self, start: &[u8]) -> Expected {
@@ -155,7 +158,7 @@ impl MysqlConversation {
     fn after_result(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
         let status = self.status(start)?;
         self.in_transaction = status & IN_TRANSACTION != 0;
-        self.lacks_escapes = status & NO_BACKSLASH_ESCAPES != 0;
+        self.flags = status;
         Ok(if status & MORE_RESULTS == 0 {
             Expected::Command
         } else {
@@ -296,6 +299,7 @@ const IN_TRANSACTION: u64 = 0x01;
 const MORE_RESULTS: u64 = 0x08;
 const CURSOR_EXISTS: u64 = 0x40;
 const NO_BACKSLASH_ESCAPES: u64 = 0x200;
+const ANSI_QUOTES: u64 = 0x8000;
 
 const COM_QUIT: u8 = 0x01;
 const COM_FIELD_LIST: u8 = 0x04;

@@ -24,6 +24,8 @@ pub struct Lexer {
     pub text: Kept,
     /// How the next bytes are read.
     pub syntax: Syntax,
+    /// `sql_mode` has `ANSI_QUOTES`: double quotes hold a name, which has no escapes.
+    pub has_ansi_quotes: bool,
     state: State,
     is_variable: bool,
     is_in_pair: bool,
@@ -133,9 +135,7 @@ impl Lexer {
             (State::Opened | State::Comment { .. }, _) => State::Comment { last: byte },
 
             (State::Quoted(quote), _) if byte == quote => State::Quote(quote),
-            (State::Quoted(quote @ (b'\'' | b'"')), b'\\') if self.syntax.has_escapes => {
-                State::Backslash(quote)
-            }
+            (State::Quoted(quote), b'\\') if self.has_escapes(quote) => State::Backslash(quote),
             (State::Backslash(quote), b'n' | b'r' | b't') => self.keep(b'\n', State::Quoted(quote)),
             (State::Quoted(quote) | State::Quote(quote) | State::Backslash(quote), _) => {
                 self.keep(byte, State::Quoted(quote))
@@ -158,6 +158,10 @@ impl Lexer {
             _ => return Some(Lexeme::Sign(byte)),
         };
         None
+    }
+
+    fn has_escapes(&self, quote: u8) -> bool {
+        self.syntax.has_escapes && (quote == b'\'' || quote == b'"' && !self.has_ansi_quotes)
     }
 
     fn keep(&mut self, byte: u8, state: State) -> State {

@@ -25,10 +25,11 @@ struct Statement {
     /// would assign to it.
     variable: Option<(Vec<u8>, bool)>,
     /// The next word may name the client's character set.
-    awaits_charset: bool,
+    is_before_charset: bool,
     /// The syntax after this statement, if it changes.
     syntax: Option<Syntax>,
-    sets_mode: bool,
+    /// If it sets `sql_mode`: whether the new one has `ANSI_QUOTES`.
+    ansi_quotes: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +57,11 @@ impl Scanner {
     /// The syntax of the session. Statements change it.
     pub fn syntax(&mut self) -> &mut Syntax {
         &mut self.lexer.syntax
+    }
+
+    /// Whether double quotes hold a name.
+    pub fn has_ansi_quotes(&mut self) -> &mut bool {
+        &mut self.lexer.has_ansi_quotes
     }
 
     /// Begins another text.
@@ -97,6 +103,7 @@ impl Scanner {
             (Lexeme::Sign(b')'), _) => statement.depth = statement.depth.saturating_sub(1),
             (Lexeme::Sign(b','), _) if statement.depth == 0 => statement.place = statement.list,
             (Lexeme::Sign(b';'), _) => {
+                self.lexer.has_ansi_quotes = statement.ansi_quotes.unwrap_or(self.lexer.has_ansi_quotes);
                 self.lexer.syntax = std::mem::take(statement).syntax.unwrap_or(self.lexer.syntax);
             }
             (Lexeme::Word, _) => statement.take_word(&self.lexer),
@@ -147,19 +154,24 @@ impl Statement {
     /// statements of the same text.
     fn follow_syntax(&mut self, lexer: &Lexer) {
         let (text, mut syntax) = (&lexer.text, self.syntax.unwrap_or(lexer.syntax));
-        if self.awaits_charset && !text.is("set") {
-            (syntax.encoding, self.awaits_charset) = (Encoding::named(text.bytes()), false);
+        if self.is_before_charset && !text.is("set") {
+            (syntax.encoding, self.is_before_charset) = (Encoding::named(text.bytes()), false);
         } else if self.depth == 0 && BEFORE_CHARSET.into_iter().any(|word| text.is(word)) {
-            self.awaits_charset = true;
+            self.is_before_charset = true;
         } else if text.is("sql_mode") {
-            // The new mode may be computed from the present one.
-            syntax.has_escapes = !self.sets_mode || syntax.has_escapes && lexer.syntax.has_escapes;
-            self.sets_mode = true;
-        } else if self.sets_mode && contains(text.bytes(), b"no_backslash_escapes") {
-            syntax.has_escapes = false;
+            // The second time, the new mode is computed from the present one.
+            let is_first = self.ansi_quotes.is_none();
+            syntax.has_escapes = is_first || syntax.has_escapes && lexer.syntax.has_escapes;
+            self.ansi_quotes = Some(self.ansi_quotes.is_some_and(|has| has || lexer.has_ansi_quotes));
+        } else if let Some(ansi_quotes) = &mut self.ansi_quotes {
+            syntax.has_escapes &= !contains(text.bytes(), b"no_backslash_escapes");
+            *ansi_quotes |= WITH_ANSI_QUOTES
+                .iter()
+                .any(|mode| contains(text.bytes(), mode.as_bytes()));
         }
         self.syntax = Some(syntax);
     }
 }
 
+const WITH_ANSI_QUOTES: [&str; 6] = ["ansi", "db2", "maxdb", "mssql", "oracle", "postgresql"];
 const BEFORE_CHARSET: [&str; 4] = ["names", "character", "charset", "character_set_client"];

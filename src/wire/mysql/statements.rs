@@ -74,6 +74,7 @@ impl MysqlStatements {
         }
         if command == COM_RESET_CONNECTION {
             self.scanner.syntax().encoding = self.encoding_of_login;
+            *self.scanner.has_ansi_quotes() = false;
         }
         let is_whole = left == 0 && len < PAYLOAD_MAX;
         if !matches!(command, COM_QUERY | COM_STMT_PREPARE) || is_whole && !may_matter(rest.0) {
@@ -81,6 +82,7 @@ impl MysqlStatements {
         }
         self.scanner.restart();
         self.scanner.syntax().has_escapes = conversation.has_escapes();
+        *self.scanner.has_ansi_quotes() |= conversation.has_ansi_quotes();
         Ok(Some(self.read_text(rest.0, (left, len == PAYLOAD_MAX), names)))
     }
 
@@ -147,8 +149,8 @@ impl MysqlStatements {
 
 /// False for most statements, which then need no scanner.
 fn may_matter(sql: &[u8]) -> bool {
-    let may_set_charset = || contains(sql, b"names") || contains(sql, b"char");
-    memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_charset()
+    let may_set_syntax = || contains(sql, b"names") || contains(sql, b"char") || contains(sql, b"sql_mode");
+    memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_syntax()
 }
 
 /// Takes a value of this type, in the binary form.
