@@ -9,10 +9,10 @@ use super::{End, Session};
 use crate::base::Reason;
 use crate::keeper::Flight;
 use crate::observe::paced;
-use crate::redis::command::ConnectionCommand;
+use crate::redis::command::{ConnectionCommand, lower};
 use crate::redis::credentials::{TOUCHES_SECRETS, touches_secrets};
 use crate::redis::error_reply::ErrorReply;
-use crate::rules::redis::Notes;
+use crate::rules::redis::{Carrier, Identity, NoToken, Notes, RedisRules};
 use crate::wire::resp::{write_command, write_error};
 
 /// What to do with a command.
@@ -143,6 +143,9 @@ impl<'a> Session<'a> {
         if has_credentials && touches_secrets(words, is_whole) {
             return Err(ErrorReply::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
         }
+        if let Some(command) = command.filter(|_| is_whole) {
+            self.check_misplaced_token(command, words)?;
+        }
         match command {
             Some(login @ (ConnectionCommand::Auth(_) | ConnectionCommand::Hello { .. }))
                 if is_whole && has_credentials =>
@@ -153,6 +156,45 @@ impl<'a> Session<'a> {
             None if !words.is_empty() => self.decide_by_keys(words, count).await,
             Some(_) | None => Err(NotSent::NeedsMore),
         }
+    }
+
+    /// Finds a token in a command that can't present it. The older token must not count after that.
+    fn check_misplaced_token(
+        &mut self,
+        command: ConnectionCommand<'_>,
+        words: &[&[u8]],
+    ) -> Result<(), NotSent> {
+        let (rules, identity) = (&self.gate.settings.rules, &mut self.profile.identity);
+        let (user, name) = match command {
+            ConnectionCommand::Fence(None) if words.len() > 2 => {
+                identity.fail(Carrier::Fence);
+                return Ok(());
+            }
+            ConnectionCommand::Harmless if is_label_with_token(words) => return Err(misplaced(identity)),
+            ConnectionCommand::SetName(name) => (None, Some(name)),
+            ConnectionCommand::Auth(user) => (Some(user), None),
+            ConnectionCommand::Hello { user, name } => (user, name),
+            _ => return Ok(()),
+        };
+        let is_unread = |user| {
+            rules
+                .read_token(Carrier::User, user)
+                .is_ok_and(|change| !change.has_token())
+        };
+        if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
+            return Err(misplaced(identity));
+        }
+        // A transaction takes no names.
+        if self.profile.transaction.is_some() {
+            for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
+                match text.map(|text| rules.read_token(carrier, text)) {
+                    Some(Ok(change)) => identity.refuse(&change),
+                    Some(Err(NoToken)) => identity.fail(carrier),
+                    None => {}
+                }
+            }
+        }
+        Ok(())
     }
 
     /// A replica only reports how far it has come.
@@ -284,4 +326,20 @@ impl<'a> Session<'a> {
         self.client.input.consume(len);
         len > 0
     }
+}
+
+fn misplaced(identity: &mut Identity) -> NotSent {
+    identity.fail(Carrier::Name);
+    let detail = "no rule reads a token in this place; send it with CLIENT SETNAME or FENCE";
+    ErrorReply::new(Reason::MalformedToken, detail).into()
+}
+
+/// Whether this is `CLIENT SETINFO`, or a `CLIENT SETNAME` with too many words, and has a token.
+fn is_label_with_token(words: &[&[u8]]) -> bool {
+    let [first, second, labels @ ..] = words else {
+        return false;
+    };
+    first.eq_ignore_ascii_case(b"client")
+        && matches!(&lower(second)[..], b"setinfo" | b"setname")
+        && labels.iter().any(|label| RedisRules::is_meant_as_token(label))
 }

@@ -26,6 +26,8 @@ pub struct Identity {
     /// The latest text of each carrier, in the order in which they came. New rules may find other tokens in
     /// them.
     texts: Vec<(Carrier, Box<[u8]>)>,
+    /// The connection has tried to present another token in this way, and has failed.
+    failed: Option<Carrier>,
 }
 
 /// What a connection presents for a fence.
@@ -67,7 +69,10 @@ impl Identity {
     /// What the connection presents for the fence with this slot.
     #[must_use]
     pub fn presents(&self, slot: usize) -> Presented {
-        self.presented.get(slot).copied().unwrap_or_default()
+        match self.failed {
+            Some(carrier) => Presented::Malformed(carrier),
+            None => self.presented.get(slot).copied().unwrap_or_default(),
+        }
     }
 
     /// The token that a fence of earlier rules finds in the connection's texts.
@@ -79,6 +84,7 @@ impl Identity {
 
     /// Replaces the tokens by those of a new text.
     pub fn apply(&mut self, change: &Change) {
+        self.failed = self.failed.filter(|_| !change.has_token());
         self.texts.retain(|(carrier, _)| *carrier != change.carrier);
         self.texts.push((change.carrier, change.text.clone()));
         self.presented.resize(change.found.len(), Presented::Nothing);
@@ -92,6 +98,24 @@ impl Identity {
         }
     }
 
+    /// A text was refused. If it has another token than the present one, see [`Identity::fail`].
+    pub(crate) fn refuse(&mut self, change: &Change) {
+        let is_new = |(slot, found): (usize, &Presented)| match (*found, self.presents(slot)) {
+            (Presented::Token(new, _), Presented::Token(held, _)) => new != held,
+            (found, _) => found != Presented::Nothing,
+        };
+        if change.found.iter().enumerate().any(is_new) {
+            self.fail(change.carrier);
+        }
+    }
+
+    /// A token was refused, and the client may not notice: libraries ignore errors for names. Its commands are
+    /// refused until it presents another token. Otherwise they would pass under the older token, or unfenced.
+    pub(crate) fn fail(&mut self, carrier: Carrier) {
+        self.clear();
+        self.failed = Some(carrier);
+    }
+
     /// Forgets all tokens.
     pub fn clear(&mut self) {
         *self = Identity::default();
@@ -99,12 +123,14 @@ impl Identity {
 
     /// Reads the texts of the connection again, for new rules.
     pub fn read_again(&mut self, rules: &RedisRules) {
-        for (carrier, text) in std::mem::take(self).texts {
+        let before = std::mem::take(self);
+        for (carrier, text) in before.texts {
             // If no new rule can read the text, the connection doesn't present its token any more.
-            if let Ok(change) = rules.read_token(carrier, &text) {
+            if let Ok(change) = rules.read_text(carrier, &text) {
                 self.apply(&change);
             }
         }
+        self.failed = before.failed;
     }
 }
 
@@ -114,6 +140,20 @@ impl RedisRules {
     /// # Errors
     /// [`NoToken`] if the text should have a token, and no rule can read it.
     pub fn read_token(&self, carrier: Carrier, text: &[u8]) -> Result<Change, NoToken> {
+        let change = self.read_text(carrier, text)?;
+        let is_unread = carrier == Carrier::Name && !change.found.is_empty() && !change.has_token();
+        match is_unread && Self::is_meant_as_token(text) {
+            true => Err(NoToken),
+            false => Ok(change),
+        }
+    }
+
+    /// Whether a text has `fencing-token=`, or something so close that its author can only have meant that.
+    pub(crate) fn is_meant_as_token(text: &[u8]) -> bool {
+        NEARLY_IN_NAME.take(text.into()) != Sent::Nothing
+    }
+
+    fn read_text(&self, carrier: Carrier, text: &[u8]) -> Result<Change, NoToken> {
         let fences = self.rules.iter().flat_map(|rule| &rule.fences);
         let found = fences.map(|fence| match find(carrier, fence.pattern.as_ref(), text) {
             Sent::Nothing => Presented::Nothing,
@@ -147,4 +187,9 @@ fn find<'a>(carrier: Carrier, pattern: Option<&TokenPattern>, text: &'a [u8]) ->
 /// `fencing-token=34` in a client's name, alone or beside other text.
 static IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
     TokenPattern::parse(r"(?-u)(?:^|[^0-9A-Za-z])fencing-token=([^ ,;/|&]*)").expect("the pattern is valid")
+});
+
+static NEARLY_IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
+    TokenPattern::parse(r"(?i-u)(?:^|[^0-9a-z])(?:fencing|fencegate)[-_.]?token[=:]([0-9a-f])")
+        .expect("the pattern is valid")
 });
