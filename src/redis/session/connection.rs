@@ -70,14 +70,18 @@ impl<'a> Session<'a> {
         };
         let rules = &self.gate.settings.rules;
         let change = rules.read_token(Carrier::Fence, text);
-        let change = change.map_err(|NoToken| self.refuse_token(text))?;
+        let change = change.map_err(|NoToken| self.refuse_token(Carrier::Fence, text))?;
         self.profile.is_holder = true;
         self.profile.identity.apply(&change);
         Ok(Decision::Answer(b"+OK\r\n".to_vec()))
     }
 
-    fn refuse_token(&mut self, text: &[u8]) -> ErrorReply {
-        self.profile.identity.clear();
+    fn refuse_token(&mut self, carrier: Carrier, text: &[u8]) -> ErrorReply {
+        // A client that has turned replies off doesn't get the error.
+        match self.profile.wants_all_replies() {
+            true => self.profile.identity.clear(),
+            false => self.profile.identity.fail(carrier),
+        }
         let shown: String = text.escape_ascii().map(char::from).take(60).collect();
         let detail = format!(
             "{shown:?} contains no token that a rule of this listener reads; the connection now has no token"
@@ -97,7 +101,7 @@ impl<'a> Session<'a> {
         for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
             let Some(text) = text else { continue };
             let change = self.gate.settings.rules.read_token(carrier, text);
-            let change = change.map_err(|NoToken| self.refuse_token(text))?;
+            let change = change.map_err(|NoToken| self.refuse_token(carrier, text))?;
             if change.has_token() {
                 self.profile.is_holder = true;
             }

@@ -127,6 +127,11 @@ impl<'a> Session<'a> {
                     self.server.state.is_resp3 = frame.kind() == b'%';
                 }
             }
+            ReplyKind::Naming(naming) => {
+                for change in &naming.changes {
+                    self.profile.identity.refuse(change);
+                }
+            }
             // Other commands, and those that have failed, change nothing.
             _ => {}
         }
