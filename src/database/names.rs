@@ -65,7 +65,11 @@ pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static
         .iter()
         .filter(|(name, _)| names.has(name) && !is_read(name));
     match unread.find(|(_, value)| is_other_token(value)) {
-        Some((name, _)) => holder.object(not_read(Some(rule), name)),
+        Some((name, _)) if holder.has_token() => holder.object(not_read(Some(rule), name)),
+        Some((name, _)) => holder.object(Refusal {
+            reason: Reason::MissingToken,
+            ..not_read(Some(rule), name)
+        }),
         None => Ok(()),
     }
 }

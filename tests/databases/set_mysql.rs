@@ -24,7 +24,7 @@ fn login_with_a_name_that_its_rule_does_not_read_is_refused(db: &Database) {
             &format!("does not read {name}, only app.token"),
         );
     }
-    db.refuses(db.login(gate.port).with(usual, 33).try_open(), "not-allowed");
+    db.refuses(db.login(gate.port).with(usual, 33).try_open(), "missing-token");
     login()
         .with(usual, 34)
         .with("app.user", 1)
