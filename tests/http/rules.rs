@@ -272,3 +272,19 @@ fn a_rule_that_only_observes_does_not_hide_a_destination_under_a_rule_that_enfor
     }
     assert!(stub.journal().is_empty());
 }
+
+#[test]
+fn a_token_that_the_rule_does_not_read_does_not_pass_as_no_token() {
+    let (stub, gate) = start(&gate::rule_with(
+        &by_token("{ header: Leader-Epoch }"),
+        "missing: pass",
+    ));
+    let write = || ask("PUT", "/b/k").body("x");
+    gate.send(write().field("Leader-Epoch", 34).token(33)).is_ok();
+    for name in ["Fencing-Token", "fencing_token", "Leader_Epoch"] {
+        gate.send(write().field(name, 33)).is(400, "malformed-token");
+    }
+    gate.send(write()).is_ok();
+    gate.send(ask("GET", "/b/k").token(33)).is_ok();
+    assert_eq!(stub.journal().len(), 2);
+}

@@ -20,11 +20,11 @@ use super::request::Facts;
 use super::side::{ClientSide, Next};
 use super::spliced::Spliced;
 use super::{Core, Gate};
-use crate::admission::{Refusal, asks};
+use crate::admission::{Refusal, asks_of};
 use crate::base::Buf;
 use crate::keeper::{Cut, Flight, LapseWaiter, Lost, Watch};
 use crate::net::Alarm;
-use crate::rules::{Missing, Rule, Scratch};
+use crate::rules::{Rule, Scratch};
 use crate::upstream::Conn;
 use crate::wire::http1::BodyReader;
 
@@ -281,6 +281,6 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         self.conn = None;
         self.flight = None;
         let keeper = self.gate.current_keeper.get();
-        Failure::Refused(Refusal::cut(cut, &asks(self.about.names, Missing::Deny), &keeper).into())
+        Failure::Refused(Refusal::cut(cut, &asks_of(&self.about.names.claims), &keeper).into())
     }
 }

@@ -1,9 +1,10 @@
 //! What the parts of the HTTP rules tell the verdict: the claim of one fence, and objections.
 
-use super::Rule;
 use super::path::Segments;
-use super::request::Asked;
+use super::request::{Asked, Request};
+use super::{Carrier, Rule, TokenSource};
 use crate::base::Reason;
+use crate::base::field::same_variable;
 use crate::rules::verdict::{Claims, Extracted, Fault, Objection};
 
 impl Rule {
@@ -32,9 +33,33 @@ impl Rule {
             filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
         });
     }
+
+    /// Objects to a write that would pass without a token, although its client has meant to send one. The
+    /// client expects to be fenced by that token.
+    pub(super) fn refuse_unread_token(&self, request: &Request<'_>, claims: &mut Claims) {
+        if claims.all().any(|claim| claim.token.is_some()) || claims.objection().is_some() {
+            return;
+        }
+        let is_misspelt = |name: &str, source: &TokenSource| match &source.carrier {
+            Carrier::Header(known) => {
+                !source.reads_header(name) && known.iter().any(|known| same_variable(name, known))
+            }
+            Carrier::Query(_) | Carrier::Cookie(_) => false,
+        };
+        let is_meant_as_token = |name: &str| {
+            same_variable(name, "fencing-token")
+                || self.fences.iter().any(|fence| is_misspelt(name, &fence.token))
+        };
+        if request.fields.iter().any(|field| is_meant_as_token(field.name)) {
+            claims.object(deny(Reason::MalformedToken, UNREAD, Some(self)));
+        }
+    }
 }
 
 /// The objection of this rule, or of the listener, to a request that it can't read.
 pub(super) fn deny(reason: Reason, detail: &'static str, rule: Option<&Rule>) -> Objection {
     Objection::new(Fault::Unreadable(reason, detail), rule.map(|rule| &rule.terms))
 }
+
+const UNREAD: &str = "the request has a token in a header field that its rule doesn't read; send the token where the \
+    rule looks for it, or change the rule";

@@ -133,6 +133,9 @@ impl RuleSet {
         if write && (special.destination || rule.has_second_path()) {
             self.check_second_paths(&asked, found, special.destination, scratch);
         }
+        if write && rule.may_pass_without_token() {
+            rule.refuse_unread_token(request, &mut scratch.claims);
+        }
         if !self.former.is_empty() && scratch.claims.wants_former_names(rule) {
             self.add_former_names(rule, &asked, scratch)?;
         }
