@@ -44,7 +44,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let command = table.find(words[0], words.get(1).copied());
     let written = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     let name = command.map_or(&*written, |command| &command.name);
-    let Kind { write, undeclared } = Kind::of(command, &keys);
+    let Kind { write, undeclared } = Kind::of(command, &keys, &settings.rules);
     let kind = match (write, command) {
         (true, Some(_)) => "a write",
         (false, _) => "no write",

@@ -105,3 +105,22 @@ fn each_observing_rule_counts_a_command_once() {
         [1.0; 2]
     );
 }
+
+#[test]
+fn a_rule_takes_a_command_that_changes_no_key_if_it_names_it() {
+    let rules = "
+      - { name: admin, match: { commands: [CONFIG SET, ACL] }, action: deny }
+      - { name: news, match: { commands: [PUBLISH] }, resource: news, token: { connection: true } }
+";
+    let (_server, gate) = start_with(setup(rules));
+    gate.raise("news", 34);
+    let mut old = Client::holder(&gate, 33);
+    for command in ["CONFIG SET timeout 0", "ACL SETUSER other"] {
+        says(&old.ask(command), &["-FENCED not allowed rule=admin"]);
+    }
+    says(&old.ask("PUBLISH channel late"), &["-FENCED stale token 33 < 34"]);
+    assert_eq!(
+        [old.ask("ACL WHOAMI"), old.ask("CONFIG GET timeout")],
+        ["default", "[timeout 0]"]
+    );
+}

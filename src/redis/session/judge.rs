@@ -67,7 +67,8 @@ impl<'a> Session<'a> {
             || std::str::from_utf8(&first).unwrap_or_default(),
             |command| &command.name,
         );
-        let Kind { write, undeclared } = Kind::of(command, &keys);
+        let rules = &self.gate.settings.rules;
+        let Kind { write, undeclared } = Kind::of(command, &keys, rules);
         let act = Act {
             name,
             write,
@@ -75,7 +76,6 @@ impl<'a> Session<'a> {
             identity: &self.profile.identity,
             from: self.peer.sender(),
         };
-        let rules = &self.gate.settings.rules;
         rules.extract(&act, keys.of(words, write), &mut self.notes);
         let compared = self.carry_out_verdict(name, write).await;
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {

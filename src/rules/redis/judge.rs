@@ -101,9 +101,16 @@ impl RedisRules {
     pub(super) fn keyless_taker(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
         captured.clear();
         self.rules.iter().find(|rule| {
-            let by_name = rule.commands.is_some() && rule.keys.is_none() && !rule.undeclared_keys;
-            rule.takes_command(act.name) && (by_name || act.undeclared && rule.undeclared_keys)
+            rule.takes_command(act.name) && (rule.takes_by_name() || act.undeclared && rule.undeclared_keys)
         })
+    }
+
+    /// Whether a rule for commands without keys has this name among its commands.
+    pub(crate) fn names_keyless(&self, name: &str) -> bool {
+        let by_name = self.rules.iter().filter(|rule| rule.takes_by_name());
+        by_name
+            .flat_map(|rule| rule.commands.iter().flatten())
+            .any(|command| **command == *name)
     }
 
     fn extract_keyless(&self, act: &Act<'_>, notes: &mut Notes) {
@@ -135,6 +142,10 @@ impl RedisRule {
                 !self.undeclared_keys
             }
         }
+    }
+
+    fn takes_by_name(&self) -> bool {
+        self.commands.is_some() && self.keys.is_none() && !self.undeclared_keys
     }
 
     /// A rule for `config` also takes `config set`.
