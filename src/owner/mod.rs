@@ -5,14 +5,19 @@
 //! This is the lease of Gray and Cheriton (SOSP 1989), judged by its holder. The holder counts the lease from
 //! before it sent its request, on a clock that also runs while the machine is suspended, and stops before the
 //! store can let another instance in.
+//!
+//! The store may end a lease early, and its holder learns that only at its next renewal. So the next owner
+//! doesn't trust the end of a lease: it waits for the whole of it again, on its own clock ([`Overlap`]).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod outcome;
+mod overlap;
 
 use std::time::Duration;
 
 pub use self::outcome::{Attempt, Revision, StoredMark, Verdict, judge};
+pub use self::overlap::Overlap;
 use crate::base::Moment;
 
 /// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. No

@@ -85,7 +85,7 @@ impl Tenures {
             ledger.close(found.clean)?;
             return Err(Failure::OtherKinds(complaint));
         }
-        let hold = hold_of(found, self.settle_after.get());
+        let hold = ledger.overlap() + hold_of(found, self.settle_after.get());
         let keeper = Keeper::since(answered_at, marks, ledger, Arc::clone(&self.metrics), hold);
         if hold.is_zero() {
             tracing::info!(fences = keeper.fences(), "{}", record::ELECTED);

@@ -138,7 +138,10 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
             None => IdentityValue::new(seen.origin.cluster, now),
         };
         let unclean = settled_in(marker.value.marker().settle_after.max(settle_after));
-        let unclean = MarkerValue::new(unclean, &adopted.adoption, now);
+        // The copy doesn't show what the last owner of the lost history has said, so its lease counts.
+        let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
+        let owner_ttl = owner_ttl.max(cluster.settings.owner_ttl);
+        let unclean = MarkerValue::new(unclean, owner_ttl, &adopted.adoption, now);
         let record = keys.audit(next_audit(&cluster).await?);
         let transaction = Txn::new()
             .when([

@@ -101,9 +101,14 @@ impl Cluster {
         self.trouble.lock().clone()
     }
 
+    /// The member that is asked first.
+    pub(super) fn preferred(&self) -> usize {
+        self.preferred.load(Ordering::Relaxed)
+    }
+
     /// The members in the order in which they are asked.
     pub(super) fn order(&self) -> impl Iterator<Item = usize> + use<> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.members.len());
+        let (first, count) = (self.preferred(), self.members.len());
         (0..count).map(move |n| (first + n) % count)
     }
 

@@ -10,13 +10,15 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
 use super::cluster::Cluster;
+use super::leases::Leases;
+use super::marker::MarkerWriter;
 use super::pages::all_marks;
 use super::pause::Pause;
 use super::standby::{Seen, Unseen, Won, look, stand};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
 use super::writer::{Writer, Written};
-use super::{EtcdLedger, Event, OpenError, Role, Status};
+use super::{EtcdLedger, Event, OpenError, Role, Status, version};
 
 use crate::owner::Turn;
 
@@ -26,6 +28,7 @@ pub(super) struct Life {
     pub(super) status: Arc<Mutex<Status>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
+    pub(super) leases: Leases,
     /// Whether this instance has read the marks once, to make sure that it can.
     pub(super) could_read: Cell<bool>,
     /// Whether the latest tenure has ended because its renewals came too late.
@@ -46,6 +49,10 @@ impl Life {
     pub(super) async fn run(self) {
         let mut failing = Pause::new(POLL, POLL_MAX);
         let mut stop = self.stop.clone();
+        for at in self.cluster.order() {
+            // It ends with this thread at the latest.
+            tokio::task::spawn_local(version::check(self.cluster.clone(), at));
+        }
         loop {
             let next = tokio::select! {
                 () = stopped(&mut stop) => Next::End,
@@ -88,6 +95,7 @@ impl Life {
             return self.fatal(error);
         }
         if seen.owner.is_some() {
+            self.leases.look(&self.cluster, &seen).await;
             // Done now, so that an instance that can't read the marks fails at its start, and not when it is
             // needed.
             if !self.could_read.replace(true)
@@ -98,7 +106,7 @@ impl Life {
             failing.reset();
             return Next::Wait(failing.jittered(POLL));
         }
-        match stand(&self.cluster, &seen).await {
+        match stand(&self.cluster, &seen, &self.leases).await {
             Ok(Some(won)) => {
                 failing.reset();
                 Next::Own(Box::new(won))
@@ -150,12 +158,17 @@ impl Life {
         };
         let mut renewing = std::pin::pin!(renewal.run(won.validity, &tell));
         let mut stop = self.stop.clone();
+        let marker = MarkerWriter {
+            cluster: &self.cluster,
+            tenure: &tenure,
+            settle_after: Cell::new(won.written.settle_after),
+        };
         let mut writer = Writer::new(self.cluster.clone(), tenure.clone(), self.on_commit.clone());
         let loaded = tokio::select! {
             reason = &mut renewing => Err(reason),
             () = stopped(&mut stop) => {
                 // This tenure has let nothing through, so the marker stays as clean as it was.
-                let _known = writer.resign(found.clean).await;
+                let _known = marker.resign(found.clean).await;
                 return false;
             }
             loaded = writer.load(won.found.is_none()) => Ok(loaded),
@@ -163,7 +176,7 @@ impl Life {
         let written = match loaded {
             Err(reason) => Written::Over(reason),
             Ok(Err(error)) => {
-                let _known = writer.resign(found.clean).await;
+                let _known = marker.resign(found.clean).await;
                 self.fatal(error);
                 return false;
             }
@@ -193,10 +206,10 @@ impl Life {
                 tokio::select! {
                     reason = &mut renewing => Written::Over(reason),
                     () = stopped(&mut stop) => {
-                        let _known = writer.resign(false).await;
+                        let _known = marker.resign(false).await;
                         return false;
                     }
-                    written = writer.run(&mut queue) => written,
+                    written = writer.run(&mut queue, &marker) => written,
                 }
             }
         };
@@ -207,9 +220,8 @@ impl Life {
                 if announced.get() {
                     let _gone = self.events.send(Event::Ended(reason));
                 }
-                // If the owner's key is still this tenure's, the next owner need not wait for the lease to
-                // run out.
-                let _known = writer.resign(false).await;
+                // Unless another instance has taken over, the next owner need not wait for this lease.
+                let _known = marker.resign(false).await;
                 // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
                 // any more.
                 tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });

@@ -12,13 +12,16 @@ mod batch;
 mod cluster;
 mod failure;
 mod history;
+mod leases;
 mod life;
+mod marker;
 mod pages;
 mod pause;
 mod settings;
 mod standby;
 mod tenure;
 mod values;
+mod version;
 mod writer;
 
 use std::cell::Cell;
@@ -36,6 +39,7 @@ pub use self::adopt::{Adopted, Reader, View, adopt};
 use self::batch::Pending;
 use self::cluster::Cluster;
 use self::failure::Failure;
+use self::leases::Leases;
 use self::life::Life;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
@@ -54,7 +58,7 @@ pub enum Event {
         /// What the earlier owner has left.
         found: Found,
         /// When the answer came to the transaction that made this instance the owner. The wait after an
-        /// unclean end counts from here.
+        /// unclean end counts from here, and begins with [`EtcdLedger::overlap`].
         answered_at: Instant,
     },
     /// The lease could not be renewed in time, so all connections to the backend must be reset. The lease may
@@ -173,6 +177,8 @@ impl Agent {
             status: status.clone(),
             on_commit,
             stop: stopped,
+            leases: Leases::default(),
+            has_checked_versions: Cell::new(false),
             could_read: Cell::new(false),
             too_slow: Cell::new(false),
         };
@@ -247,6 +253,13 @@ impl EtcdLedger {
     #[must_use]
     pub fn over(&self) -> Option<String> {
         self.tenure.over()
+    }
+
+    /// For how long after the take-over an earlier owner may still send writes, because it doesn't know yet
+    /// that its lease has ended. Zero if it has said that it stopped.
+    #[must_use]
+    pub fn overlap(&self) -> Duration {
+        self.tenure.overlap_length
     }
 
     fn ask<T>(&self, job: impl FnOnce(SyncSender<Result<T, StoreError>>) -> Job) -> Result<T, StoreError> {

@@ -13,12 +13,14 @@ use super::OpenError;
 use super::cluster::{Answer, Cluster, keys_read};
 use super::failure::Failure;
 use super::history::{History, Origin, Standing};
+use super::leases::Leases;
 use super::pause::Pause;
 use super::settings::DEADLINE;
-use super::tenure::Tenure;
+use super::tenure::{Lease, Tenure};
 use super::values::{self, IdentityValue, Keys, MarkerValue, OwnerValue, random_id};
+use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
-use crate::owner::{Marker, Revision, Validity, take_over};
+use crate::owner::{Marker, Overlap, Revision, Validity, take_over};
 
 /// Everything below the prefix except the marks and the audit trail.
 #[derive(Clone, Debug)]
@@ -26,6 +28,8 @@ pub(super) struct Seen {
     pub(super) origin: Origin,
     /// The owner's name for people.
     pub(super) owner: Option<String>,
+    /// The lease of the owner's key.
+    pub(super) lease: Option<i64>,
     pub(super) marker: Option<AtRevision<MarkerValue>>,
     pub(super) identity: Option<AtRevision<IdentityValue>>,
 }
@@ -57,6 +61,8 @@ pub(super) struct Won {
     pub(super) validity: Validity,
     /// What the earlier run has left.
     pub(super) found: Option<Marker>,
+    /// The marker that this instance has written.
+    pub(super) written: Marker,
     /// When the answer to the transaction came.
     pub(super) answered_at: Instant,
 }
@@ -71,9 +77,11 @@ pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
     let answer = cluster.transact(&reading(&cluster.keys)).await?;
     let mut found = keys_read(&answer);
     let mut next = || found.next().flatten();
+    let owner = next();
     Ok(Seen {
         origin: answer.origin()?,
-        owner: next().map(|kv| who(&kv)),
+        lease: owner.as_ref().map(KeyValue::lease),
+        owner: owner.map(|kv| who(&kv)),
         marker: value_of(next())?,
         identity: value_of(next())?,
     })
@@ -152,6 +160,7 @@ fn judge(
     drop(history);
     Ok(Seen {
         origin,
+        lease: owner.as_ref().map(KeyValue::lease),
         owner: owner.map(|kv| who(&kv)),
         marker: value_of(marker)?,
         identity,
@@ -181,17 +190,29 @@ fn who(owner: &KeyValue) -> String {
 }
 
 /// Tries to become the owner of a prefix that had none. `None` if another instance was faster.
-pub(super) async fn stand(cluster: &Cluster, seen: &Seen) -> Result<Option<Won>, Failure> {
+pub(super) async fn stand(cluster: &Cluster, seen: &Seen, leases: &Leases) -> Result<Option<Won>, Failure> {
     let ttl = cluster.settings.ttl_seconds();
     // The lease counts from before its request is sent.
     let sent_at = boot_now();
     let granted = cluster
         .ask(async |mut client| client.lease_grant(ttl, None).await)
         .await?;
-    let validity = Validity::granted(sent_at, Duration::from_secs(granted.ttl().unsigned_abs()));
-    let won = elect(cluster, seen, granted.id(), validity).await;
+    let lease = Lease {
+        id: granted.id(),
+        ttl: Duration::from_secs(granted.ttl().unsigned_abs()),
+    };
+    leases.note_own(lease.id);
+    let validity = Validity::granted(sent_at, lease.ttl);
+    let marker = seen.marker.as_ref().map(|marker| &marker.value);
+    let overlap = Overlap::length(
+        marker.map(MarkerValue::marker),
+        marker.and_then(MarkerValue::owner_ttl),
+        leases.longest_observed(),
+        lease.ttl,
+    );
+    let won = elect(cluster, seen, (lease, validity), overlap).await;
     if !matches!(won, Ok(Some(_))) {
-        revoke(cluster, granted.id()).await;
+        revoke(cluster, lease.id).await;
     }
     won
 }
@@ -201,8 +222,8 @@ pub(super) async fn stand(cluster: &Cluster, seen: &Seen) -> Result<Option<Won>,
 async fn elect(
     cluster: &Cluster,
     seen: &Seen,
-    lease: i64,
-    validity: Validity,
+    (lease, validity): (Lease, Validity),
+    overlap: Duration,
 ) -> Result<Option<Won>, Failure> {
     let id = random_id();
     let identity = match &seen.identity {
@@ -210,7 +231,10 @@ async fn elect(
         None => IdentityValue::new(seen.origin.cluster, wall_ms()),
     };
     let found = seen.marker.as_ref().map(|marker| marker.value.marker());
-    let election = election(cluster, seen, (&id, lease), &identity, found);
+    let written = take_over(found, cluster.settings.settle_after.get()).marker;
+    let owner_ttl = Overlap::since(Moment(0), overlap).to_record(lease.ttl, Moment(0));
+    let marker = MarkerValue::new(written, owner_ttl, &id, wall_ms());
+    let election = election(cluster, seen, (&id, lease.id), &identity, &marker);
     let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
     let answer = loop {
         match cluster.transact(&election).await {
@@ -233,9 +257,10 @@ async fn elect(
     // recognized.
     cluster.history.lock().belongs_to(&identity);
     Ok(Some(Won {
-        tenure: Tenure::new(id, lease, Revision(revision), validity.until()),
+        tenure: Tenure::new(id, lease, Revision(revision), validity.until(), overlap),
         validity,
         found,
+        written,
         answered_at: Instant::now(),
     }))
 }
@@ -245,7 +270,7 @@ fn election(
     seen: &Seen,
     (id, lease): (&str, i64),
     identity: &IdentityValue,
-    found: Option<Marker>,
+    marker: &MarkerValue,
 ) -> Txn {
     let (now, keys) = (wall_ms(), &cluster.keys);
     let owner = OwnerValue {
@@ -254,12 +279,10 @@ fn election(
         who: cluster.settings.instance.clone(),
         since_ms: now,
     };
-    let begun = take_over(found, cluster.settings.settle_after.get());
-    let marker = MarkerValue::new(begun.marker, id, now);
     let leased = PutOptions::new().with_lease(lease);
     let mut writes = vec![
         TxnOp::put(keys.owner(), values::json(&owner), Some(leased)),
-        TxnOp::put(keys.marker(), values::json(&marker), None),
+        TxnOp::put(keys.marker(), values::json(marker), None),
     ];
     if seen.identity.is_none() {
         writes.push(TxnOp::put(keys.identity(), values::json(identity), None));

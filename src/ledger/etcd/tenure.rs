@@ -15,16 +15,22 @@ use parking_lot::Mutex;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::pause::Pause;
-use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::owner::{Revision, Turn, Validity};
+use crate::base::{Clock, Moment};
+use crate::owner::{Overlap, Revision, Turn, Validity};
 
 /// What the agent's thread shares with the threads of the gates.
 #[derive(Debug)]
 pub(super) struct Tenure {
     /// The id in the owner's key.
     pub(super) id: String,
-    pub(super) lease: i64,
+    pub(super) lease: Lease,
+    /// For how long after the take-over an earlier owner may still send writes.
+    pub(super) overlap_length: Duration,
+    /// The same, on `clock`.
+    overlap: Overlap,
+    /// Starts with the tenure, and stops while the machine is suspended: that only makes a wait longer.
+    clock: Clock,
     /// The revision at which the owner's key was made.
     pub(super) revision: Revision,
     /// Until when this instance is sure to be the owner, on the clock of [`boot_now`]; zero if it is not
@@ -34,11 +40,23 @@ pub(super) struct Tenure {
     over: Mutex<Option<String>>,
 }
 
+/// A lease as etcd has granted it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lease {
+    pub(super) id: i64,
+    pub(super) ttl: Duration,
+}
+
 impl Tenure {
-    pub(super) fn new(id: String, lease: i64, revision: Revision, until: Moment) -> Tenure {
+    /// Call it after the answer to the transaction that made this instance the owner.
+    pub(super) fn new(id: String, lease: Lease, revision: Revision, until: Moment, overlap: Duration) -> Tenure {
+        let clock = Clock::new();
         Tenure {
             id,
             lease,
+            overlap_length: overlap,
+            overlap: Overlap::since(clock.now(), overlap),
+            clock,
             revision,
             valid_until: AtomicU64::new(until.0),
             over: Mutex::new(None),
@@ -48,6 +66,14 @@ impl Tenure {
     /// Whether a fenced byte may be sent now.
     pub(super) fn owned(&self) -> bool {
         boot_now().0 < self.valid_until.load(Ordering::Acquire)
+    }
+
+    /// The lease to record in the marker now. Once the tenure is over, it no longer covers this instance.
+    pub(super) fn lease_to_record(&self) -> Duration {
+        match self.over() {
+            None => self.overlap.to_record(self.lease.ttl, self.clock.now()),
+            Some(_) => self.overlap.left(self.clock.now()),
+        }
     }
 
     /// Why the tenure is over, if it is.
@@ -194,7 +220,7 @@ impl Renewal<'_> {
             Some(open) => open,
             None => {
                 // This renews the lease too, but the answer is not available here, so it doesn't count.
-                let lease = self.tenure.lease;
+                let lease = self.tenure.lease.id;
                 let open = async move |mut client: Client| client.lease_keep_alive(lease).await;
                 self.cluster.on(at, self.deadline(), open).await?
             }
@@ -208,7 +234,8 @@ impl Renewal<'_> {
         match answer.await {
             Ok(Ok(Some(answer))) if answer.ttl() > 0 => {
                 let ttl = Duration::from_secs(answer.ttl().unsigned_abs());
-                Ok(((keeper, answers), ttl))
+                // The next owner waits only for the lease that the marker records.
+                Ok(((keeper, answers), ttl.min(self.tenure.lease.ttl)))
             }
             Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
             Ok(Ok(None)) => Err(Failure::Away("the stream of renewals has ended".to_owned())),

@@ -111,20 +111,29 @@ pub struct MarkerValue {
     pub format: u32,
     pub clean: bool,
     pub settle_after_ms: u64,
+    /// How long an owner may still send writes after its key has gone. Zero if all owners have said that they
+    /// stopped. Earlier versions don't write it.
+    #[serde(default)]
+    pub owner_ttl_ms: Option<u64>,
     /// The [`OwnerValue::id`] of the owner that wrote the marker.
     pub by: String,
     pub at_ms: u64,
 }
 
 impl MarkerValue {
-    pub fn new(marker: Marker, by: &str, at_ms: u64) -> MarkerValue {
+    pub fn new(marker: Marker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
         MarkerValue {
             format: FORMAT,
             clean: marker.clean,
             settle_after_ms: ms_up(marker.settle_after),
+            owner_ttl_ms: Some(ms_up(owner_ttl)),
             by: by.to_owned(),
             at_ms,
         }
+    }
+
+    pub fn owner_ttl(&self) -> Option<Duration> {
+        self.owner_ttl_ms.map(Duration::from_millis)
     }
 
     pub fn marker(&self) -> Marker {
@@ -364,7 +373,8 @@ mod tests {
             clean: false,
             settle_after: Duration::from_nanos(1_000_001),
         };
-        assert_eq!(MarkerValue::new(marker, "x", 0).settle_after_ms, 2);
+        let value = MarkerValue::new(marker, marker.settle_after, "x", 0);
+        assert_eq!((value.settle_after_ms, value.owner_ttl_ms), (2, Some(2)));
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! What an owner writes: the raises that wait at the same time in one transaction, resets, the marker, and at
-//! its end the deletion of the owner's key.
+//! What an owner writes: the raises that wait at the same time in one transaction, and resets.
 //!
 //! A transaction without an answer is sent again, also to the next member. That is safe, because it compares
 //! what its own success changes: if the first one has taken effect, the second one is refused, and reads what
@@ -10,22 +9,20 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
-use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
+use etcd_client::{KeyValue, TxnResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::OpenError;
 use super::batch::{Bounds, Marks, Pending, held};
 use super::cluster::{Answer, Cluster, keys_read};
 use super::failure::Failure;
+use super::marker::MarkerWriter;
 use super::pages::{Unread, all_marks, audit_trail, next_audit, scan};
 use super::pause::Pause;
-use super::settings::DEADLINE;
-use super::standby::revoke;
 use super::tenure::Tenure;
-use super::values::{self, MarkerValue, NAME_BYTES_MAX};
-use crate::base::clock::wall_ms;
+use super::values::NAME_BYTES_MAX;
 use crate::ledger::{AuditEntry, NamedMarks, StoreError};
-use crate::owner::{Marker, Revision, StoredMark, Verdict, at_the_end, judge, settled_in};
+use crate::owner::{Revision, StoredMark, Verdict, judge};
 
 /// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
@@ -105,7 +102,11 @@ impl Writer {
     }
 
     /// Does the jobs until the tenure is over or the ledger is closed.
-    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>) -> Written {
+    pub(super) async fn run(
+        &mut self,
+        jobs: &mut UnboundedReceiver<Job>,
+        marker: &MarkerWriter<'_>,
+    ) -> Written {
         // The job that came after some changes.
         let mut next = None;
         loop {
@@ -129,11 +130,11 @@ impl Writer {
                     }
                 }
                 Some(Job::Close(clean, reply)) => {
-                    let result = self.resign(clean).await;
+                    let result = marker.resign(clean).await;
                     return Written::Closed(reply, result);
                 }
                 Some(Job::Settle(wait, reply)) => {
-                    let _gone = reply.send(self.settle(wait).await);
+                    let _gone = reply.send(marker.settle(wait).await);
                 }
                 // The reads have tasks of their own, because the writes must not wait for an operator's page.
                 Some(Job::Scan {
@@ -318,90 +319,6 @@ impl Writer {
         }
         true
     }
-
-    /// Writes the marker with this `settle_after`, because the wait after an unclean end is over, or the
-    /// configuration has changed.
-    async fn settle(&self, settle_after: Duration) -> Result<(), StoreError> {
-        let write = self.put_marker(settled_in(settle_after));
-        let transaction = Txn::new().when([self.still_owner()]).and_then([write]);
-        match self.cluster.transact(&transaction).await {
-            Ok(answer) if answer.succeeded() => Ok(()),
-            Ok(_) => Err(StoreError::NotOwner),
-            Err(failure) => Err(failure.told()),
-        }
-    }
-
-    /// Gives the prefix up. One transaction deletes the owner's key, and writes the marker if `clean` says
-    /// that everything is settled.
-    pub(super) async fn resign(&self, clean: bool) -> Result<(), StoreError> {
-        // This comes first, because another instance may be the owner as soon as the transaction takes
-        // effect.
-        self.tenure.end("the ledger was closed");
-        let settle_after = self.cluster.settings.settle_after.get();
-        let result = self.release_in_time(at_the_end(clean, settle_after)).await;
-        if clean && matches!(result, Err(StoreError::Full(_) | StoreError::Failed(_))) {
-            // At least the owner's key is deleted, so that the next owner need not wait for the lease to run
-            // out.
-            let _known = self.release_in_time(None).await;
-        }
-        // If this fails, the lease runs out by itself.
-        let _done = tokio::time::timeout(DEADLINE, revoke(&self.cluster, self.tenure.lease)).await;
-        result
-    }
-
-    async fn release_in_time(&self, marker: Option<Marker>) -> Result<(), StoreError> {
-        let released = tokio::time::timeout(RELEASE_MAX, self.release(marker)).await;
-        released.unwrap_or_else(|_| {
-            Err(StoreError::Away(
-                "the ownership could not be given up in time".to_owned(),
-            ))
-        })
-    }
-
-    async fn release(&self, marker: Option<Marker>) -> Result<(), StoreError> {
-        let mut writes: Vec<TxnOp> = marker.map(|marker| self.put_marker(marker)).into_iter().collect();
-        writes.push(TxnOp::delete(self.cluster.keys.owner(), None));
-        let transaction = Txn::new()
-            .when([self.still_owner()])
-            .and_then(writes)
-            .or_else([TxnOp::get(self.cluster.keys.marker(), None)]);
-        let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
-        loop {
-            match self.cluster.transact(&transaction).await {
-                Ok(answer) if answer.succeeded() || self.had_landed(marker, &answer) => return Ok(()),
-                Ok(_) => return Err(StoreError::NotOwner),
-                // Another history doesn't have this owner's key.
-                Err(failure) if failure.is_of_the_cluster() || matches!(failure, Failure::Foreign(_)) => {
-                    return Err(failure.told());
-                }
-                Err(_) => tokio::time::sleep(pause.next()).await,
-            }
-        }
-    }
-
-    /// Whether an earlier attempt without an answer has taken effect.
-    fn had_landed(&self, marker: Option<Marker>, answer: &TxnResponse) -> bool {
-        let Some(marker) = marker else {
-            // Only the owner's key had to go, and it is gone.
-            return true;
-        };
-        let found = keys_read(answer).next().flatten();
-        let found = found.and_then(|kv| values::read::<MarkerValue>(kv.value()).ok());
-        found.is_some_and(|found| found.by == self.tenure.id && found.clean == marker.clean)
-    }
-
-    fn still_owner(&self) -> Compare {
-        Compare::create_revision(
-            self.cluster.keys.owner(),
-            CompareOp::Equal,
-            self.tenure.revision.0,
-        )
-    }
-
-    fn put_marker(&self, marker: Marker) -> TxnOp {
-        let value = MarkerValue::new(marker, &self.tenure.id, wall_ms());
-        TxnOp::put(self.cluster.keys.marker(), values::json(&value), None)
-    }
 }
 
 impl Unread {
@@ -440,8 +357,6 @@ fn is_record_of(pending: &Pending, entry: &KeyValue) -> bool {
 const NOT_THE_OWNER: &str = "another instance owns the store, or it has no owner";
 /// How often in a row a transaction may be refused before its changes go back to their callers.
 const ROUNDS_MAX: usize = 12;
-/// The longest time that a stop waits for an etcd that doesn't answer.
-const RELEASE_MAX: Duration = Duration::from_secs(5);
 const BUSY_MIN: Duration = Duration::from_millis(50);
 const BUSY_MAX: Duration = Duration::from_millis(800);
 const LOAD_MIN: Duration = Duration::from_millis(200);

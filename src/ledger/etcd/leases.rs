@@ -1,0 +1,56 @@
+//! What a standby instance remembers of the leases that it has seen on the owner's key.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::cluster::Cluster;
+use super::settings::DEADLINE;
+use super::standby::{Seen, revoke};
+
+/// The leases of this instance and of other owners.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// The lease of this instance's latest tenure, or of its latest attempt to take over.
+    own: Cell<Option<i64>>,
+    /// The latest lease whose length was asked for.
+    measured: Cell<Option<i64>>,
+    longest_observed: Cell<Duration>,
+}
+
+impl Leases {
+    pub(super) fn note_own(&self, lease: i64) {
+        self.own.set(Some(lease));
+    }
+
+    /// The longest lease of an owner that has not recorded it in the marker. Zero if none was seen.
+    pub(super) fn longest_observed(&self) -> Duration {
+        self.longest_observed.get()
+    }
+
+    /// Looks at the lease of the present owner. Call it only while this instance stands by.
+    pub(super) async fn look(&self, cluster: &Cluster, seen: &Seen) {
+        let Some(lease) = seen.lease else { return };
+        let recorded = seen.marker.as_ref().and_then(|marker| marker.value.owner_ttl());
+        if self.own.get() == Some(lease) {
+            // The lease could not be given back while etcd was away, and a new leader of etcd has renewed it.
+            // Nobody could write until it runs out.
+            revoke(cluster, lease).await;
+        } else if recorded.is_none() && self.measured.get() != Some(lease) {
+            self.measure(cluster, lease).await;
+        }
+    }
+
+    async fn measure(&self, cluster: &Cluster, lease: i64) {
+        let answer = cluster.on(cluster.preferred(), DEADLINE, async |mut client| {
+            client.lease_time_to_live(lease, None).await
+        });
+        match answer.await {
+            Ok(answer) => {
+                let granted = Duration::from_secs(u64::try_from(answer.granted_ttl()).unwrap_or(0));
+                self.longest_observed.set(self.longest_observed().max(granted));
+                self.measured.set(Some(lease));
+            }
+            Err(failure) => tracing::debug!(%failure, "the owner's lease could not be read; trying again"),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Warns about versions of etcd whose leader revokes healthy leases after it was paused or its disk was slow.
+//! The fence holds with them too, but the ownership can move without need.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::pause::Pause;
+use super::settings::DEADLINE;
+
+/// Asks a member for its version until it answers, and warns if that version has the fault.
+pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
+    let endpoint = &cluster.settings.endpoints[at];
+    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    let status = loop {
+        match cluster
+            .on(at, DEADLINE, async |mut client| client.status().await)
+            .await
+        {
+            Ok(status) => break status,
+            Err(Failure::Denied(why)) => {
+                return tracing::debug!(endpoint, why, "etcd doesn't tell its version");
+            }
+            Err(_) => tokio::time::sleep(pause.next()).await,
+        }
+    };
+    if revokes_leases_early(status.version()) {
+        tracing::warn!(
+            endpoint,
+            version = status.version(),
+            "this version of etcd can revoke leases early after a pause of its leader; then another instance takes \
+             over without need, and new holders wait for owner_ttl and settle_after. Upgrade to etcd 3.4.31, 3.5.13 \
+             or later"
+        );
+    }
+}
+
+/// etcd's changelog has the fix under 3.4.31 and 3.5.13. False if the text is no version.
+fn revokes_leases_early(version: &str) -> bool {
+    let mut numbers = version
+        .split(['.', '-', '+'])
+        .map(|part| part.parse::<u32>().ok());
+    let mut next = || numbers.next().flatten();
+    let (Some(major), Some(minor), Some(patch)) = (next(), next(), next()) else {
+        return false;
+    };
+    let version = (major, minor, patch);
+    version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version)
+}
+
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use super::revokes_leases_early;
+
+    #[test]
+    fn versions_before_the_fix_of_their_series_have_the_fault() {
+        for version in ["3.3.27", "3.4.9", "3.4.30", "3.5.0-rc.1", "3.5.2", "3.5.12"] {
+            assert!(revokes_leases_early(version), "{version}");
+        }
+        for version in [
+            "3.4.31", "3.4.100", "3.5.13", "3.5.21+x", "3.6.0", "4.0.0", "", "new",
+        ] {
+            assert!(!revokes_leases_early(version), "{version}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! For how long earlier owners may still send writes after an instance has taken over.
+//!
+//! A vanished owner's key proves nothing: an operator may have deleted it, or the store may have ended its
+//! lease early. But an owner relies on a renewal only if it has seen its key afterwards. So its validity ends
+//! less than one lease after the take-over.
+
+use std::time::Duration;
+
+use super::Marker;
+use crate::base::Moment;
+
+/// The time after a take-over in which an earlier owner may not know yet that it has lost the store. The
+/// wait for its last writes (S10) begins only after this time.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Overlap {
+    until: Moment,
+}
+
+impl Overlap {
+    /// How long the overlap lasts for an instance that finds this marker, or none in a new store.
+    ///
+    /// `recorded` is the lease that stands in the marker. If a version has written the marker that records
+    /// none, the larger of `observed`, the lease that this version was seen to hold, and `own` counts.
+    #[must_use]
+    pub fn length(
+        found: Option<Marker>,
+        recorded: Option<Duration>,
+        observed: Duration,
+        own: Duration,
+    ) -> Duration {
+        match found {
+            Some(marker) if !marker.clean => recorded.unwrap_or(observed.max(own)),
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
+    /// An overlap of this length, for a take-over whose answer came at `answered_at`.
+    #[must_use]
+    pub fn since(answered_at: Moment, length: Duration) -> Overlap {
+        Overlap {
+            until: answered_at.plus(length),
+        }
+    }
+
+    /// The lease to record in the marker while this owner may send writes under a lease of `own`. If it ends
+    /// before the overlap does, the next owner has to wait for the rest.
+    #[must_use]
+    pub fn to_record(&self, own: Duration, now: Moment) -> Duration {
+        self.left(now).max(own)
+    }
+
+    /// What is left of the overlap. An owner that has stopped records only this.
+    #[must_use]
+    pub fn left(&self, now: Moment) -> Duration {
+        self.until.since(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Marker, Overlap};
+    use crate::base::Moment;
+
+    const fn seconds(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn only_an_owner_that_has_not_said_that_it_stopped_is_waited_for() {
+        let marker = |clean| {
+            let settle_after = seconds(1);
+            Some(Marker { clean, settle_after })
+        };
+        for (found, recorded, observed, length) in [
+            (None, None, 60, 0),
+            (marker(true), None, 60, 0),
+            (marker(false), Some(0), 60, 0),
+            (marker(false), Some(5), 60, 5),
+            (marker(false), Some(90), 0, 90),
+            (marker(false), None, 60, 60),
+            (marker(false), None, 5, 30),
+        ] {
+            let counted = Overlap::length(found, recorded.map(seconds), seconds(observed), seconds(30));
+            assert_eq!(counted, seconds(length), "{found:?} {recorded:?} {observed}");
+        }
+    }
+
+    #[test]
+    fn the_rest_of_an_overlap_is_left_to_the_next_owner() {
+        let at = |time| Moment(0).plus(seconds(time));
+        let overlap = Overlap::since(at(100), seconds(60));
+        assert_eq!(overlap.to_record(seconds(5), at(110)), seconds(50));
+        assert_eq!(overlap.to_record(seconds(5), at(158)), seconds(5));
+        assert_eq!(overlap.left(at(158)), seconds(2));
+        assert_eq!(overlap.left(at(200)), Duration::ZERO);
+    }
+}
