@@ -29,6 +29,8 @@ pub(super) struct Life {
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) leases: Leases,
+    /// Whether the members were asked for their versions. That happens when etcd first answers.
+    pub(super) has_checked_versions: Cell<bool>,
     /// Whether this instance has read the marks once, to make sure that it can.
     pub(super) could_read: Cell<bool>,
     /// Whether the latest tenure has ended because its renewals came too late.
@@ -49,10 +51,6 @@ impl Life {
     pub(super) async fn run(self) {
         let mut failing = Pause::new(POLL, POLL_MAX);
         let mut stop = self.stop.clone();
-        for at in self.cluster.order() {
-            // It ends with this thread at the latest.
-            tokio::task::spawn_local(version::check(self.cluster.clone(), at));
-        }
         loop {
             let next = tokio::select! {
                 () = stopped(&mut stop) => Next::End,
@@ -60,12 +58,7 @@ impl Life {
             };
             let goes_on = match next {
                 Next::Wait(wait) => sleep(wait, &mut stop).await,
-                Next::Own(won) => {
-                    // If this instance has just lost the prefix because its renewals came too late, another
-                    // one may try first.
-                    self.own(*won).await
-                        && (!self.too_slow.take() || sleep(self.cluster.settings.owner_ttl, &mut stop).await)
-                }
+                Next::Own(won) => self.own(*won).await,
                 Next::End => false,
             };
             if !goes_on {
@@ -90,6 +83,12 @@ impl Life {
             }
         };
         self.doubt(None);
+        if !self.has_checked_versions.replace(true) {
+            for at in self.cluster.order() {
+                // It ends with this thread at the latest.
+                tokio::task::spawn_local(version::check(self.cluster.clone(), at));
+            }
+        }
         self.status.lock().owner.clone_from(&seen.owner);
         if let Err(error) = check_complete(&self.cluster.keys, &seen) {
             return self.fatal(error);
@@ -105,6 +104,9 @@ impl Life {
             }
             failing.reset();
             return Next::Wait(failing.jittered(POLL));
+        }
+        if self.too_slow.take() {
+            return Next::Wait(OTHERS_FIRST);
         }
         match stand(&self.cluster, &seen, &self.leases).await {
             Ok(Some(won)) => {
@@ -239,11 +241,12 @@ impl Life {
         if !announced.get() {
             return;
         }
-        let (role, event) = match turn {
-            Turn::Lapsed => (Role::Lapsed, Event::Lapsed),
-            Turn::Regained => (Role::Owner, Event::Regained),
+        let this = &self.cluster.settings.instance;
+        let (role, owner, event) = match turn {
+            Turn::Lapsed => (Role::Lapsed, None, Event::Lapsed),
+            Turn::Regained => (Role::Owner, Some(this.clone()), Event::Regained),
         };
-        self.status.lock().role = role;
+        self.becomes(role, owner);
         let _gone = self.events.send(event);
     }
 
@@ -288,4 +291,7 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 /// How often a standby instance looks for an owner.
 const POLL: Duration = Duration::from_millis(200);
 /// The longest pause between two looks while etcd is away or has another history.
-const POLL_MAX: Duration = Duration::from_secs(2);
+const POLL_MAX: Duration = Duration::from_millis(500);
+/// How long an instance lets others take over first, if it has lost the prefix because its renewals came too
+/// late. Each of them looks at least once in this time.
+const OTHERS_FIRST: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
 //! What an owner tells the next one: it writes the marker, and at its end it deletes the owner's key.
 
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnResponse};
@@ -54,6 +55,8 @@ impl MarkerWriter<'_> {
         // out by itself.
         let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.tenure.lease.id)).await;
         match released {
+            // The stop of a standby doesn't fail because etcd is away.
+            _ if self.tenure.is_long_lapsed.load(Ordering::Relaxed) => Ok(()),
             Ok(Err(StoreError::Full(_))) if !clean => Ok(()),
             Ok(result) => result,
             Err(_elapsed) => Err(StoreError::Away(
@@ -89,7 +92,8 @@ impl MarkerWriter<'_> {
         if value.clean {
             return Ok(true);
         }
-        let unchanged = Compare::mod_revision(self.cluster.keys.marker(), CompareOp::Equal, found.mod_revision());
+        let unchanged =
+            Compare::mod_revision(self.cluster.keys.marker(), CompareOp::Equal, found.mod_revision());
         let transaction = Txn::new().when([unchanged]).and_then([self.put(marker)]);
         Ok(self.insist(&transaction).await?.succeeded())
     }

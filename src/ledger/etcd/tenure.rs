@@ -3,10 +3,13 @@
 //!
 //! A renewal counts from before it was sent, for as long as its answer says. It only counts if the same
 //! member shows after it that the owner's key is still this tenure's own.
+//!
+//! The tenure outlasts an etcd that is away, however long. A new leader of etcd renews all leases, so after a
+//! restart of etcd the same owner goes on, and nobody waits.
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use etcd_client::{Client, LeaseKeepAliveStream, LeaseKeeper};
@@ -15,6 +18,7 @@ use parking_lot::Mutex;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::pause::Pause;
+use super::settings::DEADLINE;
 use crate::base::clock::boot_now;
 use crate::base::{Clock, Moment};
 use crate::owner::{Overlap, Revision, Turn, Validity};
@@ -38,6 +42,9 @@ pub(super) struct Tenure {
     valid_until: AtomicU64,
     /// Why the tenure is over, if it is.
     over: Mutex<Option<String>>,
+    /// Whether the validity ended so long ago that this instance counts as a standby. Only the agent's thread
+    /// uses it.
+    pub(super) is_long_lapsed: AtomicBool,
 }
 
 /// A lease as etcd has granted it.
@@ -49,7 +56,13 @@ pub(super) struct Lease {
 
 impl Tenure {
     /// Call it after the answer to the transaction that made this instance the owner.
-    pub(super) fn new(id: String, lease: Lease, revision: Revision, until: Moment, overlap: Duration) -> Tenure {
+    pub(super) fn new(
+        id: String,
+        lease: Lease,
+        revision: Revision,
+        until: Moment,
+        overlap: Duration,
+    ) -> Tenure {
         let clock = Clock::new();
         Tenure {
             id,
@@ -60,6 +73,7 @@ impl Tenure {
             revision,
             valid_until: AtomicU64::new(until.0),
             over: Mutex::new(None),
+            is_long_lapsed: AtomicBool::new(false),
         }
     }
 
@@ -173,30 +187,45 @@ impl Renewal<'_> {
         let mut pause = Pause::new(PAUSE_MIN, (owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX));
         let mut order = self.cluster.order().collect::<Vec<_>>();
         let mut wait = owner_ttl / 3;
+        let mut chances = LAST_CHANCES;
         loop {
             watch.while_looking(tokio::time::sleep(wait)).await;
-            let sent_at = boot_now();
-            match watch.while_looking(self.renew(order[0], stream.take())).await {
-                Ok((open, ttl)) => {
+            let is_long_lapsed = boot_now().since(watch.validity.until()) > owner_ttl / 2;
+            self.tenure
+                .is_long_lapsed
+                .store(is_long_lapsed, Ordering::Relaxed);
+            let (at, open) = (order[0], stream.take());
+            let renewal = async {
+                // A renewal without an answer may still arrive and keep the lease alive. Then no instance
+                // could admit writes. So after a long lapse, only a member that answers gets renewals.
+                if is_long_lapsed {
+                    let answered = self.still_owner(at, DEADLINE).await;
+                    chances -= u8::from(!matches!(answered, Err(Missed::Failure(Failure::Away(_)))));
+                    answered?;
+                }
+                let sent_at = boot_now();
+                Ok((sent_at, self.renew(at, open).await?))
+            };
+            match watch.while_looking(renewal).await {
+                Ok((sent_at, (open, ttl))) => {
                     watch.renewed(sent_at, ttl);
                     stream = Some(open);
                     pause.reset();
+                    chances = LAST_CHANCES;
+                    self.tenure.is_long_lapsed.store(false, Ordering::Relaxed);
                     wait = owner_ttl.min(ttl) / 3;
                 }
                 Err(Missed::Over(reason)) => return reason,
+                Err(Missed::Failure(failure)) if chances == 0 => {
+                    self.too_slow.set(true);
+                    return format!("its lease could not be renewed in time: {failure}");
+                }
                 Err(Missed::Failure(failure)) => {
                     tracing::debug!(%failure, "the lease was not renewed; the next member is asked");
                     order.rotate_left(1);
                     wait = pause.next();
-                    let lapsed_for = boot_now().since(watch.validity.until());
-                    if !lapsed_for.is_zero() {
+                    if boot_now() > watch.validity.until() {
                         self.cluster.unanswered(&failure);
-                    }
-                    // Given up, because the renewals may still arrive and keep the lease alive. Then no
-                    // instance could admit writes for as long as the answers come too late.
-                    if lapsed_for > owner_ttl / 2 {
-                        self.too_slow.set(true);
-                        return format!("its lease could not be renewed in time: {failure}");
                     }
                 }
             }
@@ -210,7 +239,7 @@ impl Renewal<'_> {
             renewed => renewed,
         };
         // What a member says of the lease counts only if the member has the known history.
-        self.still_owner(at).await?;
+        self.still_owner(at, self.deadline()).await?;
         renewed.map_err(|_gone| Missed::Over("the lease has run out or was revoked".to_owned()))
     }
 
@@ -244,12 +273,12 @@ impl Renewal<'_> {
         }
     }
 
-    /// Reads the owner's key at the member that has answered.
-    async fn still_owner(&self, at: usize) -> Result<(), Missed> {
+    /// Reads the owner's key at one member.
+    async fn still_owner(&self, at: usize, deadline: Duration) -> Result<(), Missed> {
         // A plain read, because some versions of etcd refuse all transactions while the database is full.
         let answer = self
             .cluster
-            .ask_at(at, self.deadline(), async |mut client| {
+            .ask_at(at, deadline, async |mut client| {
                 client.get(self.cluster.keys.owner(), None).await
             })
             .await
@@ -279,4 +308,6 @@ impl Renewal<'_> {
 /// The longest time until a lapse is noticed that happened while the machine was suspended.
 const SLICE: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How often after a long lapse etcd may answer, and the renewal still fail, before the tenure is given up.
+const LAST_CHANCES: u8 = 3;
