@@ -19,6 +19,11 @@ use super::history::{History, Origin};
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
 
+/// A connection with an open request gets a ping after this silence. etcd closes the connections of clients
+/// that ping more often than each 5 s.
+const PING_AFTER: Duration = Duration::from_secs(6);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// All members, and the keys that this instance uses there.
 pub(super) struct Cluster {
     pub(super) settings: Settings,
@@ -134,9 +139,18 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
+        self.ask_within(DEADLINE, request).await
+    }
+
+    /// The same, with this time for each member.
+    pub(super) async fn ask_within<T, F>(&self, deadline: Duration, request: F) -> Result<T, Failure>
+    where
+        T: Answer,
+        F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
+    {
         let mut failure = None;
         for at in self.order() {
-            let found = match self.ask_at(at, DEADLINE, &request).await {
+            let found = match self.ask_at(at, deadline, &request).await {
                 Ok(answer) => {
                     self.answered(at);
                     return Ok(answer);
@@ -221,6 +235,8 @@ impl Cluster {
         }
         let mut options = ConnectOptions::new()
             .with_require_leader(true)
+            .with_keep_alive(PING_AFTER, PING_TIMEOUT)
+            .with_keep_alive_while_idle(false)
             .with_connect_timeout(DEADLINE);
         if member.endpoint.starts_with("https://") {
             let tls = self.settings.tls.clone().unwrap_or_default();
