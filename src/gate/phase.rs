@@ -11,6 +11,8 @@ use tokio::sync::futures::Notified;
 #[derive(Debug)]
 pub struct Phase {
     draining: AtomicBool,
+    /// Whether the sessions have had their time already, before the listener closed.
+    hurried: AtomicBool,
     born: Instant,
     /// When the listener closed: milliseconds after `born`, plus one. Zero until then.
     closed_ms: AtomicU64,
@@ -24,6 +26,7 @@ impl Default for Phase {
     fn default() -> Self {
         Phase {
             draining: AtomicBool::new(false),
+            hurried: AtomicBool::new(false),
             born: Instant::now(),
             closed_ms: AtomicU64::new(0),
             told: Notify::new(),
@@ -33,6 +36,9 @@ impl Default for Phase {
 }
 
 impl Phase {
+    /// How long sessions go on after a hurried close.
+    pub(crate) const MOMENT: Duration = Duration::from_millis(500);
+
     /// From now on each connection is closed with its next answer, where the protocol can announce that.
     /// Requests are still taken.
     pub fn drain(&self) {
@@ -46,6 +52,28 @@ impl Phase {
         self.closed_ms.store(ms + 1, Ordering::SeqCst);
         self.drain();
         self.closing.notify_waiters();
+    }
+
+    /// The sessions have had their time to finish, so they get only a moment after [`Phase::close`].
+    pub(crate) fn hurry(&self) {
+        self.hurried.store(true, Ordering::SeqCst);
+    }
+
+    /// How long sessions may go on after [`Phase::close`], if a stop gives them `patience` in all.
+    pub(crate) fn patience_left(&self, patience: Duration) -> Duration {
+        match self.hurried.load(Ordering::Relaxed) {
+            true => patience.min(Phase::MOMENT),
+            false => patience,
+        }
+    }
+
+    /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
+    /// of a lost session would not end in the rest of it.
+    pub(crate) fn session_patience(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
+        match shutdown_timeout.saturating_sub(settle_after) {
+            Duration::ZERO => shutdown_timeout / 2,
+            spare => spare.min(shutdown_timeout / 2),
+        }
     }
 
     /// Whether connections are closed with their next answer.

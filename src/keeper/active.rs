@@ -129,6 +129,12 @@ impl ActiveFence {
         self.sleepers.drain(..).map(|s| s.waker).collect()
     }
 
+    /// The wakers of the requests of this kind. They stay registered.
+    pub fn wakers(&self, kind: Sleeps) -> impl Iterator<Item = Waker> {
+        let of_kind = self.sleepers.iter().filter(move |s| s.kind == kind);
+        of_kind.map(|s| s.waker.clone())
+    }
+
     /// How many requests of this kind are registered here.
     pub fn count(&self, kind: Sleeps) -> usize {
         self.sleepers.iter().filter(|s| s.kind == kind).count()

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use super::active::{self, SleeperId, Sleeps};
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::lapse_waiters::LapseWaiter;
+use super::tally::{Counted, Work};
 use super::{Fence, Keeper};
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
@@ -27,6 +28,8 @@ pub struct Flight<'k> {
     born: u64,
     fence_refs: FenceRefs<'k>,
     kind: Kind,
+    /// Where the keeper counts the flight, if it is a write.
+    counted: Option<Counted>,
     committed: bool,
     /// In nanoseconds. The largest number means for ever.
     settle_after: u64,
@@ -100,16 +103,13 @@ impl<'k> Flight<'k> {
 
     #[inline(always)]
     fn of(keeper: Option<&'k Arc<Keeper>>, kind: Kind, fence_refs: FenceRefs<'k>) -> Flight<'k> {
-        if kind == Kind::Write
-            && let Some(keeper) = keeper
-        {
-            keeper.in_flight.begin();
-        }
+        let counts = keeper.filter(|_| kind == Kind::Write);
         Flight {
             keeper,
             born: keeper.map_or(0, |keeper| keeper.lapses()),
             fence_refs,
             kind,
+            counted: counts.map(|keeper| keeper.tally.begin(Work::Write)),
             committed: false,
             settle_after: u64::MAX,
         }
@@ -127,6 +127,19 @@ impl<'k> Flight<'k> {
     pub fn settles_after(mut self, settle_after: Duration) -> Flight<'k> {
         self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
         self
+    }
+
+    /// Tells a stop which kind of write this is from now on.
+    #[inline]
+    pub(crate) fn count_as(&mut self, work: Work) {
+        debug_assert!(Work::WRITES.contains(&work), "a write stays in flight");
+        if let (Some(keeper), Some(counted)) = (self.keeper, &mut self.counted)
+            && counted.work != work
+        {
+            // The new count begins first, so that the write is never missing.
+            let before = std::mem::replace(counted, keeper.tally.begin(work));
+            keeper.tally.end(before);
+        }
     }
 
     /// Whether this is a write that is bound to a fence.
@@ -183,6 +196,7 @@ impl<'k> Flight<'k> {
     /// # Errors
     /// [`Cut`]: nothing more may go out.
     pub fn go_on(&mut self) -> Result<(), Cut> {
+        self.count_as(Work::SessionWrite);
         match self.committed {
             true => self.check(),
             false => self.commit(),
@@ -201,10 +215,12 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted.
+    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
+    /// of a stop, only writes past their commit point go on.
     fn may_go_on(&self) -> bool {
         let sure = |keeper: &Keeper| keeper.lapses() == self.born && keeper.is_owner();
-        self.keeper.is_none_or(|keeper| sure(keeper))
+        let is_late = |keeper: &Keeper| keeper.is_sealed() && self.kind == Kind::Write && !self.committed;
+        self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
     }
 
     /// Whether this is a write after which another instance could take over, even while this process is stopped.
@@ -274,7 +290,11 @@ impl<'k> Flight<'k> {
             true => Sleeps::Committed,
             false => Sleeps::Uncommitted,
         };
-        Watch { posts, kind }
+        Watch {
+            posts,
+            kind,
+            keeper: self.keeper,
+        }
     }
 
     /// Why this flight is cut, for its answer. [`Cut::Reset`] if there is no other reason.
@@ -360,8 +380,8 @@ impl Drop for Flight<'_> {
         if std::mem::take(&mut self.committed) {
             self.leave_doubt(keeper, None);
         }
-        if self.kind == Kind::Write {
-            keeper.in_flight.end();
+        if let Some(counted) = self.counted {
+            keeper.tally.end(counted);
         }
     }
 }
@@ -371,6 +391,7 @@ impl Drop for Flight<'_> {
 pub struct Watch<'k> {
     posts: SmallVec<[(Fence<'k>, Claim, Option<SleeperId>); 1]>,
     kind: Sleeps,
+    keeper: Option<&'k Arc<Keeper>>,
 }
 
 impl<'k> Watch<'k> {
@@ -392,13 +413,15 @@ impl<'k> Watch<'k> {
     }
 
     /// Ready when one of the fences has shut, or has another token. A flight that has not committed is then
-    /// cut, and a raise waits for a flight that has.
+    /// cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for (fence, claim, sleeper) in &mut self.posts {
             // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
             // missed.
             let mut slot = fence.active();
-            if !fence.door.admits(*claim) {
+            let is_late =
+                self.kind == Sleeps::Uncommitted && self.keeper.is_some_and(|keeper| keeper.is_sealed());
+            if is_late || !fence.door.admits(*claim) {
                 return Poll::Ready(());
             }
             active::open(&mut slot, fence).sleep(sleeper, self.kind, cx.waker());

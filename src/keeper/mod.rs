@@ -19,11 +19,12 @@ mod observed;
 mod operator;
 mod recent;
 mod session_watch;
+mod stopping;
 mod tally;
 mod timer;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -42,7 +43,9 @@ pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
 use self::recent::Recent;
 pub use self::session_watch::SessionWatch;
+pub(crate) use self::stopping::Busy;
 use self::tally::Tally;
+pub(crate) use self::tally::Work;
 use self::timer::Timer;
 use crate::base::clock::wall_ms;
 use crate::base::{Clock, Moment, Reason, Token, TokenFormat};
@@ -70,8 +73,10 @@ pub struct Keeper {
     clock: Clock,
     /// The end of the wait after a crash; zero if there is none.
     hold: Moment,
-    /// Writes that were admitted and have not ended.
-    in_flight: Tally,
+    /// Writes that were admitted and have not ended, and other work that a stop waits for.
+    tally: Tally,
+    /// Set at the end of a stop: no write passes its commit point any more.
+    sealed: AtomicBool,
     /// The ends of the doubts. Past ones are removed when the list is read.
     doubts: Mutex<Vec<Moment>>,
     /// The highest tokens that rules in observe mode have seen.
@@ -118,7 +123,8 @@ impl Keeper {
             metrics,
             clock,
             hold,
-            in_flight: Tally::default(),
+            tally: Tally::default(),
+            sealed: AtomicBool::new(false),
             doubts: Mutex::new(Vec::new()),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
             last_raises: Mutex::new(Recent::new(LAST_RAISES_MAX)),
@@ -149,6 +155,10 @@ impl Keeper {
             true => (
                 Reason::NotOwner,
                 "this instance does not own the fences: another one may",
+            ),
+            false if self.is_sealed() => (
+                Reason::Draining,
+                "this instance is stopping; send the request again",
             ),
             false => (
                 Reason::StoreUnavailable,
@@ -194,7 +204,7 @@ impl Keeper {
     /// high, but never too low.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
-        i64::try_from(self.in_flight.count()).unwrap_or(i64::MAX)
+        i64::try_from(self.tally.count(&Work::WRITES)).unwrap_or(i64::MAX)
     }
 
     /// How many writes may still take effect though their answer is lost.

@@ -1,48 +1,107 @@
-//! The number of writes in flight. Each thread counts in a place of its own, since threads that share a
-//! counter would wait for each other at each write.
+//! The number of writes in flight, and of other work that a stop waits for. Each thread counts in a place of
+//! its own, since threads that share a counter would wait for each other at each write.
+//!
+//! Under steady load no count ever reaches zero. So work is counted in two *rounds*: new work enters the
+//! present round, and a stop can see when the round before has ended.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::base::per_thread::PerThread;
 
-/// Two counts that only grow: the writes that have begun, and the writes that have ended.
+/// The kinds of work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Work {
+    /// The flight of a write that ends by itself.
+    Write,
+    /// The flight of a session that moves bytes.
+    SessionWrite,
+    /// A flight that only waits, and that ends at once when its listener closes.
+    IdleWrite,
+    /// A session's statement or open transaction, with or without a flight.
+    Transaction,
+    /// A request that is no fenced write.
+    Request,
+}
+
+impl Work {
+    /// The kinds that are writes in flight.
+    pub(super) const WRITES: [Work; 3] = [Work::Write, Work::SessionWrite, Work::IdleWrite];
+    const KINDS: usize = Work::Request as usize + 1;
+}
+
+/// Where one piece of work is counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Counted {
+    pub(super) work: Work,
+    round: u8,
+}
+
+/// For each kind and round, two counts that only grow: the work that has begun, and the work that has ended.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    places: PerThread<Place>,
+    places: PerThread<[[Counts; 2]; Work::KINDS]>,
+    /// The present round: 0 or 1.
+    round: AtomicU8,
 }
 
 /// The counts of one thread.
 #[derive(Debug, Default)]
-struct Place {
+struct Counts {
     begun: AtomicU64,
     ended: AtomicU64,
 }
 
 impl Tally {
     #[inline]
-    pub(super) fn begin(&self) {
-        self.places.mine().begun.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn begin(&self, work: Work) -> Counted {
+        // Work that reads an old number is only waited for in another round.
+        let round = self.round.load(Ordering::Relaxed);
+        let counted = Counted { work, round };
+        // SeqCst: see `Keeper::seal`.
+        self.mine(counted).begun.fetch_add(1, Ordering::SeqCst);
+        counted
     }
 
-    /// Ends a write that has begun on any thread.
+    /// Ends work that has begun on any thread.
     #[inline]
-    pub(super) fn end(&self) {
-        // Pairs with the Acquire load in `count`: a thread that sees this end also sees its begin.
-        self.places.mine().ended.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn end(&self, counted: Counted) {
+        // Pairs with the load in `count_in`: a thread that sees this end also sees its begin.
+        self.mine(counted).ended.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// How many writes have begun and not ended. While writes begin and end, the number may be too high, but
-    /// never too low: 0 means that no write is left.
-    pub(super) fn count(&self) -> u64 {
+    #[inline]
+    fn mine(&self, counted: Counted) -> &Counts {
+        &self.places.mine()[counted.work as usize][usize::from(counted.round & 1)]
+    }
+
+    /// How much work of these kinds has begun and not ended. While work begins and ends, the number may be
+    /// too high, but never too low: 0 means that none is left.
+    pub(super) fn count(&self, kinds: &[Work]) -> u64 {
+        self.count_in(kinds, &[0, 1])
+    }
+
+    /// The same for the round before the present one.
+    pub(super) fn count_earlier(&self, kinds: &[Work]) -> u64 {
+        self.count_in(kinds, &[usize::from(self.round.load(Ordering::Relaxed) ^ 1)])
+    }
+
+    /// Makes the present round the earlier one. Work that is left of the earlier one counts as new.
+    pub(super) fn next_round(&self) {
+        self.round.fetch_xor(1, Ordering::Relaxed);
+    }
+
+    fn count_in(&self, kinds: &[Work], rounds: &[usize]) -> u64 {
+        let sum = |of: fn(&Counts) -> &AtomicU64| {
+            let places = self.places.iter();
+            let of_kinds = places.flat_map(|place| kinds.iter().map(|work| &place[*work as usize]));
+            let counts = of_kinds.flat_map(|both| rounds.iter().map(|round| &both[*round]));
+            counts.fold(0u64, |sum, counts| {
+                sum.wrapping_add(of(counts).load(Ordering::SeqCst))
+            })
+        };
         // Reads all ends before any begin, so that no end is counted without its begin.
-        let ended = self.sum(|place| &place.ended);
-        let begun = self.sum(|place| &place.begun);
-        begun.wrapping_sub(ended)
-    }
-
-    fn sum(&self, of: impl Fn(&Place) -> &AtomicU64) -> u64 {
-        let counts = self.places.iter().map(|place| of(place).load(Ordering::Acquire));
-        counts.fold(0, u64::wrapping_add)
+        let ended = sum(|counts| &counts.ended);
+        sum(|counts| &counts.begun).wrapping_sub(ended)
     }
 }
 
@@ -50,43 +109,59 @@ impl Tally {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::Tally;
+    use super::{Counted, Tally, Work};
 
     /// At least as many as a tally has.
     const PLACES: usize = 64;
+    const FIRST: Counted = Counted {
+        work: Work::Write,
+        round: 0,
+    };
+
+    #[test]
+    fn the_earlier_round_ends_while_new_work_begins() {
+        let tally = Tally::default();
+        let (old, request) = (tally.begin(Work::Write), tally.begin(Work::Request));
+        tally.next_round();
+        tally.begin(Work::Write);
+        assert_eq!(tally.count_earlier(&Work::WRITES), 1);
+        tally.end(old);
+        assert_eq!(tally.count_earlier(&Work::WRITES), 0);
+        assert_eq!(tally.count(&Work::WRITES), 1);
+        assert_eq!(tally.count_earlier(&[request.work]), 1);
+    }
 
     #[test]
     fn a_write_may_begin_on_one_thread_and_end_on_another() {
         let tally = Tally::default();
         std::thread::scope(|scope| {
             for _ in 0..2 * PLACES {
-                scope.spawn(|| (0..100).for_each(|_| tally.begin()));
+                scope.spawn(|| (0..100).for_each(|_| assert_eq!(tally.begin(Work::Write), FIRST)));
             }
         });
-        assert_eq!(tally.count(), 200 * PLACES as u64);
-        (0..200 * PLACES).for_each(|_| tally.end());
-        assert_eq!(tally.count(), 0);
+        assert_eq!(tally.count(&Work::WRITES), 200 * PLACES as u64);
+        (0..200 * PLACES).for_each(|_| tally.end(FIRST));
+        assert_eq!(tally.count(&Work::WRITES), 0);
     }
 
     #[test]
     fn a_long_write_is_always_counted_while_others_begin_and_end() {
         let tally = Tally::default();
         let over = AtomicBool::new(false);
-        tally.begin();
+        tally.begin(Work::Write);
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| {
                     while !over.load(Ordering::Relaxed) {
-                        tally.begin();
-                        tally.end();
+                        tally.end(tally.begin(Work::Write));
                     }
                 });
             }
             for _ in 0..20_000 {
-                assert!(tally.count() >= 1);
+                assert!(tally.count(&Work::WRITES) >= 1);
             }
             over.store(true, Ordering::Relaxed);
         });
-        assert_eq!(tally.count(), 1);
+        assert_eq!(tally.count(&Work::WRITES), 1);
     }
 }

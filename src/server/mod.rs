@@ -5,14 +5,16 @@
 //! first request is always noticed.
 //!
 //! The stop has this order: say "not ready", and close each connection after its answer → wait for
-//! `drain_delay` → close the listeners → close idle connections → wait for requests in flight or in doubt,
-//! for at most `shutdown_timeout` → close the ledger, and note whether all was settled.
+//! `drain_delay` → go on serving while long writes or doubts last → close the listeners → close idle
+//! connections → wait for requests in flight or in doubt → close the ledger, and note whether all was settled.
+//! After `drain_delay`, all this takes at most `shutdown_timeout`.
 
 mod accept;
 mod certificates;
 mod core;
 mod files;
 mod listeners;
+mod overtime;
 mod probe;
 mod reload;
 mod running;
@@ -112,7 +114,7 @@ async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure
     let metrics = Arc::new(Metrics::new());
     let settle_after = SettleAfter::new(config.settle_after_max());
     let opened = store::open(&config, &settle_after, &metrics)?;
-    let (current_keeper, agent) = (Arc::clone(&opened.current_keeper), opened.agent());
+    let mut closer = opened.closer();
     let outcome = match Running::start(
         config,
         source,
@@ -124,25 +126,13 @@ async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure
     )
     .await
     {
-        Ok(running) => running.operate(signals).await,
+        Ok(running) => running.operate(signals, &mut closer).await,
         Err(failure) => Err(failure),
     };
     metrics.log_repeated_refusals(true);
-    let keeper = current_keeper.get();
-    let clean = keeper.is_settled();
-    let closed = keeper.close(clean);
-    if let Some(agent) = agent {
-        agent.stop();
-    }
+    let closed = closer.finish();
     outcome?;
     closed?;
-    if !clean {
-        return Err(Failure::Unclean {
-            in_flight: keeper.in_flight(),
-            in_doubt: keeper.in_doubt(),
-            hold_ms: keeper.hold_left().as_millis(),
-        });
-    }
     tracing::info!("{}", record::STOPPED);
     Ok(())
 }

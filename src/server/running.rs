@@ -12,15 +12,16 @@ use super::certificates::Certificates;
 use super::core::{Cores, Message};
 use super::files::{self, Shares};
 use super::listeners::Listeners;
+use super::overtime::{LONG, Overtime};
 use super::probe;
 use super::reload::{self, Watch};
 use super::signals::{Intent, Signals};
-use super::store::Opened;
+use super::store::{Closer, Opened};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, Source, end_hold};
 use crate::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
-use crate::gate::Config;
+use crate::gate::{Config, Phase};
 use crate::keeper::CurrentKeeper;
 use crate::ledger::SettleAfter;
 use crate::net::limit_splice_pipes;
@@ -167,7 +168,7 @@ impl Running {
     }
 
     /// Serves until it is told to stop, or can't go on.
-    pub async fn operate(mut self, mut signals: Signals) -> Result<(), Failure> {
+    pub async fn operate(mut self, mut signals: Signals, closer: &mut Closer) -> Result<(), Failure> {
         let mut watch = Watch::new(&self.source.path);
         self.systemd.ready(&self.current_keeper.get()).await;
         let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
@@ -191,7 +192,7 @@ impl Running {
         };
         // During a stop, systemd uses its timeout in place of the watchdog.
         heartbeat.abort();
-        self.stop(&mut signals, outcome).await
+        self.stop(&mut signals, outcome, closer).await
     }
 
     /// Reads the configuration again, and takes it if it is valid. Otherwise nothing changes.
@@ -263,7 +264,12 @@ impl Running {
         })
     }
 
-    async fn stop(mut self, signals: &mut Signals, outcome: Result<(), Failure>) -> Result<(), Failure> {
+    async fn stop(
+        mut self,
+        signals: &mut Signals,
+        outcome: Result<(), Failure>,
+        closer: &mut Closer,
+    ) -> Result<(), Failure> {
         let (drain_delay, shutdown_timeout) = (self.config.drain_delay, self.config.shutdown_timeout);
         tracing::info!(
             ?drain_delay,
@@ -280,10 +286,11 @@ impl Running {
                 () = signals.stop() => tracing::info!("second signal to stop: drain_delay ends now"),
             }
         }
-        self.listeners.close().await;
         let deadline = Instant::now() + shutdown_timeout;
+        // A gate with its own marks and without `drain_delay` takes no connection after the signal.
+        let has_overtime = outcome.is_ok() && (closer.is_shared() || !drain_delay.is_zero());
         tokio::select! {
-            () = settle(&self.current_keeper, &self.cores, deadline) => {}
+            () = self.finish_work(has_overtime, deadline, closer) => {}
             // The ledger will note that this was no clean stop.
             () = signals.stop() => tracing::warn!("another signal to stop: no longer waiting for requests under way"),
         }
@@ -303,6 +310,56 @@ impl Running {
             tenures.abort();
         }
         outcome
+    }
+
+    /// Closes the listeners, and waits until all work has ended, or until the deadline.
+    async fn finish_work(&mut self, has_overtime: bool, deadline: Instant, closer: &mut Closer) {
+        if has_overtime {
+            self.serve_overtime(closer.is_shared()).await;
+            self.listeners.hurry();
+        }
+        self.listeners.close().await;
+        let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
+        while Instant::now() < deadline {
+            let (keeper, now) = (self.current_keeper.get(), Instant::now());
+            let is_sealed = seal_at.is_some_and(|at| at <= now);
+            if is_sealed {
+                keeper.seal();
+            }
+            // Before the look at the keeper, because a connection that ends may leave a doubt.
+            let is_unused = self.cores.connections() == 0;
+            let is_settled = keeper.is_settled();
+            // A doubt that outlasts the deadline makes the stop unclean in any case.
+            let is_hopeless = keeper.in_flight() == 0 && now + keeper.settles_in() > deadline;
+            if is_settled || is_hopeless {
+                if is_unused {
+                    return;
+                }
+                if is_sealed {
+                    closer.hand_over(is_settled);
+                }
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Goes on serving while long work is under way. Load balancers have to know that, because no other
+    /// instance can be ready meanwhile.
+    async fn serve_overtime(&self, is_shared: bool) {
+        let begun = Instant::now();
+        let mut overtime = Overtime::begin(&self.current_keeper.get(), &self.config, is_shared, begun);
+        while overtime.goes_on(&self.current_keeper.get(), Instant::now()) {
+            if begun.elapsed() > LONG && !self.ready.swap(true, Ordering::SeqCst) {
+                let keeper = self.current_keeper.get();
+                tracing::info!(
+                    in_flight = keeper.in_flight(),
+                    in_doubt = keeper.in_doubt(),
+                    "the stop waits for long requests or lost answers: this instance goes on serving meanwhile"
+                );
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        self.ready.store(false, Ordering::SeqCst);
     }
 }
 
@@ -326,9 +383,7 @@ async fn failed(tenures: &mut Option<JoinHandle<Failure>>) -> Failure {
     }
 }
 
-/// Waits until no connection is open and all flights are settled, or until the deadline.
-async fn settle(current_keeper: &CurrentKeeper, cores: &Cores, deadline: Instant) {
-    while Instant::now() < deadline && (cores.connections() > 0 || !current_keeper.get().is_settled()) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
+/// How often a stop looks at the work under way.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// How long writes may take to reach their commit point after the overtime. Sessions end before that.
+const LAST_WRITES: Duration = Phase::MOMENT.saturating_add(Duration::from_millis(250));

@@ -1,4 +1,5 @@
-//! The first step of a start: opens the configured store, and makes the keeper with its marks.
+//! The first step of a start and the last one of a stop: opens the configured store and makes the keeper with
+//! its marks, and closes the store.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +28,64 @@ pub struct Opened {
     pub shared: Option<(Arc<Agent>, UnboundedReceiver<Event>)>,
 }
 
+/// Closes the store once: at the end of the process, or earlier to hand a shared store over.
+pub struct Closer {
+    current_keeper: Arc<CurrentKeeper>,
+    agent: Option<Arc<Agent>>,
+    outcome: Option<Result<(), Failure>>,
+}
+
+impl Closer {
+    /// Whether other instances can own the store.
+    pub fn is_shared(&self) -> bool {
+        self.agent.is_some()
+    }
+
+    /// Closes a shared store, so that another instance takes over while this one still finishes its reads.
+    /// The keeper must be sealed. `clean` says that it was settled after that.
+    pub fn hand_over(&mut self, clean: bool) {
+        if self.is_shared() && self.outcome.is_none() {
+            self.outcome = Some(self.close(clean));
+        }
+    }
+
+    /// Closes the store if that has not happened yet, and notes there whether all was settled.
+    ///
+    /// # Errors
+    /// The store could not be closed, or the stop was unclean.
+    pub fn finish(mut self) -> Result<(), Failure> {
+        let clean = self.current_keeper.get().is_settled();
+        self.outcome.take().unwrap_or_else(|| self.close(clean))
+    }
+
+    fn close(&self, clean: bool) -> Result<(), Failure> {
+        let keeper = self.current_keeper.get();
+        let closed = keeper.close(clean);
+        if let Some(agent) = &self.agent {
+            agent.stop();
+        }
+        closed?;
+        if clean {
+            return Ok(());
+        }
+        Err(Failure::Unclean {
+            in_flight: keeper.in_flight(),
+            in_doubt: keeper.in_doubt(),
+            hold_ms: keeper.hold_left().as_millis(),
+        })
+    }
+}
+
 impl Opened {
+    /// What closes this store.
+    pub fn closer(&self) -> Closer {
+        Closer {
+            current_keeper: Arc::clone(&self.current_keeper),
+            agent: self.agent(),
+            outcome: None,
+        }
+    }
+
     /// The agent that watches the ownership of a shared store.
     pub fn agent(&self) -> Option<Arc<Agent>> {
         self.shared.as_ref().map(|(agent, _)| Arc::clone(agent))

@@ -1,0 +1,84 @@
+//! The *overtime* of a stop: while long work keeps this process alive, it goes on serving all clients.
+//!
+//! No other instance can serve before this one has ended its writes and doubts. If the listeners closed
+//! first, one long upload or one lost answer would stop all resources.
+//!
+//! The overtime has rounds. Each waits for the work that was under way at its beginning. It ends after a
+//! short round, because then the listeners can close without a long pause.
+
+use std::time::{Duration, Instant};
+
+use crate::gate::{Config, Phase};
+use crate::keeper::{Keeper, Work};
+
+/// Decides when the listeners close.
+#[derive(Debug)]
+pub struct Overtime {
+    /// The end of `shutdown_timeout`.
+    deadline: Instant,
+    /// The latest end of the overtime. Sessions and the last writes need the time after it.
+    until: Instant,
+    /// Sessions are waited for only until this moment.
+    sessions_until: Instant,
+    /// Whether a download delays the next instance. It doesn't if that one can take over from a running
+    /// process.
+    waits_for_requests: bool,
+    round_began: Instant,
+    /// The end of the wait for this round.
+    round_until: Instant,
+    long_rounds: u32,
+}
+
+impl Overtime {
+    /// Begins the first round. `is_shared` says whether other instances can own the store.
+    pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, now: Instant) -> Overtime {
+        let timeout = config.shutdown_timeout;
+        let until = now + (timeout - RESERVE.min(timeout / 2));
+        keeper.next_round();
+        Overtime {
+            deadline: now + timeout,
+            until,
+            sessions_until: now + Phase::session_patience(timeout, config.settle_after_max()),
+            waits_for_requests: !is_shared,
+            round_began: now,
+            round_until: until,
+            long_rounds: 0,
+        }
+    }
+
+    /// Whether the listeners stay open. Call it again and again until it is false.
+    pub fn goes_on(&mut self, keeper: &Keeper, now: Instant) -> bool {
+        let wants_round = match self.has_earlier_work(keeper, now) {
+            true => now < self.round_until,
+            false => self.next_round(keeper, now),
+        };
+        let settles_in = keeper.settles_in();
+        // A doubt that outlasts the deadline makes the stop unclean in any case.
+        let awaits_doubt = !settles_in.is_zero() && now + settles_in < self.deadline;
+        now < self.until && (wants_round || awaits_doubt)
+    }
+
+    fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
+        keeper.has_earlier(&[Work::Write])
+            || now < self.sessions_until && keeper.has_earlier(&[Work::SessionWrite, Work::Transaction])
+            || self.waits_for_requests && keeper.has_earlier(&[Work::Request])
+    }
+
+    /// Begins the next round. True if it is worth waiting for.
+    fn next_round(&mut self, keeper: &Keeper, now: Instant) -> bool {
+        let was_long = now.duration_since(self.round_began) >= LONG;
+        self.long_rounds += u32::from(was_long);
+        keeper.next_round();
+        self.round_began = now;
+        // This work began during the stop. It gets half of the time, so that the writes after it can end too.
+        self.round_until = now + self.until.saturating_duration_since(now) / 2;
+        was_long && self.long_rounds < LONG_ROUNDS_MAX
+    }
+}
+
+/// Work that takes less time delays nobody noticeably.
+pub const LONG: Duration = Duration::from_millis(250);
+/// Under a steady load of long writes, no round is short.
+const LONG_ROUNDS_MAX: u32 = 3;
+/// The end of `shutdown_timeout` that is kept for the time after the overtime.
+const RESERVE: Duration = Duration::from_secs(2);
