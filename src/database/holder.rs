@@ -14,7 +14,7 @@ use crate::base::{Buf, ClientCert, Reason};
 use crate::gate::{
     CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
 };
-use crate::keeper::{Cut, Flight, Keeper, Lost, SessionWatch};
+use crate::keeper::{Busy, Cut, Flight, Keeper, Lost, SessionWatch, Work};
 use crate::net::{Alarm, Stream};
 use crate::observe::Decisions;
 use crate::observe::events::{self, Actor};
@@ -42,6 +42,8 @@ pub struct Holder<'k, D: Dialect> {
     claims: Claims,
     /// There is one once the session was admitted with its present tokens.
     watch: Option<SessionWatch<'k>>,
+    /// There is one during a statement or a transaction, so that a stop waits for its end.
+    busy: Option<Busy<'k>>,
     alarm: Alarm,
 }
 
@@ -67,6 +69,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             login: Login::default(),
             claims,
             watch: None,
+            busy: None,
             alarm: Alarm::default(),
         }
     }
@@ -312,6 +315,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Ready when a newer holder has come, when this instance has stopped being the owner, or when a reload
     /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
     pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
+        if is_at_rest == self.busy.is_some() {
+            self.busy = (!is_at_rest).then(|| self.keeper.busy(Work::Transaction));
+        }
         if self.open.poll_outdated(cx).is_ready() {
             return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));
         }

@@ -224,15 +224,11 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
-    /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
-    /// of a lost session would not end in the rest of it.
+    /// How long sessions may go on after the listener has closed.
     #[must_use]
     pub fn session_patience(&self) -> Duration {
-        let (all, doubt) = (self.shutdown_timeout, self.listener.upstream.settle_after);
-        match all.saturating_sub(doubt) {
-            Duration::ZERO => all / 2,
-            spare => spare.min(all / 2),
-        }
+        let patience = Phase::session_patience(self.shutdown_timeout, self.listener.upstream.settle_after);
+        self.phase.patience_left(patience)
     }
 
     /// One core's connections to the backend.

@@ -255,6 +255,11 @@ impl Listeners {
         self.phases().for_each(|phase| phase.drain());
     }
 
+    /// The sessions have had their time to finish: they get only a moment after the listeners have closed.
+    pub fn hurry(&self) {
+        self.phases().for_each(|phase| phase.hurry());
+    }
+
     /// Takes no more connections, except those that the kernel has already taken. Then no connection begins
     /// another request.
     pub async fn close(&mut self) {

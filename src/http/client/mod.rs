@@ -24,6 +24,7 @@ use crate::admission::Refusal;
 use crate::base::{Buf, ClientCert, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::gate::OUTDATED;
+use crate::keeper::Work;
 use crate::net::Alarm;
 use crate::rules::verdict::Verdict;
 use crate::rules::{self, Rule, Scratch, why};
@@ -105,6 +106,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             drop(flight);
             return self.grant(facts, plan.rule).await;
         }
+        let _busy = (!flight.is_fenced_write()).then(|| keeper.0.busy(Work::Request));
         let mut at_hand = match self.space.own.take() {
             Some(mut own) => own.again().then_some(own),
             None if facts.connection_auth => None,

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
 use super::resource::Resources;
-use crate::keeper::{Flight, LapseWaiter, Lost, Watch};
+use crate::keeper::{Flight, LapseWaiter, Lost, Watch, Work};
 use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
 use crate::upstream::QueuedRequest;
@@ -48,9 +48,12 @@ impl<'a> PendingReplies<'a> {
         &mut self,
         gate: &'a Gate,
         kind: ReplyKind,
-        flight: Flight<'a>,
+        mut flight: Flight<'a>,
         place: Range<u64>,
     ) -> &mut PendingReply<'a> {
+        if matches!(kind, ReplyKind::Blocking { .. }) {
+            flight.count_as(Work::IdleWrite);
+        }
         if self.ownership.is_none() {
             self.ownership = flight.lapse_waiter();
         }

@@ -9,7 +9,7 @@ use tokio::sync::futures::Notified;
 
 use super::{Session, Stop, Up};
 use crate::base::Reason;
-use crate::keeper::Cut;
+use crate::keeper::{Cut, Work};
 
 /// What ended a wait.
 enum Woken {
@@ -45,7 +45,12 @@ const FAR: Duration = Duration::from_secs(3600);
 impl Session<'_, '_> {
     /// Waits, because no bytes can be moved now.
     pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), Stop> {
-        if let Some(flight) = &self.flight {
+        if let Some(flight) = &mut self.flight {
+            flight.count_as(if self.resting {
+                Work::IdleWrite
+            } else {
+                Work::SessionWrite
+            });
             if self.lapse.is_none() {
                 self.lapse = flight.lapse_waiter();
             }
