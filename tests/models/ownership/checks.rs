@@ -20,7 +20,7 @@ pub const F2: &str = "F2";
 pub const F3: &str = "F3";
 /// When the store has a mark, all flights with lower tokens have settled.
 pub const F4: &str = "F4";
-/// Only the owner sends fenced requests.
+/// Only the owner sends fenced requests. If its lease ends early, it may go on for the rest of that lease.
 pub const F5: &str = "F5";
 /// An owner never mistakes its own mark for the mark of another program. It would end its tenure without
 /// need.

@@ -3,9 +3,9 @@
 //!
 //! The model has no copy of this code: `tenure.rs` calls [`fencegate::owner`], `shell.rs` calls
 //! [`fencegate::fence`], and `truth.rs` judges both by the effects at the backend. Instances are paused,
-//! crash, or lose their connection to the store. Their clocks run at different speeds. Transactions execute
-//! late, without an answer, or never. Each rule is broken once (`mutants.rs`), and the checker must find a
-//! counterexample. `FENCEGATE_LONG=1` explores larger worlds.
+//! crash, or lose their connection to the store. Their clocks run at different speeds. Leases end early.
+//! Transactions execute late, without an answer, or never. Each rule is broken once (`mutants.rs`), and the
+//! checker must find a counterexample. `FENCEGATE_LONG=1` explores larger worlds.
 
 mod checks;
 mod mutants;
@@ -43,6 +43,35 @@ fn lost_owner() -> World {
             ..Faults::default()
         },
         faults_until: 5,
+        ..World::without_faults(vec![write(1), write(2)])
+    }
+}
+
+/// The store ends a lease early. The owner's clock is slow, and the clock of the next owner is fast.
+fn lease_ends_early() -> World {
+    World {
+        rates: [940, 1060, 1000],
+        faults: Faults {
+            early_lease_ends: 1,
+            pauses: 1,
+            ..Faults::default()
+        },
+        faults_until: if is_long_run() { 3 } else { 2 },
+        end: 24,
+        ..World::without_faults(vec![write(1), write(2)])
+    }
+}
+
+/// A lease ends early, and the next owner stops while the old one still goes on.
+fn stop_within_the_overlap() -> World {
+    World {
+        faults: Faults {
+            early_lease_ends: 1,
+            shutdowns: 1,
+            ..Faults::default()
+        },
+        faults_until: 2,
+        end: 24,
         ..World::without_faults(vec![write(1), write(2)])
     }
 }
@@ -185,6 +214,12 @@ fn the_promise_holds_when_an_owner_is_stopped_or_cut_off() {
 }
 
 #[test]
+fn the_promise_holds_when_a_lease_ends_early() {
+    explore("lease ends early", lease_ends_early());
+    explore("stop within the overlap", stop_within_the_overlap());
+}
+
+#[test]
 fn an_owner_whose_lease_outlives_its_certainty_goes_on() {
     explore("lapse and go on", lapse_and_go_on());
 }
@@ -244,6 +279,16 @@ fn a_lease_that_is_trusted_for_too_long_is_found() {
     let world = || faults_until(lost_owner(), 4);
     must_find(Mutant::NoMargin, world(), &[PROMISE, F5]);
     must_find(Mutant::ClockStopsWithTheProcess, world(), &[PROMISE, F1, F5]);
+}
+
+#[test]
+fn an_early_end_of_a_lease_that_is_trusted_is_found() {
+    must_find(Mutant::TrustsTheEndOfALease, lease_ends_early(), &[PROMISE, F1]);
+    must_find(
+        Mutant::OverlapIsNotInherited,
+        stop_within_the_overlap(),
+        &[PROMISE, F1],
+    );
 }
 
 #[test]

@@ -40,6 +40,10 @@ pub enum Mutant {
     MarksNotRead,
     /// A new owner's raises don't wait for the writes of the owner before.
     NoHold,
+    /// A vanished owner's key counts as proof that the old owner has stopped.
+    TrustsTheEndOfALease,
+    /// An owner that stops says so for the owner before it too.
+    OverlapIsNotInherited,
     /// The wait counts from the request to take over, and not from its answer.
     HoldCountsFromTheRequest,
     /// The wait is only the `settle_after` of the new owner.

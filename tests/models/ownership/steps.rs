@@ -61,6 +61,8 @@ pub enum Action {
     Reset(usize),
     /// The leader of the store changes, and every lease starts again.
     ExtendLeases,
+    /// The store ends the owner's lease before its time. The owner learns that only by asking.
+    EndLeaseEarly,
     /// One tick of time passes.
     Tick,
 }
@@ -171,6 +173,10 @@ impl World {
             Action::EndUnclean(instance) => self.end_process(state, instance, false),
             Action::Reset(instance) => self.reset(state, instance),
             Action::ExtendLeases => self.extend_leases(state),
+            Action::EndLeaseEarly => {
+                state.faults_left.early_lease_ends -= 1;
+                state.store.ended_early.extend(state.store.owner.take());
+            }
             Action::Tick => tick(self, state),
         }
     }
@@ -330,6 +336,9 @@ impl World {
             .is_some_and(|owner| owner.lease_end < state.now + self.ttl);
         if faults_left.lease_extensions > 0 && leased {
             actions.push(Action::ExtendLeases);
+        }
+        if faults_left.early_lease_ends > 0 && state.store.owner.is_some() {
+            actions.push(Action::EndLeaseEarly);
         }
     }
 

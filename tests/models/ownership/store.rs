@@ -1,7 +1,9 @@
 //! The store: it executes transactions. A transaction may execute at any time after it was sent, even when no
 //! instance waits for its answer any more, or never.
 
-use fencegate::owner::Revision;
+use std::time::Duration;
+
+use fencegate::owner::{Marker, Revision};
 
 use super::mutants::Mutant;
 use super::world::{Operation, Outcome, OwnerKey, Rank, State, Store, Transaction, World};
@@ -24,7 +26,10 @@ impl World {
         }
         match transaction.operation {
             Operation::TakeOver {
-                lease_end, marker, ..
+                lease_end,
+                marker,
+                recorded_lease,
+                ..
             } => {
                 store.tenures += 1;
                 let tenure = Revision(i64::from(store.tenures));
@@ -33,7 +38,7 @@ impl World {
                     tenure,
                     lease_end,
                 });
-                store.write_marker(marker);
+                store.write_marker(marker, recorded_lease);
                 Outcome::Written(tenure)
             }
             Operation::Raise { persist, .. } => {
@@ -44,10 +49,14 @@ impl World {
                 store.mark_revision.0 += 1;
                 Outcome::Written(store.mark_revision)
             }
-            Operation::End { tenure, marker } => {
+            Operation::End {
+                tenure,
+                marker,
+                recorded_lease,
+            } => {
                 store.owner = None;
-                if let Some(marker) = marker {
-                    store.write_marker(marker);
+                if marker.is_some() || self.has_overlaps() {
+                    store.write_marker(marker.unwrap_or(store.marker), recorded_lease);
                 }
                 Outcome::Written(tenure)
             }
@@ -69,7 +78,8 @@ impl World {
             }
             Operation::End { tenure, .. } => {
                 let deletes_another_owner = self.breaks(Mutant::EndsAnothersTenure) && store.owner.is_some();
-                store.tenure() == Some(tenure) || deletes_another_owner
+                let is_the_latest = self.has_overlaps() && Revision(i64::from(store.tenures)) == tenure;
+                store.tenure() == Some(tenure) || is_the_latest || deletes_another_owner
             }
         }
     }
@@ -95,7 +105,8 @@ impl World {
 }
 
 impl Store {
-    pub fn write_marker(&mut self, marker: fencegate::owner::Marker) {
+    pub fn write_marker(&mut self, marker: Marker, recorded_lease: Duration) {
+        self.recorded_lease = recorded_lease;
         self.marker = marker;
         self.marker_revision.0 += 1;
     }

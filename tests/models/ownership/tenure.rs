@@ -1,10 +1,12 @@
 //! How an instance becomes the owner, stays the owner, and stops being the owner. The shell calls the real
 //! functions for ownership.
 
+use std::time::Duration;
+
 use fencegate::base::Moment;
 use fencegate::fence::{Core, Door};
 use fencegate::owner::{
-    Attempt, Marker, Revision, StoredMark, Validity, Verdict, at_the_end, judge, margin, settled_in,
+    Attempt, Marker, Overlap, Revision, StoredMark, Validity, Verdict, at_the_end, judge, margin, settled_in,
     take_over, valid_until,
 };
 
@@ -22,7 +24,13 @@ impl World {
     /// A standby has read the store and has got a lease. It sends the transaction that makes it the owner.
     pub fn try_take_over(&self, state: &mut State, instance: usize) {
         let found = state.store.marker;
+        let recorded = Some(state.store.recorded_lease);
+        let overlap = match self.breaks(Mutant::TrustsTheEndOfALease) {
+            true => Duration::ZERO,
+            false => Overlap::length(Some(found), recorded, Duration::ZERO, self.ttl()),
+        };
         let operation = Operation::TakeOver {
+            recorded_lease: Overlap::since(Moment(0), overlap).to_record(self.lease_to_record(), Moment(0)),
             lease_end: state.now + self.ttl,
             found: state.store.marker_revision,
             marker: self.marker_at_take_over(instance, found),
@@ -36,6 +44,7 @@ impl World {
         state.instances[instance].role = Role::Candidate(Candidate {
             sent_at: self.clock(state, instance),
             marker: found,
+            overlap,
             mark: self
                 .breaks(Mutant::MarksReadBefore)
                 .then_some((state.store.mark, state.store.mark_revision)),
@@ -81,7 +90,10 @@ impl World {
         }
         let validity = Validity::granted(sent_at, self.granted_ttl());
         let hold = self.hold(instance, &candidate, now);
-        let tenure = Tenure::new(since, validity, hold, mark.token, known);
+        let tenure = Tenure {
+            overlap: Overlap::since(now, candidate.overlap),
+            ..Tenure::new(since, validity, hold, mark.token, known)
+        };
         state.instances[instance].role = Role::Owner(Box::new(tenure));
     }
 
@@ -96,6 +108,7 @@ impl World {
         if hold.is_zero() {
             return Moment(0);
         }
+        let hold = candidate.overlap + hold;
         if self.breaks(Mutant::HoldCountsFromTheRequest) {
             candidate.sent_at.plus(hold)
         } else {
@@ -104,7 +117,7 @@ impl World {
     }
 
     /// The duration of the lease that [`Validity`] gets.
-    pub fn granted_ttl(&self) -> std::time::Duration {
+    pub fn granted_ttl(&self) -> Duration {
         let ttl = self.ttl();
         if self.breaks(Mutant::NoMargin) {
             ttl + margin(ttl) // cancels the margin that `Validity` subtracts
@@ -115,7 +128,13 @@ impl World {
 
     /// The wait is over. The marker gets the `settle_after` of this instance.
     pub fn note_settle_after(&self, state: &mut State, instance: usize) {
-        state.store.write_marker(settled_in(self.settle_after(instance)));
+        let now = self.clock(state, instance);
+        let lease = owned(state, instance)
+            .overlap
+            .to_record(self.lease_to_record(), now);
+        state
+            .store
+            .write_marker(settled_in(self.settle_after(instance)), lease);
     }
 }
 
@@ -151,7 +170,7 @@ impl World {
     /// A renewal with its answer. If the lease is gone, the tenure ends.
     pub fn renew(&self, state: &mut State, instance: usize) {
         if !self.send_renewal(state, instance) {
-            return self.end_tenure(state, instance);
+            return self.lose_tenure(state, instance);
         }
         self.renewed(state, instance);
     }
@@ -281,7 +300,7 @@ impl World {
                 tenure.known = revision;
                 submit(state, instance);
             }
-            Verdict::NotOwner => self.end_tenure(state, instance),
+            Verdict::NotOwner => self.lose_tenure(state, instance),
             Verdict::Foreign => {
                 state.note_broken(OWN_MARKS_ARE_RECOGNISED); // in the model, only owners write marks
                 self.end_tenure(state, instance);
@@ -314,14 +333,22 @@ impl World {
     pub fn begin_shutdown(&self, state: &mut State, instance: usize) {
         owned(state, instance).shutting_down = true;
         if self.breaks(Mutant::KeyDeletedBeforeDrain) {
-            send_end(state, instance, None);
+            self.send_end(state, instance, None);
         }
     }
 
     /// The process ends after it has sent its last transaction. Another process starts as this instance.
     pub fn end_process(&self, state: &mut State, instance: usize, settled: bool) {
         let settled = settled || self.breaks(Mutant::UncleanEndWritesClean);
-        send_end(state, instance, at_the_end(settled, self.settle_after(instance)));
+        self.send_end(state, instance, at_the_end(settled, self.settle_after(instance)));
+        self.end_tenure(state, instance);
+    }
+
+    /// The instance has learned that its key is gone. It stops, and says so.
+    fn lose_tenure(&self, state: &mut State, instance: usize) {
+        if self.has_overlaps() {
+            self.send_end(state, instance, None);
+        }
         self.end_tenure(state, instance);
     }
 
@@ -347,16 +374,25 @@ impl World {
         }
         state.instances[instance].role = Role::Standby;
     }
-}
 
-fn send_end(state: &mut State, instance: usize, marker: Option<Marker>) {
-    let tenure = owned(state, instance).since;
-    state.network.push(Transaction {
-        instance,
-        operation: Operation::End { tenure, marker },
-        outcome: None,
-        given_up: true,
-    });
+    fn send_end(&self, state: &mut State, instance: usize, marker: Option<Marker>) {
+        let now = self.clock(state, instance);
+        let tenure = owned(state, instance);
+        let operation = Operation::End {
+            tenure: tenure.since,
+            marker,
+            recorded_lease: match self.breaks(Mutant::OverlapIsNotInherited) {
+                true => Duration::ZERO,
+                false => tenure.overlap.left(now),
+            },
+        };
+        state.network.push(Transaction {
+            instance,
+            operation,
+            outcome: None,
+            given_up: true,
+        });
+    }
 }
 
 /// The index of the transaction whose answer this instance waits for.

@@ -57,6 +57,7 @@ pub fn tick(world: &World, state: &mut State) {
     state.now += 1;
     let now = state.now;
     state.store.owner = state.store.owner.filter(|owner| owner.lease_end > now);
+    state.store.ended_early.retain(|owner| owner.lease_end > now);
     for flight in &mut state.flights {
         let lasts = |sent: &Sent| sent.deadline.is_none_or(|deadline| deadline > now);
         flight.sent = flight.sent.filter(lasts);
@@ -68,11 +69,11 @@ pub fn tick(world: &World, state: &mut State) {
     }
 }
 
-/// Whether this instance is the owner in the store.
+/// Whether this instance is the owner in the store, or would be if its lease had not ended early.
 fn is_the_owner(state: &State, instance: usize) -> bool {
     let tenure = state.instances[instance].tenure();
-    let owner = state.store.owner;
-    tenure.is_some_and(|t| owner.is_some_and(|key| key.instance == instance && key.tenure == t.since))
+    let mut owners = state.store.owner.iter().chain(&state.store.ended_early);
+    tenure.is_some_and(|t| owners.any(|key| key.instance == instance && key.tenure == t.since))
 }
 
 /// Compares two states for F2: only a reset lowers a mark.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fencegate::base::{Moment, Token};
 use fencegate::fence::{Core, Door, Persist};
-use fencegate::owner::{Marker, Revision, StoredMark, Validity};
+use fencegate::owner::{Marker, Overlap, Revision, StoredMark, Validity};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;
@@ -65,6 +65,8 @@ pub struct Faults {
     pub late_renewals: u8,
     /// The leader of the store changes, and every lease starts again.
     pub lease_extensions: u8,
+    /// The store ends the owner's lease before its time.
+    pub early_lease_ends: u8,
     /// A connection to the backend breaks after the commit point.
     pub lost_connections: u8,
     /// The number of resets that have begun already.
@@ -74,7 +76,7 @@ pub struct Faults {
 impl Faults {
     /// Whether these faults can end a tenure.
     pub fn ends_tenures(&self) -> bool {
-        self.pauses + self.crashes + self.shutdowns > 0
+        self.pauses + self.crashes + self.shutdowns + self.early_lease_ends > 0
     }
 }
 
@@ -103,6 +105,17 @@ impl World {
 
     pub fn ttl(&self) -> Duration {
         TICK * u32::from(self.ttl)
+    }
+
+    /// Whether the owners distrust the end of a lease. In worlds whose leases never end early, they don't:
+    /// the longer wait would hide other faults, and the other rules must hold without it.
+    pub fn has_overlaps(&self) -> bool {
+        self.faults.early_lease_ends > 0
+    }
+
+    /// The lease that an owner records for itself.
+    pub fn lease_to_record(&self) -> Duration {
+        self.ttl() * u32::from(self.has_overlaps())
     }
 
     pub fn settle_after(&self, instance: usize) -> Duration {
@@ -146,11 +159,13 @@ impl World {
                     tenure,
                     lease_end: self.ttl,
                 }),
+                ended_early: SmallVec::new(),
                 tenures: 1,
                 marker: Marker {
                     clean: false,
                     settle_after,
                 },
+                recorded_lease: self.lease_to_record(),
                 marker_revision: Revision(1),
                 mark,
                 mark_revision: Revision(1),
@@ -208,8 +223,12 @@ pub struct State {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Store {
     pub owner: Option<OwnerKey>,
+    /// Truth: owners' keys whose leases have ended early, until the time at which they should have ended.
+    pub ended_early: SmallVec<[OwnerKey; 2]>,
     pub tenures: u8,
     pub marker: Marker,
+    /// The lease that stands in the marker.
+    pub recorded_lease: Duration,
     pub marker_revision: Revision,
     pub mark: Rank,
     pub mark_revision: Revision,
@@ -254,16 +273,19 @@ pub enum Operation {
         lease_end: u8,
         found: Revision,
         marker: Marker,
+        recorded_lease: Duration,
     },
     Raise {
         tenure: Revision,
         persist: Persist,
         known: Revision,
     },
-    /// Deletes the owner's key. It also writes a marker if no write can take effect any more.
+    /// Deletes the owner's key. It also writes a clean marker if no write can take effect any more. If the key
+    /// has gone already, it takes effect unless another instance has taken over.
     End {
         tenure: Revision,
         marker: Option<Marker>,
+        recorded_lease: Duration,
     },
 }
 
@@ -316,6 +338,8 @@ pub struct Candidate {
     pub sent_at: Moment,
     /// The marker that it has found in the store.
     pub marker: Marker,
+    /// The length of the overlap with earlier owners.
+    pub overlap: Duration,
     pub mark: Option<(Rank, Revision)>,
 }
 
@@ -328,6 +352,7 @@ pub struct Tenure {
     pub renewal: Option<Moment>,
     /// The end of the wait after a crash (S10).
     pub hold: Moment,
+    pub overlap: Overlap,
     /// Whether a graceful shutdown has begun.
     pub shutting_down: bool,
     pub door: Door,
@@ -348,6 +373,7 @@ impl Tenure {
             validity,
             renewal: None,
             hold,
+            overlap: Overlap::default(),
             shutting_down: false,
             core: Core::at_rest(&door),
             door,
