@@ -1,5 +1,5 @@
-//! Measures how many raises a second become durable in a real etcd, first one by one and then all at once:
-//! `cargo bench --bench etcd`.
+//! Measures how many raises a second become durable in a real etcd, first one by one and then all at once, and
+//! how long a new owner needs to read many marks: `cargo bench --bench etcd`.
 
 #[path = "../tests/harness/mod.rs"]
 mod harness;
@@ -7,9 +7,32 @@ mod harness;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use harness::etcd::instance::{PREFIX, STORED_MARK};
 use harness::etcd::{Etcd, Instance, raise, settings};
 
 fn main() {
+    raises();
+    for count in [100_000, 1_000_000] {
+        take_over(count);
+    }
+}
+
+fn take_over(count: usize) {
+    let etcd = Etcd::one();
+    // A prefix with marks needs a marker.
+    drop(Instance::owning(settings(etcd.endpoints())));
+    let keys: Vec<String> = (0..count).map(|n| format!("{PREFIX}mark/bucket/{n}")).collect();
+    etcd.control().put_all(&keys, STORED_MARK);
+    let started = Instant::now();
+    let (_instance, owner) = Instance::owning(settings(etcd.endpoints()));
+    println!(
+        "a take-over with {} marks: {:.1?}",
+        owner.marks.len(),
+        started.elapsed()
+    );
+}
+
+fn raises() {
     let etcd = Etcd::one();
     let mut long_lease = settings(etcd.endpoints());
     long_lease.owner_ttl = Duration::from_secs(60);

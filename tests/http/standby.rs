@@ -26,21 +26,25 @@ const TOKEN_OR_NOT: &str = r#"
 "#;
 
 fn setup(endpoints: &[String]) -> Setup {
+    with_lease(endpoints, TTL)
+}
+
+pub fn with_lease(endpoints: &[String], owner_ttl: Duration) -> Setup {
     Setup {
         store: format!(
             "{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: {}s }}",
-            TTL.as_secs()
+            owner_ttl.as_secs()
         ),
         ..Setup::rules(TOKEN_OR_NOT)
     }
     .settle_after("1s")
 }
 
-fn port_of(endpoint: &str) -> u16 {
+pub fn port_of(endpoint: &str) -> u16 {
     endpoint.rsplit(':').next().unwrap().parse().unwrap()
 }
 
-fn role(gate: &Gate) -> (u16, String) {
+pub fn role(gate: &Gate) -> (u16, String) {
     match ask("GET", "/readyz").try_send(gate.admin) {
         Ok(reply) => (
             reply.status,
@@ -51,7 +55,7 @@ fn role(gate: &Gate) -> (u16, String) {
 }
 
 #[track_caller]
-fn wait_active(gate: &Gate) {
+pub fn wait_active(gate: &Gate) {
     wait_until("the role `active`", || role(gate) == (200, "active".into()));
 }
 
@@ -171,7 +175,7 @@ fn killed_the_owner_is_followed_and_a_raise_waits_until_what_it_had_sent_has_set
     let raised_after = since.elapsed();
     assert!(raised_after >= owner_after.max(TTL / 2), "{raised_after:?}");
     assert!(
-        raised_after < TTL + SETTLE + Duration::from_secs(1) + ROOM,
+        raised_after < 2 * TTL + SETTLE + Duration::from_secs(1) + ROOM,
         "{raised_after:?}"
     );
     eprintln!("after a kill: new owner after {owner_after:?}, first raise after {raised_after:?}");

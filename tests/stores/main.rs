@@ -9,6 +9,8 @@ mod configured_store;
 mod etcd;
 mod etcd_away;
 mod etcd_chaos;
+mod etcd_leases;
+mod etcd_pages;
 mod etcd_trouble;
 mod file;
 mod file_damaged;

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 
 /// What the forwarder does with the bytes that it receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,6 +13,8 @@ pub enum Mode {
     Hold,
     /// Holds back only what etcd sends.
     HoldAnswers,
+    /// Delays what etcd sends by this time.
+    LateAnswers(Duration),
     /// Closes all connections, and new ones at once.
     Cut,
 }
@@ -88,8 +91,10 @@ impl Shared {
                 break;
             }
             let held = |mode: &mut Mode| *mode == Mode::Hold || (*mode == Mode::HoldAnswers && is_answer);
-            let mode = self.changed.wait_while(self.mode.lock().unwrap(), held).unwrap();
-            drop(mode);
+            let mode = *self.changed.wait_while(self.mode.lock().unwrap(), held).unwrap();
+            if let (Mode::LateAnswers(delay), true) = (mode, is_answer) {
+                std::thread::sleep(delay);
+            }
             if to.write_all(&bytes[..n]).is_err() {
                 break;
             }

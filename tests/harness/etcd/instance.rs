@@ -204,6 +204,9 @@ impl Owner {
     }
 }
 
+/// The value of a mark in etcd.
+pub const STORED_MARK: &str = r#"{"format":1,"token":"5","token_format":"integer","raised_at_ms":0}"#;
+
 pub fn mark(token: u128) -> Mark {
     Mark {
         token: Token(token),

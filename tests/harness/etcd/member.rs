@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, GetOptions, TlsOptions};
+use etcd_client::{Client, ConnectOptions, GetOptions, TlsOptions, Txn, TxnOp};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -377,6 +377,22 @@ impl Control {
     #[track_caller]
     pub fn delete(&self, key: &str) {
         self.must(async |mut client| client.delete(key, None).await);
+    }
+
+    /// Revokes the lease to which a key is attached.
+    #[track_caller]
+    pub fn revoke_lease_of(&self, key: &str) {
+        let lease = self.lease_of(key);
+        self.must(async |mut client| client.lease_revoke(lease).await);
+    }
+
+    /// Writes many keys with one value.
+    #[track_caller]
+    pub fn put_all(&self, keys: &[String], value: &str) {
+        for part in keys.chunks(128) {
+            let puts: Vec<_> = part.iter().map(|key| TxnOp::put(&**key, value, None)).collect();
+            self.must(async |mut client| client.txn(Txn::new().and_then(puts.clone())).await);
+        }
     }
 
     /// The lease to which a key is attached.
