@@ -25,6 +25,7 @@ mod renamed;
 mod rules;
 mod standby;
 mod staying_up;
+mod stopping;
 mod tls;
 mod tokens;
 mod unfenced;

@@ -159,7 +159,45 @@ fn an_owner_that_stops_in_order_ends_its_sessions_and_nobody_waits() {
     );
 }
 
+#[test]
+fn a_stopping_owner_takes_other_sessions_while_one_still_sends() {
+    let backend = Backend::start(Manners::default());
+    let mut pair = Pair::start(&tcp(BY_TLV).top("shutdown_timeout: 10m"), backend.port);
+    let mut upload = session(&pair.first, "a", 5, b"x");
+    backend.wait_for(0, b"x");
+    std::thread::scope(|scope| {
+        let others = scope.spawn(|| {
+            pair.first.signal(libc::SIGTERM);
+            pair.first.wait_for_log("goes on serving");
+            let other = session(&pair.first, "b", 1, b"other");
+            backend.wait_for(1, b"other");
+            other
+        });
+        while !others.is_finished() {
+            upload.write_all(b"x").unwrap();
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    });
+    // The session is quiet now, so the stop doesn't wait for it.
+    assert_eq!(pair.first.wait().code(), Some(0));
+    backend.wait_for_end(0, End::Eof);
+}
+
 // ---- Redis
+
+#[test]
+fn a_blocked_command_does_not_delay_the_hand_over() {
+    let server = Server::start();
+    let setup = redis_setup(redis::RULES).top("shutdown_timeout: 10m");
+    let mut pair = Pair::start(&setup, server.port);
+    let mut worker = Client::holder(&pair.first, 5);
+    worker.send("BLPOP orders:1 0");
+    wait_until("a blocked client", || {
+        server.client().ask("INFO clients").contains("blocked_clients:1")
+    });
+    assert_eq!(pair.first.stop(), Some(0));
+    pair.wait_for_take_over();
+}
 
 fn list(server: &Server, key: &str) -> String {
     server.client().ask(&format!("LRANGE {key} 0 -1"))
