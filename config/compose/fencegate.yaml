@@ -29,7 +29,8 @@ listeners:
     upstream:
       url: "${S3_URL:-http://s3:7070}"
       response_timeout: 60s
-      # At least the longest time that the store works on one request. New holders wait this long after a gate fails.
+      # At least the longest time that the store works on one request. After a gate fails, new holders wait
+      # for owner_ttl and then this long.
       settle_after: 60s
     rules:
       # Its keys are in the body, and fencegate doesn't read bodies.

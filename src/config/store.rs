@@ -87,7 +87,7 @@ section! {
         prefix: Prefix = "/fencegate/default/",
         /// The active instance holds a lease in etcd, and renews it. This is how long the lease lasts without
         /// a renewal, in whole seconds. If the active instance fails, no instance lets writes through until
-        /// its lease has ended. New lock holders then wait for another settle_after.
+        /// its lease has ended. New lock holders then wait for another owner_ttl and settle_after.
         owner_ttl: Lease = "30s",
         /// The user name for etcd.
         username: Optional<Text> => "gate",
