@@ -15,6 +15,7 @@ for_both!(
     statement_from_before_a_reload_is_stopped,
     session_with_an_earlier_server_ends_when_the_rules_get_stricter,
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
+    stop_goes_on_serving_while_a_transaction_is_open,
     raise_and_refusal_appear_in_metrics_and_events,
     client_learns_that_the_server_is_unreachable,
 );
@@ -81,6 +82,19 @@ fn clean_stop_waits_for_a_statement_and_leaves_no_doubt(db: &Database) {
     assert!(gate.wait().success());
     gate.start();
     db.holder(&gate, 34).run(&insert(34));
+}
+
+fn stop_goes_on_serving_while_a_transaction_is_open(db: &Database) {
+    let setup = db.setup("").top("drain_delay: 10ms").top("shutdown_timeout: 10m");
+    let mut gate = setup.start(db.port);
+    let mut open = db.holder(&gate, 33);
+    open.run(&format!("BEGIN; {}", insert(33)));
+    gate.signal(libc::SIGTERM);
+    gate.wait_for_log("goes on serving");
+    let mut other = db.holder(&gate, 33);
+    other.run(&insert(33));
+    open.run("COMMIT");
+    assert!(gate.wait().success());
 }
 
 fn raise_and_refusal_appear_in_metrics_and_events(db: &Database) {
