@@ -24,7 +24,7 @@ version: 1
 
   # The active instance holds a lease in etcd, and renews it. This is how long the lease lasts without a renewal, in
   # whole seconds. If the active instance fails, no instance lets writes through until its lease has ended. New lock
-  # holders then wait for another settle_after.
+  # holders then wait for another owner_ttl and settle_after.
   #owner_ttl: 30s
 
   # The user name for etcd.
@@ -71,7 +71,8 @@ version: 1
 #reload_on_change: false
 
 # After SIGTERM, fencegate takes new connections for this long, so that a load balancer can notice the stop. 5s is right
-# for most load balancers.
+# for most load balancers. After that it goes on serving while long writes or lost answers delay the stop, unless this
+# is 0s and the marks are not in etcd.
 #drain_delay: 1s
 
 # After drain_delay, a stop waits for writes that are in flight or in doubt, but no longer than this. If some are left

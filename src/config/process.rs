@@ -44,7 +44,8 @@ section! {
         /// you run `fencegate reload`, it always does so.
         reload_on_change: Flag = "false",
         /// After SIGTERM, fencegate takes new connections for this long, so that a load balancer can notice
-        /// the stop. 5s is right for most load balancers.
+        /// the stop. 5s is right for most load balancers. After that it goes on serving while long writes or
+        /// lost answers delay the stop, unless this is 0s and the marks are not in etcd.
         drain_delay: Span = "1s",
         /// After drain_delay, a stop waits for writes that are in flight or in doubt, but no longer than
         /// this. If some are left then, the next start treats the stop as a crash. If left out, it is the
