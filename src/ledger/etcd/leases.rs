@@ -1,11 +1,13 @@
-//! What a standby instance remembers of the leases that it has seen on the owner's key.
+//! The leases that a standby instance sees on the owner's key: it measures those of others, and gives its own
+//! back.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use super::cluster::Cluster;
+use super::failure::Failure;
 use super::settings::DEADLINE;
-use super::standby::{Seen, revoke};
+use super::values::MarkerValue;
 
 /// The leases of this instance and of other owners.
 #[derive(Debug, Default)]
@@ -28,9 +30,8 @@ impl Leases {
     }
 
     /// Looks at the lease of the present owner. Call it only while this instance stands by.
-    pub(super) async fn look(&self, cluster: &Cluster, seen: &Seen) {
-        let Some(lease) = seen.lease else { return };
-        let recorded = seen.marker.as_ref().and_then(|marker| marker.value.owner_ttl());
+    pub(super) async fn look(&self, cluster: &Cluster, lease: i64, marker: Option<&MarkerValue>) {
+        let recorded = marker.and_then(MarkerValue::owner_ttl);
         if self.own.get() == Some(lease) {
             // The lease could not be given back while etcd was away, and a new leader of etcd has renewed it.
             // Nobody could write until it runs out.
@@ -51,6 +52,21 @@ impl Leases {
                 self.measured.set(Some(lease));
             }
             Err(failure) => tracing::debug!(%failure, "the owner's lease could not be read; trying again"),
+        }
+    }
+}
+
+/// Gives a lease back. If that fails, the lease runs out by itself.
+pub(super) async fn revoke(cluster: &Cluster, lease: i64) {
+    for at in cluster.order() {
+        let revoked = cluster
+            .on(at, DEADLINE, async move |mut client| {
+                client.lease_revoke(lease).await
+            })
+            .await;
+        match revoked {
+            Ok(_) | Err(Failure::LeaseGone) => return,
+            Err(failure) => tracing::debug!(%failure, "a lease was not given back; it runs out by itself"),
         }
     }
 }

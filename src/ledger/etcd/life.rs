@@ -93,8 +93,9 @@ impl Life {
         if let Err(error) = check_complete(&self.cluster.keys, &seen) {
             return self.fatal(error);
         }
-        if seen.owner.is_some() {
-            self.leases.look(&self.cluster, &seen).await;
+        if let Some(lease) = seen.lease {
+            let marker = seen.marker.as_ref().map(|marker| &marker.value);
+            self.leases.look(&self.cluster, lease, marker).await;
             // Done now, so that an instance that can't read the marks fails at its start, and not when it is
             // needed.
             if !self.could_read.replace(true)

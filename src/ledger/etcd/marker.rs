@@ -8,9 +8,9 @@ use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnResponse};
 
 use super::cluster::{Cluster, keys_read};
 use super::failure::Failure;
+use super::leases::revoke;
 use super::pause::Pause;
 use super::settings::DEADLINE;
-use super::standby::revoke;
 use super::tenure::Tenure;
 use super::values::{self, MarkerValue};
 use crate::base::clock::wall_ms;

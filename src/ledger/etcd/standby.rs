@@ -13,7 +13,7 @@ use super::OpenError;
 use super::cluster::{Answer, Cluster, keys_read};
 use super::failure::Failure;
 use super::history::{History, Origin, Standing};
-use super::leases::Leases;
+use super::leases::{Leases, revoke};
 use super::pause::Pause;
 use super::settings::DEADLINE;
 use super::tenure::{Lease, Tenure};
@@ -303,21 +303,6 @@ fn made_by(id: &str, answer: &TxnResponse) -> Option<i64> {
     let owner = keys_read(answer).next()??;
     let value: OwnerValue = values::read(owner.value()).ok()?;
     (value.id == id).then(|| owner.create_revision())
-}
-
-/// Gives a lease back. If that fails, the lease runs out by itself.
-pub(super) async fn revoke(cluster: &Cluster, lease: i64) {
-    for at in cluster.order() {
-        let revoked = cluster
-            .on(at, DEADLINE, async move |mut client| {
-                client.lease_revoke(lease).await
-            })
-            .await;
-        match revoked {
-            Ok(_) | Err(Failure::LeaseGone) => return,
-            Err(failure) => tracing::debug!(%failure, "a lease was not given back; it runs out by itself"),
-        }
-    }
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
