@@ -238,6 +238,36 @@ fn set_behind_a_write_of_the_same_batch_is_refused() {
 }
 
 #[test]
+fn prepared_set_that_outlives_a_failed_parse_or_close_is_not_ignored() {
+    let (db, gate) = start();
+    let named = |sql: &str| message(b'P', format!("a\0{sql}\0\0\0"));
+    let skipped_close = [parse("no statement"), message(b'C', "Sa\0")].concat();
+    for (removal, waits) in [
+        (named("SELECT 1"), true),
+        (named("SELECT 1"), false),
+        (skipped_close, true),
+    ] {
+        let mut client = db.holder(&gate, 34);
+        client
+            .write(&[&named("SET fencegate.token = 33"), SYNC].concat())
+            .answer()
+            .unwrap();
+        let (removal, run) = (
+            [&removal, SYNC].concat(),
+            [&bind("a", &[]), EXECUTE, SYNC].concat(),
+        );
+        match waits {
+            true => fails(client.write(&removal).answer(), "42"),
+            false => fails(client.write(&[removal, run.clone()].concat()).answer(), "42"),
+        }
+        db.refuses(
+            client.write(if waits { &run } else { &[] }).answer(),
+            "not-allowed",
+        );
+    }
+}
+
+#[test]
 fn statement_whose_name_a_failed_set_wanted_stays_fenced() {
     let db = Database::postgres();
     let gate = db.setup_with(&[BY_CLIENT]).start(db.port);

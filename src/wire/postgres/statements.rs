@@ -23,6 +23,8 @@ pub struct PostgresStatements {
     prepared: BTreeMap<Vec<u8>, Prepared>,
     /// The statements whose Parse may still fail, each with the number of errors before it.
     unconfirmed: Vec<(Vec<u8>, u64)>,
+    /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
+    removed: BTreeMap<Vec<u8>, Removed>,
     /// The portal that the last Bind has made of a statement that only assigns.
     portal: Option<Vec<u8>>,
     may_change_syntax: bool,
@@ -70,6 +72,26 @@ struct Prepared {
     is_released: bool,
 }
 
+/// A statement that the server keeps if the message which removes it fails.
+#[derive(Clone, Debug)]
+struct Removed {
+    prepared: Prepared,
+    /// The number of errors before that message.
+    errors: u64,
+    /// A Sync has followed it. Until then, the server skips each Bind if the message has failed.
+    is_synced: bool,
+}
+
+impl Prepared {
+    /// The server may have `other` under this name instead. Then no assignment can take effect for certain.
+    fn add_rival(&mut self, other: &Prepared) {
+        self.assignments.extend(other.assignments.iter().cloned());
+        self.assignments.iter_mut().for_each(Assignment::make_later);
+        self.assignments.truncate(2 * SYNTAXES.len());
+        (self.parameters, self.only_assigns) = (self.parameters | other.parameters, false);
+    }
+}
+
 impl PostgresStatements {
     /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
     /// of the message has to come first. The first piece of a message may be read more than once.
@@ -102,8 +124,14 @@ impl PostgresStatements {
             b'B' => self.bind(body, names),
             b'F' => call(body, names),
             b'E' => self.execute(body),
-            b'C' => self.close(body),
-            b'D' | b'S' | b'H' => Some(Reading::of(Effect::AsBefore)),
+            b'C' => self.close(body, conversation)?,
+            b'S' => {
+                self.removed
+                    .values_mut()
+                    .for_each(|removed| removed.is_synced = true);
+                Some(Reading::of(Effect::AsBefore))
+            }
+            b'D' | b'H' => Some(Reading::of(Effect::AsBefore)),
             _ => Some(Reading::default()),
         };
         match reading {
@@ -133,7 +161,7 @@ impl PostgresStatements {
         let Some(name) = take_name(&mut body) else {
             return Ok(None);
         };
-        self.prepared.remove(name);
+        self.remove(name, conversation)?;
         let mut reading = self.begin_text(Text::Parse(name.to_vec()), body, conversation, names)?;
         if let Some(prepared) = self.prepared.get_mut(name) {
             prepared.only_assigns = reading.effect == Effect::None && self.unconfirmed.len() < PREPARED_MAX;
@@ -270,14 +298,43 @@ impl PostgresStatements {
             self.prepared.retain(|_, prepared| !prepared.is_released);
         }
         if self.prepared.len() >= PREPARED_MAX && !self.prepared.contains_key(name) {
-            return Err(Malformed(
-                "the session has more than 1000 prepared statements that set settings; send them without preparing",
-            ));
+            return Err(TOO_MANY);
         }
         Ok(self.prepared.entry(name.to_vec()).or_default())
     }
 
-    /// If a Parse fails, the server may keep an older statement under its name.
+    /// A Parse or a Close removes the statement with this name, unless it fails.
+    fn remove(&mut self, name: &[u8], conversation: &PostgresConversation) -> Result<(), Malformed> {
+        let prepared = self
+            .prepared
+            .remove(name)
+            .filter(|prepared| !prepared.is_released);
+        let is_full = self.removed.len() >= PREPARED_MAX;
+        match (self.removed.get_mut(name), prepared) {
+            (Some(removed), prepared) => {
+                prepared
+                    .iter()
+                    .for_each(|prepared| removed.prepared.add_rival(prepared));
+                removed.is_synced = false;
+            }
+            (None, Some(_)) if is_full => return Err(TOO_MANY),
+            (None, Some(prepared)) => {
+                let (errors, is_synced) = (conversation.errors(), false);
+                self.removed.insert(
+                    name.to_vec(),
+                    Removed {
+                        prepared,
+                        errors,
+                        is_synced,
+                    },
+                );
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// If a Parse or a Close fails, the server may keep an older statement under its name.
     fn confirm(&mut self, conversation: &PostgresConversation) {
         for (name, errors) in &self.unconfirmed {
             if let Some(prepared) = self.prepared.get_mut(name) {
@@ -286,19 +343,31 @@ impl PostgresStatements {
         }
         if conversation.activity() == Activity::Idle {
             self.unconfirmed.clear();
+            for (name, removed) in std::mem::take(&mut self.removed) {
+                if removed.errors != conversation.errors() {
+                    self.prepared
+                        .entry(name)
+                        .or_default()
+                        .add_rival(&removed.prepared);
+                }
+            }
         }
     }
 
     fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Reading> {
         self.portal = None;
-        if self.prepared.is_empty() {
+        if self.prepared.is_empty() && self.removed.is_empty() {
             return Some(Reading::default());
         }
         let (portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
-        let Some(prepared) = self.prepared.get(name) else {
+        let mut prepared = self.prepared.get(name).cloned();
+        if let Some(removed) = self.removed.get(name).filter(|removed| removed.is_synced) {
+            prepared.get_or_insert_default().add_rival(&removed.prepared);
+        }
+        let Some(mut prepared) = prepared else {
             return Some(Reading::default());
         };
-        let mut assignments = prepared.assignments.clone();
+        let mut assignments = std::mem::take(&mut prepared.assignments);
         for value in values(body, prepared.parameters)? {
             self.may_change_syntax |= syntax_change(value).is_some();
             let is_ours = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
@@ -321,12 +390,21 @@ impl PostgresStatements {
         Some(Reading::of(if is_bound { Effect::AsBefore } else { Effect::Any }))
     }
 
-    fn close(&mut self, body: &[u8]) -> Option<Reading> {
-        let (b'S', mut rest) = body.split_first()? else {
-            return Some(Reading::of(Effect::AsBefore));
+    fn close(
+        &mut self,
+        body: &[u8],
+        conversation: &PostgresConversation,
+    ) -> Result<Option<Reading>, Malformed> {
+        let name = match body.split_first() {
+            Some((b'S', mut rest)) => take_name(&mut rest),
+            Some(_) => return Ok(Some(Reading::of(Effect::AsBefore))),
+            None => None,
         };
-        self.prepared.remove(take_name(&mut rest)?);
-        Some(Reading::of(Effect::None))
+        let Some(name) = name else {
+            return Ok(None);
+        };
+        self.remove(name, conversation)?;
+        Ok(Some(Reading::of(Effect::None)))
     }
 }
 
@@ -406,6 +484,9 @@ const START_MAX: usize = 8 * 1024;
 /// A parameter that can be the name of a setting must end within so many bytes.
 const VALUES_MAX: usize = 1024 * 1024;
 const PREPARED_MAX: usize = 1000;
+const TOO_MANY: Malformed = Malformed(
+    "the session has more than 1000 prepared statements that set settings; send them without preparing",
+);
 /// The OID of the function `set_config`.
 const SET_CONFIG: u32 = 2078;
 
