@@ -9,8 +9,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::link::{ClientLink, End};
 use super::{Database, Dialect, Settings};
-use crate::admission::{self, Entrance, Refusal, asks_of};
+use crate::admission::{self, Entrance, Refusal, ask, asks_of};
 use crate::base::{Buf, ClientCert, Reason};
+use crate::fence::Claim;
 use crate::gate::{
     CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
 };
@@ -20,7 +21,7 @@ use crate::observe::Decisions;
 use crate::observe::events::{self, Actor};
 use crate::rules::database::{DatabaseRule, Login};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::rules::{Missing, Sender};
+use crate::rules::{Missing, Rules, Sender};
 use crate::upstream::{Conn, Use};
 use crate::wire::proxy::Header;
 
@@ -193,9 +194,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
     #[must_use]
     pub fn would_change(&self, login: &Login) -> bool {
         let (old, new) = (&self.claims, self.claims_of(login));
-        let tokens = |claims| asks_of(claims).into_iter().map(|ask| (ask.name, ask.claim));
         match (old.is_enforced(), new.is_enforced()) {
-            (true, true) => old.verdict() != new.verdict() || tokens(old).ne(tokens(&new)),
+            (true, true) => old.verdict() != new.verdict() || fences(old).ne(fences(&new)),
             (was_enforced, is_enforced) => was_enforced != is_enforced,
         }
     }
@@ -240,6 +240,24 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
     pub(super) fn has_new_rules(&self) -> bool {
         self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
+    }
+
+    /// Whether these rules could stop a write that the session's present rules let through.
+    pub(super) fn has_stricter_rules(&self) -> bool {
+        self.has_new_rules()
+            && self
+                .latest_gate()
+                .gate
+                .settings
+                .rules
+                .is_stricter_than(&self.gate().settings.rules)
+    }
+
+    /// Puts the session under the rules of the last reload. False if these put it under other fences.
+    pub(super) fn keeps_fences_under_new_rules(&mut self) -> bool {
+        let before = std::mem::take(&mut self.claims);
+        self.take_new_rules();
+        fences(&before).eq(fences(&self.claims))
     }
 
     /// Puts the session under the rules of the last reload. It has to be admitted again after that.
@@ -376,6 +394,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
             cert: self.cert.as_ref(),
         }
     }
+}
+
+/// The resources whose marks a session is compared with, each with what the session presents.
+fn fences(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
+    claims.enforced().map(ask).map(|ask| (ask.name, ask.claim))
 }
 
 const PROXY_MAX: usize = 64 * 1024;

@@ -16,6 +16,7 @@ use super::holder::Holder;
 use super::link::{End, Link};
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, Reason};
+use crate::gate::OUTDATED;
 use crate::keeper::Flight;
 use crate::net::Alarm;
 use crate::upstream::Sent;
@@ -142,7 +143,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             match upcoming {
                 Upcoming::Piece(len) => {
                     let is_fenced = self.is_fenced();
-                    if !is_fenced && self.holder.has_new_rules() {
+                    if self.holder.has_new_rules() && (!is_fenced || self.holder.has_stricter_rules()) {
                         Box::pin(self.take_new_rules()).await?;
                     }
                     match self
@@ -196,9 +197,26 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     /// An open transaction is admitted at once, so that a newer holder can end it.
     async fn take_new_rules(&mut self) -> Result<(), End> {
+        if self.is_fenced() {
+            return self.admit_open_flight().await;
+        }
         self.holder.take_new_rules();
         if self.link.conversation.in_transaction() {
             self.holder.admit(&self.link.client.stream).await?.settle();
+        }
+        Ok(())
+    }
+
+    /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
+    /// the fences of the new rules.
+    async fn admit_open_flight(&mut self) -> Result<(), End> {
+        let has_fences = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
+        if !self.holder.keeps_fences_under_new_rules() && has_fences {
+            return Err(End::new(Reason::Draining, OUTDATED));
+        }
+        let flight = self.holder.admit(&self.link.client.stream).await?;
+        if !has_fences {
+            self.flight = Some(flight);
         }
         Ok(())
     }
@@ -288,10 +306,15 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
     }
 
-    /// An open transaction falls under new rules without waiting for its client, which may be paused.
+    /// An open transaction or pipeline falls under new rules without waiting for its client, which may be paused.
     /// Otherwise a new holder could not end it, and would wait for its row locks.
     fn needs_new_fences(&self) -> bool {
-        self.link.conversation.in_transaction() && self.is_idle() && self.holder.has_new_rules()
+        let conversation = &self.link.conversation;
+        self.holder.has_new_rules()
+            && match self.is_fenced() {
+                true => conversation.activity() == Activity::Unfinished && self.holder.has_stricter_rules(),
+                false => conversation.in_transaction() && self.is_idle(),
+            }
     }
 
     fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::process::Command;
 
+use crate::client::{FLUSH, SYNC, extended};
 use crate::database::{Database, fails, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, program, wait_until};
@@ -43,6 +44,32 @@ fn paused_transaction_falls_under_reloaded_rules(db: &Database) {
     db.holder(&gate, 34);
     assert!(db.final_writes().is_empty());
     db.refuses(old.ask("COMMIT"), "stale-token");
+}
+
+#[test]
+fn open_pipeline_falls_under_stricter_rules() {
+    let statement = |n| [&extended(&insert(n)), FLUSH].concat();
+    for (before, is_overtaken) in [
+        ("mode: observe", true),
+        ("mode: observe", false),
+        ("missing: pass", false),
+    ] {
+        let db = Database::postgres();
+        let mut gate = db.setup(before).start(db.port);
+        let mut old = db.holder(&gate, 33);
+        old.write(&statement(1)).until(b'C').unwrap();
+        gate.setup = db.setup("");
+        gate.reload();
+        old.write(&statement(2)).until(b'C').unwrap();
+        if is_overtaken {
+            db.holder(&gate, 34);
+            db.refuses(old.write(&[&statement(3), SYNC].concat()).answer(), "stale-token");
+            assert!(db.final_writes().is_empty());
+        } else {
+            old.write(SYNC).answer().unwrap();
+            assert_eq!(db.writes(), [1, 2]);
+        }
+    }
 }
 
 fn statement_from_before_a_reload_is_stopped(db: &Database) {
