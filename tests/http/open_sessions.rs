@@ -128,12 +128,42 @@ fn a_redis_transaction_that_was_only_observed_does_not_pass_a_rule_that_enforces
     change(&gate, "observe", "enforce");
     reload_ends(&gate, 0);
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 34"), "+OK");
-    says(
-        &old.ask("EXEC"),
-        &["-FENCED draining", "send the transaction again"],
-    );
+    says(&old.ask("EXEC"), &["-FENCED draining", "send it again"]);
     says(&old.ask("SET orders:1 33"), &["stale token 33 < 34"]);
     assert_eq!(server.client().ask("GET orders:1"), "34");
+}
+
+#[test]
+fn a_redis_transaction_does_not_pass_a_fence_that_a_reload_has_added() {
+    let (server, gate) = redis::start_with(redis::setup(&ORDERS.replace("observe", "enforce")));
+    let mut old = Client::holder(&gate, 33);
+    assert_eq!([old.ask("MULTI"), old.ask("SET orders:1 33")], ["+OK", "+QUEUED"]);
+    change(&gate, "orders/", "new/");
+    reload_ok(&gate);
+    gate.raise("new/1", 34);
+    says(&old.ask("EXEC"), &["-FENCED draining"]);
+    assert_eq!(server.client().ask("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_holder() {
+    let (server, gate) = redis::start_with(redis::setup(ORDERS));
+    let mut old = Client::holder(&gate, 33);
+    let blocks = |count: u8| {
+        server
+            .client()
+            .ask("INFO clients")
+            .contains(&format!("\nblocked_clients:{count}"))
+    };
+    old.send("BLPOP orders:1 0");
+    redis::until(|| blocks(1));
+    reload_ok(&gate);
+    assert!(blocks(1));
+    change(&gate, "observe", "enforce");
+    reload_ok(&gate);
+    says(&old.reply(), &["-FENCED draining", "send it again"]);
+    assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 34"), ":1");
+    says(&old.ask("BLPOP orders:1 0"), &["stale token 33 < 34"]);
 }
 
 /// Adds a listener before the gate's own one. Returns its port and its text.

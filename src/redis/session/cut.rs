@@ -1,8 +1,8 @@
 //! Takes back requests that may not be sent any more, and answers their clients.
 
-use super::Session;
 use super::pending::{PendingReply, ReplyKind};
 use super::resource::{asks, error_reply};
+use super::{RULES_CHANGED, Session};
 use crate::admission::Refusal;
 use crate::base::Reason;
 use crate::keeper::Cut;
@@ -68,7 +68,13 @@ impl<'a> Session<'a> {
         let flight = &reply.request.flight;
         let answer = match flight.is_current() {
             true => {
-                let error = ErrorReply::new(Reason::Draining, "the gate is being stopped");
+                let is_stopping = reply.gate.phase.is_closed();
+                let detail = if is_stopping {
+                    "the gate is being stopped"
+                } else {
+                    RULES_CHANGED
+                };
+                let error = ErrorReply::new(Reason::Draining, detail);
                 reply.gate.refuse(&error, self.peer, self.keeper)
             }
             false => self.cut_answer(reply, flight.cut()),

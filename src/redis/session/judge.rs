@@ -7,12 +7,12 @@ use std::future::{Future, pending};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Session;
 use super::client::Transaction;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
 use super::resource::{Resource, Resources, asks, error_reply};
 use super::wait::WakeOn;
+use super::{RULES_CHANGED, Session};
 use crate::admission::{self, Refusal};
 use crate::base::Reason;
 use crate::keeper::{Flight, Refused};
@@ -24,9 +24,9 @@ use crate::redis::command::{lower, may_block};
 use crate::redis::control::ControlError;
 use crate::redis::error_reply::ErrorReply;
 use crate::redis::keys::Keys;
-use crate::rules::Rules;
 use crate::rules::redis::{Act, Table, Touched};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::rules::{Renaming, Rules};
 use crate::upstream::Use;
 
 /// The flight of a command that was let through, and the resources for which it was compared.
@@ -95,7 +95,9 @@ impl<'a> Session<'a> {
             true => ReplyKind::Blocking { unblocking: None },
             false => ReplyKind::Plain,
         };
-        if may_block && flight.is_fenced_write() && self.server.state.client_id.is_none() {
+        self.blocks_without_token = may_block && write && self.notes.claims.writes_without_token();
+        let may_be_ended = flight.is_fenced_write() || self.blocks_without_token;
+        if may_block && may_be_ended && self.server.state.client_id.is_none() {
             self.server.state.client_id = Some(None);
             self.send_own(ReplyKind::ClientId, &[b"CLIENT", b"ID"]);
         }
@@ -132,16 +134,12 @@ impl<'a> Session<'a> {
     /// Carries out the verdict on all commands of a transaction together.
     pub(super) async fn admit_transaction(&mut self, queued: &Transaction) -> Result<Admitted<'a>, NotSent> {
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
-        if queued.writes_without_token && self.is_replaced() {
-            let latest = self.current_gate.get();
-            if latest
-                .gate
-                .settings
-                .rules
-                .is_stricter_than(&self.gate.settings.rules)
-            {
-                let detail = "a reload has brought stricter rules since MULTI; send the transaction again";
-                return Err(ErrorReply::new(Reason::Draining, detail).into());
+        if self.is_replaced() {
+            let (latest, own) = (self.current_gate.get(), &self.gate.settings.rules);
+            let rules = &latest.gate.settings.rules;
+            let has_other_names = queued.write && rules.renaming(own) == Renaming::Renamed;
+            if has_other_names || queued.writes_without_token && rules.is_stricter_than(own) {
+                return Err(ErrorReply::new(Reason::Draining, RULES_CHANGED).into());
             }
         }
         let (claims, write) = (&queued.claims, queued.write);

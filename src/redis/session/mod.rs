@@ -66,6 +66,8 @@ pub struct Session<'a> {
     admitted: (usize, u64),
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
+    /// The command that was judged last may block, and then write without a token that is compared.
+    blocks_without_token: bool,
 }
 
 /// The parts of a session that stay when there is a new configuration.
@@ -101,6 +103,9 @@ enum End {
     Lost(Reason),
 }
 
+/// Why a transaction or a blocking command doesn't go on under the rules that it began with.
+const RULES_CHANGED: &str = "a reload has brought stricter rules since this began; send it again";
+
 /// After so many turns in which something was moved, other tasks get their turn.
 const BUSY_TURNS_MAX: u32 = 16;
 
@@ -131,6 +136,7 @@ impl<'a> Session<'a> {
             notes: Notes::default(),
             admitted: (0, 0),
             is_ending: false,
+            blocks_without_token: false,
         }
     }
 

@@ -9,6 +9,7 @@ use super::pending::ReplyKind;
 use super::{End, Session};
 use crate::base::Reason;
 use crate::observe::paced;
+use crate::rules::Rules;
 
 /// Which action of the client ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,8 +45,25 @@ impl Session<'_> {
         }
         let idle_until = self.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
+        // A reload must not leave a command waiting that could take an element from a newer holder.
+        let latest = (is_blocked && self.blocks_without_token).then(|| self.current_gate.get());
+        if let Some(latest) = &latest
+            && self.is_replaced()
+            && latest.gate.settings.rules.is_stricter_than(&gate.settings.rules)
+        {
+            self.pending.unblock();
+            return Ok(());
+        }
         let mut closed = pin!(gate.phase.closed());
+        let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
         let closes = |cx: &mut Context<'_>| match is_blocked {
+            true if reloaded
+                .as_mut()
+                .as_pin_mut()
+                .is_some_and(|reloaded| reloaded.poll(cx).is_ready()) =>
+            {
+                Poll::Ready(())
+            }
             true => closed.as_mut().poll(cx),
             false => Poll::Pending,
         };
@@ -64,6 +82,7 @@ impl Session<'_> {
         match woken? {
             Woken::GoOn => Ok(()),
             Woken::Late => Err(End::Order),
+            Woken::Ready(()) if !gate.phase.is_closed() => Ok(()),
             // The gate closes. No command is behind a blocked one, and an unfenced one leaves no doubt.
             Woken::Ready(()) if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
                 Err(End::Order)
