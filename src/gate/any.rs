@@ -50,6 +50,11 @@ pub trait Settings: Debug + Send + Sync {
     /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
     fn renames(&self, before: &dyn Settings) -> bool;
 
+    /// Whether the rules could stop a write that those of `before` let through.
+    fn is_stricter_than(&self, _before: &dyn Settings) -> bool {
+        true
+    }
+
     /// See [`Protocol::credentials`].
     fn credentials(&self) -> Option<Arc<dyn Watched>>;
 
@@ -130,6 +135,11 @@ impl<P: Protocol> Settings for TypedSettings<P> {
     fn renames(&self, before: &dyn Settings) -> bool {
         let before = before.as_any().downcast_ref::<P::Settings>();
         before.is_some_and(|before| P::rules(&self.0).renaming(P::rules(before)) == Renaming::Renamed)
+    }
+
+    fn is_stricter_than(&self, before: &dyn Settings) -> bool {
+        let before = before.as_any().downcast_ref::<P::Settings>();
+        before.is_none_or(|before| P::rules(&self.0).is_stricter_than(P::rules(before)))
     }
 
     fn credentials(&self) -> Option<Arc<dyn Watched>> {

@@ -62,6 +62,17 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .map(|old| (&*old.listener, old.rules))
         .collect();
     for one in &after.listeners {
+        let replaced = replaced_by(
+            &one.listener,
+            &after.listeners,
+            listeners.iter().map(|(old, _)| *old),
+        );
+        if replaced.is_some_and(|at| one.settings.is_stricter_than(&*before.listeners[at].settings)) {
+            lines.push(format!(
+                "listener {}: the rules get stricter. A reload ends the open sessions that could write past them",
+                one.listener.name
+            ));
+        }
         let mut earlier = predecessors(&one.listener, &after.listeners, &listeners).into_iter();
         if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(

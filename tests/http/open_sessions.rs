@@ -3,9 +3,10 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::process::Command;
 
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
-use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, free_ports, put, rule_with};
+use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, free_ports, program, put, rule_with};
 use crate::harness::redis::{self, Client, says};
 use crate::reload::{change, reload_ok};
 
@@ -47,7 +48,17 @@ fn a_tcp_session_that_was_only_observed_ends_when_its_rule_enforces() {
     let old = holder(&gate, 33);
     reload_ends(&gate, 0);
     let mut old = echoes(old);
+    let folder = gate.folder.path();
+    std::fs::copy(folder.join("fencegate.yaml"), folder.join("old.yaml")).unwrap();
     change(&gate, "observe", "enforce");
+    let mut check = Command::new(program());
+    check
+        .args(["check", "-c", "fencegate.yaml", "--against", "old.yaml"])
+        .current_dir(folder);
+    says(
+        &String::from_utf8(check.output().unwrap().stdout).unwrap(),
+        &["ends the open sessions"],
+    );
     reload_ends(&gate, 1);
     sessions::is_reset(&mut old);
     backend.wait_for_end(0, End::Reset);
