@@ -3,11 +3,12 @@
 //! A Query assigns its values at once. The text of a Parse assigns them with each Bind, so such statements are
 //! remembered. A long message is read in pieces, and its last piece is read before the server gets it.
 
-use std::collections::BTreeMap;
+mod prepared;
 
 use memchr::memchr;
 
-use super::scanner::{Assignment, Finding, Scanner, Way, syntax_change};
+use self::prepared::{ASSIGNMENTS_MAX, PreparedStatements, cut};
+use super::scanner::{Assignment, Finding, Scanner, syntax_change};
 use super::{HEADER, PostgresConversation, header};
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation};
@@ -20,11 +21,7 @@ pub struct PostgresStatements {
     scanners: Vec<Scanner>,
     /// The text whose rest is still to come.
     text: Option<Text>,
-    prepared: BTreeMap<Vec<u8>, Prepared>,
-    /// The statements whose Parse may still fail, each with the number of errors before it.
-    unconfirmed: Vec<(Vec<u8>, u64)>,
-    /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
-    removed: BTreeMap<Vec<u8>, Removed>,
+    prepared: PreparedStatements,
     /// The portal that the last Bind has made of a statement that only assigns.
     portal: Option<Vec<u8>>,
     may_change_syntax: bool,
@@ -60,38 +57,6 @@ enum Text {
     Parse(Vec<u8>),
 }
 
-/// A statement at the server that sets one of the gate's names, or may do so.
-#[derive(Clone, Debug, Default)]
-struct Prepared {
-    assignments: Vec<Assignment>,
-    /// See [`Finding::TakesName`].
-    parameters: u64,
-    /// It does nothing else, and the server surely has no other statement under its name.
-    only_assigns: bool,
-    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
-    is_released: bool,
-}
-
-/// A statement that the server keeps if the message which removes it fails.
-#[derive(Clone, Debug)]
-struct Removed {
-    prepared: Prepared,
-    /// The number of errors before that message.
-    errors: u64,
-    /// A Sync has followed it. Until then, the server skips each Bind if the message has failed.
-    is_synced: bool,
-}
-
-impl Prepared {
-    /// The server may have `other` under this name instead. Then no assignment can take effect for certain.
-    fn add_rival(&mut self, other: &Prepared) {
-        self.assignments.extend(other.assignments.iter().cloned());
-        self.assignments.iter_mut().for_each(Assignment::make_later);
-        self.assignments.truncate(2 * SYNTAXES.len());
-        (self.parameters, self.only_assigns) = (self.parameters | other.parameters, false);
-    }
-}
-
 impl PostgresStatements {
     /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
     /// of the message has to come first. The first piece of a message may be read more than once.
@@ -110,7 +75,7 @@ impl PostgresStatements {
         let (kind, len) = header(piece)?.expect("peek has read this header");
         let (body, missing) = (&piece[HEADER..], len - piece.len());
         self.text = None;
-        self.confirm(conversation);
+        self.prepared.confirm(conversation);
         let needed = if matches!(kind, b'B' | b'F') {
             VALUES_MAX
         } else {
@@ -126,9 +91,7 @@ impl PostgresStatements {
             b'E' => self.execute(body),
             b'C' => self.close(body, conversation)?,
             b'S' => {
-                self.removed
-                    .values_mut()
-                    .for_each(|removed| removed.is_synced = true);
+                self.prepared.note_sync();
                 Some(Reading::of(Effect::AsBefore))
             }
             b'D' | b'H' => Some(Reading::of(Effect::AsBefore)),
@@ -161,14 +124,13 @@ impl PostgresStatements {
         let Some(name) = take_name(&mut body) else {
             return Ok(None);
         };
-        self.remove(name, conversation)?;
+        self.prepared.remove(name, conversation)?;
         let mut reading = self.begin_text(Text::Parse(name.to_vec()), body, conversation, names)?;
-        if let Some(prepared) = self.prepared.get_mut(name) {
-            prepared.only_assigns = reading.effect == Effect::None && self.unconfirmed.len() < PREPARED_MAX;
-            match prepared.only_assigns {
-                true => self.unconfirmed.push((name.to_vec(), conversation.errors())),
-                false => reading.effect = Effect::Any,
-            }
+        if !self
+            .prepared
+            .note_parse(name, reading.effect == Effect::None, conversation)
+        {
+            reading.effect = Effect::Any;
         }
         Ok(Some(reading))
     }
@@ -235,22 +197,20 @@ impl PostgresStatements {
     fn note(&mut self, finding: Finding, text: &Text, now: &mut Vec<Assignment>) -> Result<(), Malformed> {
         let assignments = match finding {
             Finding::Assigns(assignment) => vec![assignment],
-            Finding::Executes(name, mention) => self.executed(&name, mention),
+            Finding::Executes(name, mention) => self.prepared.executed(&name, mention),
             Finding::ChangesSyntax => {
                 self.may_change_syntax = true;
                 return Ok(());
             }
             Finding::TakesName(parameters) => {
                 if let Text::Parse(name) = text {
-                    self.remember(name)?.parameters |= parameters;
+                    self.prepared.remember(name)?.parameters |= parameters;
                 }
                 return Ok(());
             }
-            Finding::Prepares(name, parameters) => return self.prepare(cut(&name), parameters),
+            Finding::Prepares(name, parameters) => return self.prepared.prepare(cut(&name), parameters),
             Finding::Releases(name) => {
-                let all = self.prepared.iter_mut();
-                let named = all.filter(|(other, _)| name.as_ref().is_none_or(|name| cut(name) == *other));
-                named.for_each(|(_, prepared)| prepared.is_released = true);
+                self.prepared.release(name.as_deref());
                 return Ok(());
             }
         };
@@ -258,113 +218,24 @@ impl PostgresStatements {
             Text::Query => now.extend(assignments),
             Text::Parse(_) if assignments.is_empty() => {}
             Text::Parse(name) => {
-                let kept = &mut self.remember(name)?.assignments;
+                let kept = &mut self.prepared.remember(name)?.assignments;
                 kept.extend(assignments);
                 // The server refuses a Parse with several statements.
-                kept.truncate(2 * SYNTAXES.len());
+                kept.truncate(ASSIGNMENTS_MAX);
             }
         }
         Ok(())
-    }
-
-    /// What the statement `EXECUTE name` assigns.
-    fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<Assignment> {
-        let Some(prepared) = self.prepared.get(cut(name)) else {
-            return Vec::new();
-        };
-        let by_parameter = mention.filter(|_| prepared.parameters != 0);
-        let mut all = prepared.assignments.clone();
-        all.iter_mut().for_each(Assignment::make_later);
-        all.extend(by_parameter.map(|name| Assignment::by_function(&name)));
-        all
     }
 
     // ---- prepared statements
 
-    /// The statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
-    fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), Malformed> {
-        if self.prepared.get(name).is_some_and(|older| older.is_released) {
-            self.prepared.remove(name);
-        }
-        if parameters != 0 || self.prepared.contains_key(name) {
-            let prepared = self.remember(name)?;
-            (prepared.parameters, prepared.only_assigns) = (prepared.parameters | parameters, false);
-        }
-        Ok(())
-    }
-
-    fn remember(&mut self, name: &[u8]) -> Result<&mut Prepared, Malformed> {
-        if self.prepared.len() >= PREPARED_MAX {
-            self.prepared.retain(|_, prepared| !prepared.is_released);
-        }
-        if self.prepared.len() >= PREPARED_MAX && !self.prepared.contains_key(name) {
-            return Err(TOO_MANY);
-        }
-        Ok(self.prepared.entry(name.to_vec()).or_default())
-    }
-
-    /// A Parse or a Close removes the statement with this name, unless it fails.
-    fn remove(&mut self, name: &[u8], conversation: &PostgresConversation) -> Result<(), Malformed> {
-        let prepared = self
-            .prepared
-            .remove(name)
-            .filter(|prepared| !prepared.is_released);
-        let is_full = self.removed.len() >= PREPARED_MAX;
-        match (self.removed.get_mut(name), prepared) {
-            (Some(removed), prepared) => {
-                prepared
-                    .iter()
-                    .for_each(|prepared| removed.prepared.add_rival(prepared));
-                removed.is_synced = false;
-            }
-            (None, Some(_)) if is_full => return Err(TOO_MANY),
-            (None, Some(prepared)) => {
-                let (errors, is_synced) = (conversation.errors(), false);
-                self.removed.insert(
-                    name.to_vec(),
-                    Removed {
-                        prepared,
-                        errors,
-                        is_synced,
-                    },
-                );
-            }
-            (None, None) => {}
-        }
-        Ok(())
-    }
-
-    /// If a Parse or a Close fails, the server may keep an older statement under its name.
-    fn confirm(&mut self, conversation: &PostgresConversation) {
-        for (name, errors) in &self.unconfirmed {
-            if let Some(prepared) = self.prepared.get_mut(name) {
-                prepared.only_assigns &= *errors == conversation.errors();
-            }
-        }
-        if conversation.activity() == Activity::Idle {
-            self.unconfirmed.clear();
-            for (name, removed) in std::mem::take(&mut self.removed) {
-                if removed.errors != conversation.errors() {
-                    self.prepared
-                        .entry(name)
-                        .or_default()
-                        .add_rival(&removed.prepared);
-                }
-            }
-        }
-    }
-
     fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Reading> {
         self.portal = None;
-        if self.prepared.is_empty() && self.removed.is_empty() {
+        if self.prepared.is_empty() {
             return Some(Reading::default());
         }
         let (portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
-        let mut prepared = self.prepared.get(name).cloned();
-        if let Some(removed) = self.removed.get(name).filter(|removed| removed.is_synced) {
-            prepared.get_or_insert_default().add_rival(&removed.prepared);
-        }
-        let Some(mut prepared) = prepared else {
+        let Some(mut prepared) = self.prepared.bound(name) else {
             return Some(Reading::default());
         };
         let mut assignments = std::mem::take(&mut prepared.assignments);
@@ -403,7 +274,7 @@ impl PostgresStatements {
         let Some(name) = name else {
             return Ok(None);
         };
-        self.remove(name, conversation)?;
+        self.prepared.remove(name, conversation)?;
         Ok(Some(Reading::of(Effect::None)))
     }
 }
@@ -412,14 +283,6 @@ impl Reading {
     fn of(effect: Effect) -> Reading {
         let assignments = Vec::new();
         Reading { assignments, effect }
-    }
-}
-
-impl Assignment {
-    fn make_later(&mut self) {
-        if self.way == Way::Leading {
-            self.way = Way::Later;
-        }
     }
 }
 
@@ -474,19 +337,10 @@ fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(cut(&body.split_off(..=len)?[..len]))
 }
 
-/// The part of a name by which the server finds a statement or a portal.
-fn cut(name: &[u8]) -> &[u8] {
-    &name[..name.len().min(63)]
-}
-
 /// A text is read once it has come whole, or so many bytes of it have.
 const START_MAX: usize = 8 * 1024;
 /// A parameter that can be the name of a setting must end within so many bytes.
 const VALUES_MAX: usize = 1024 * 1024;
-const PREPARED_MAX: usize = 1000;
-const TOO_MANY: Malformed = Malformed(
-    "the session has more than 1000 prepared statements that set settings; send them without preparing",
-);
 /// The OID of the function `set_config`.
 const SET_CONFIG: u32 = 2078;
 

@@ -1,6 +1,7 @@
 //! What a real server can't show: the effects of messages, and the limits. `tests/databases` compares the
 //! scanner with the server.
 
+use super::prepared::PREPARED_MAX;
 use super::*;
 use crate::wire::conversation::Upcoming;
 use crate::wire::postgres::message;

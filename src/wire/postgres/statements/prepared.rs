@@ -1,0 +1,206 @@
+//! The prepared statements at the server that set one of the gate's names. A message that creates or removes one
+//! can fail, so the gate keeps both possibilities until the server has answered.
+
+use std::collections::BTreeMap;
+
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::postgres::PostgresConversation;
+use crate::wire::postgres::scanner::{Assignment, Way};
+
+/// These statements of one session, by their names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PreparedStatements {
+    prepared: BTreeMap<Vec<u8>, Prepared>,
+    /// The statements whose Parse may still fail, each with the number of errors before it.
+    unconfirmed: Vec<(Vec<u8>, u64)>,
+    /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
+    removed: BTreeMap<Vec<u8>, Removed>,
+}
+
+/// A statement at the server that sets one of the gate's names, or may do so.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Prepared {
+    pub(super) assignments: Vec<Assignment>,
+    /// See `Finding::TakesName`.
+    pub(super) parameters: u64,
+    /// It does nothing else, and the server surely has no other statement under its name.
+    pub(super) only_assigns: bool,
+    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
+    is_released: bool,
+}
+
+/// A statement that the server keeps if the message which removes it fails.
+#[derive(Clone, Debug)]
+struct Removed {
+    prepared: Prepared,
+    /// The number of errors before that message.
+    errors: u64,
+    /// A Sync has followed it. Until then, the server skips each Bind if the message has failed.
+    is_synced: bool,
+}
+
+impl Prepared {
+    /// The server may have `other` under this name instead. Then no assignment can take effect for certain.
+    fn add_rival(&mut self, other: &Prepared) {
+        self.assignments.extend(other.assignments.iter().cloned());
+        self.assignments.iter_mut().for_each(Assignment::make_later);
+        self.assignments.truncate(ASSIGNMENTS_MAX);
+        (self.parameters, self.only_assigns) = (self.parameters | other.parameters, false);
+    }
+}
+
+impl PreparedStatements {
+    pub(super) fn is_empty(&self) -> bool {
+        self.prepared.is_empty() && self.removed.is_empty()
+    }
+
+    /// What a Bind of this name may run.
+    pub(super) fn bound(&self, name: &[u8]) -> Option<Prepared> {
+        let mut prepared = self.prepared.get(name).cloned();
+        if let Some(removed) = self.removed.get(name).filter(|removed| removed.is_synced) {
+            prepared.get_or_insert_default().add_rival(&removed.prepared);
+        }
+        prepared
+    }
+
+    /// The start of a Parse was read. `only_assigns` says that its statement does nothing else. False if the
+    /// statement is remembered as one that may do more.
+    pub(super) fn note_parse(
+        &mut self,
+        name: &[u8],
+        only_assigns: bool,
+        conversation: &PostgresConversation,
+    ) -> bool {
+        let Some(prepared) = self.prepared.get_mut(name) else {
+            return true;
+        };
+        prepared.only_assigns = only_assigns && self.unconfirmed.len() < PREPARED_MAX;
+        if prepared.only_assigns {
+            self.unconfirmed.push((name.to_vec(), conversation.errors()));
+        }
+        prepared.only_assigns
+    }
+
+    pub(super) fn note_sync(&mut self) {
+        self.removed
+            .values_mut()
+            .for_each(|removed| removed.is_synced = true);
+    }
+
+    /// `DEALLOCATE` of one statement, or of all.
+    pub(super) fn release(&mut self, name: Option<&[u8]>) {
+        let all = self.prepared.iter_mut();
+        let named = all.filter(|(other, _)| name.is_none_or(|name| cut(name) == *other));
+        named.for_each(|(_, prepared)| prepared.is_released = true);
+    }
+
+    /// What the statement `EXECUTE name` assigns.
+    pub(super) fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<Assignment> {
+        let Some(prepared) = self.prepared.get(cut(name)) else {
+            return Vec::new();
+        };
+        let by_parameter = mention.filter(|_| prepared.parameters != 0);
+        let mut all = prepared.assignments.clone();
+        all.iter_mut().for_each(Assignment::make_later);
+        all.extend(by_parameter.map(|name| Assignment::by_function(&name)));
+        all
+    }
+
+    /// The statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
+    pub(super) fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), Malformed> {
+        if self.prepared.get(name).is_some_and(|older| older.is_released) {
+            self.prepared.remove(name);
+        }
+        if parameters != 0 || self.prepared.contains_key(name) {
+            let prepared = self.remember(name)?;
+            (prepared.parameters, prepared.only_assigns) = (prepared.parameters | parameters, false);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remember(&mut self, name: &[u8]) -> Result<&mut Prepared, Malformed> {
+        if self.prepared.len() >= PREPARED_MAX {
+            self.prepared.retain(|_, prepared| !prepared.is_released);
+        }
+        if self.prepared.len() >= PREPARED_MAX && !self.prepared.contains_key(name) {
+            return Err(TOO_MANY);
+        }
+        Ok(self.prepared.entry(name.to_vec()).or_default())
+    }
+
+    /// A Parse or a Close removes the statement with this name, unless it fails.
+    pub(super) fn remove(
+        &mut self,
+        name: &[u8],
+        conversation: &PostgresConversation,
+    ) -> Result<(), Malformed> {
+        let prepared = self
+            .prepared
+            .remove(name)
+            .filter(|prepared| !prepared.is_released);
+        let is_full = self.removed.len() >= PREPARED_MAX;
+        match (self.removed.get_mut(name), prepared) {
+            (Some(removed), prepared) => {
+                prepared
+                    .iter()
+                    .for_each(|prepared| removed.prepared.add_rival(prepared));
+                removed.is_synced = false;
+            }
+            (None, Some(_)) if is_full => return Err(TOO_MANY),
+            (None, Some(prepared)) => {
+                let (errors, is_synced) = (conversation.errors(), false);
+                self.removed.insert(
+                    name.to_vec(),
+                    Removed {
+                        prepared,
+                        errors,
+                        is_synced,
+                    },
+                );
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// If a Parse or a Close fails, the server may keep an older statement under its name.
+    pub(super) fn confirm(&mut self, conversation: &PostgresConversation) {
+        for (name, errors) in &self.unconfirmed {
+            if let Some(prepared) = self.prepared.get_mut(name) {
+                prepared.only_assigns &= *errors == conversation.errors();
+            }
+        }
+        if conversation.activity() == Activity::Idle {
+            self.unconfirmed.clear();
+            for (name, removed) in std::mem::take(&mut self.removed) {
+                if removed.errors != conversation.errors() {
+                    self.prepared
+                        .entry(name)
+                        .or_default()
+                        .add_rival(&removed.prepared);
+                }
+            }
+        }
+    }
+}
+
+impl Assignment {
+    pub(super) fn make_later(&mut self) {
+        if self.way == Way::Leading {
+            self.way = Way::Later;
+        }
+    }
+}
+
+/// The part of a name by which the server finds a statement or a portal.
+pub(super) fn cut(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(63)]
+}
+
+/// The assignments that are kept of one statement: two for each way in which the server could read it.
+pub(super) const ASSIGNMENTS_MAX: usize = 12;
+pub(super) const PREPARED_MAX: usize = 1000;
+const TOO_MANY: Malformed = Malformed(
+    "the session has more than 1000 prepared statements that set settings; send them without preparing",
+);
