@@ -124,3 +124,10 @@ fn a_rule_takes_a_command_that_changes_no_key_if_it_names_it() {
         ["default", "[timeout 0]"]
     );
 }
+
+#[test]
+fn a_blocking_command_without_a_token_adds_nothing_to_its_transaction() {
+    let (_server, gate) = start(&[LAX]);
+    let reply = transaction(&mut Client::of(gate.port), &["RPUSH lax:1 a", "BLPOP lax:1 0"]);
+    assert_eq!(reply, "[:1 [lax:1 a]]");
+}

@@ -88,10 +88,10 @@ impl<'a> Session<'a> {
             }
             not_sent => not_sent,
         })?;
-        let may_block =
-            command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
-        // Nothing waits in a transaction.
-        let kind = match may_block && self.profile.transaction.is_none() {
+        // Nothing waits in a transaction, and the gate's own question would become a part of it.
+        let may_block = self.profile.transaction.is_none()
+            && command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
+        let kind = match may_block {
             true => ReplyKind::Blocking { unblocking: None },
             false => ReplyKind::Plain,
         };
