@@ -461,15 +461,20 @@ fn a_daemon_with_an_open_connection_keeps_no_lock() {
     let etcd = Etcd::one();
     let (_stub, gate) = start_with(Setup::default());
     let daemon = r#"
-import os, socket, time, urllib.parse
+import os, socket, sys, time, urllib.parse
 url = urllib.parse.urlparse(os.environ["STORE"])
 s = socket.create_connection((url.hostname, url.port))
 s.sendall(b"PUT /orders/1 HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx")
 print(s.recv(100)[:12].decode(), os.getpid(), flush=True)
 os.close(1); os.close(2)
+open(sys.argv[1], "w")
 time.sleep(300)
 "#;
-    let script = format!("setsid python3 -c '{daemon}' & sleep 1.5");
+    let folder = tempfile::tempdir().unwrap();
+    let script = format!(
+        "setsid python3 -c '{daemon}' {0} & while [ ! -e {0} ] && kill -0 $!; do sleep 0.02; done",
+        folder.path().join("answered").display()
+    );
     let (code, printed) = run(hold(&nightly(&etcd), &["--via", &gate_url(&gate)], &script));
     let words: Vec<&str> = printed.split_whitespace().collect();
     assert_eq!((code, &words[..2]), (0, &["HTTP/1.1", "200"][..]), "{printed}");
