@@ -268,6 +268,19 @@ fn prepared_set_that_outlives_a_failed_parse_or_close_is_not_ignored() {
 }
 
 #[test]
+fn set_whose_parse_has_failed_presents_no_token() {
+    let (db, gate) = start();
+    let mut client = db.holder(&gate, 34);
+    let parse = |sql: &str| [&message(b'P', format!("a\0{sql}\0\0\0")), SYNC].concat();
+    client.write(&parse(&insert(1))).answer().unwrap();
+    fails(client.write(&parse("SET fencegate.token = 35")).answer(), "42P05");
+    let run = [&bind("a", &[]), EXECUTE, SYNC].concat();
+    client.write(&run).answer().unwrap();
+    assert_eq!(db.writes(), [1]);
+    assert_eq!(marks(&gate), ["db=34"]);
+}
+
+#[test]
 fn statement_whose_name_a_failed_set_wanted_stays_fenced() {
     let db = Database::postgres();
     let gate = db.setup_with(&[BY_CLIENT]).start(db.port);
@@ -279,6 +292,7 @@ fn statement_whose_name_a_failed_set_wanted_stays_fenced() {
         .open();
     let parse = |sql: &str| [&message(b'P', format!("a\0{sql}\0\0\0")), SYNC].concat();
     client.write(&parse(&insert(1))).answer().unwrap();
+    client.run("SET fencegate.resource = 'db'");
     client.write(
         &[
             &parse("SET fencegate.resource = 'db'"),

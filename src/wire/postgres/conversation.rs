@@ -38,6 +38,7 @@ pub struct PostgresConversation {
     is_closing: bool,
     syntax: Syntax,
     errors: u64,
+    parsed: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -102,6 +103,11 @@ impl PostgresConversation {
         self.errors
     }
 
+    /// For how many Parse messages the server has reported success.
+    pub(super) fn parsed(&self) -> u64 {
+        self.parsed
+    }
+
     /// The server has got a whole message of this type.
     fn sent_whole(&mut self, kind: u8) {
         match (kind, self.copy) {
@@ -154,6 +160,7 @@ impl PostgresConversation {
                 (self.is_closing, self.has_answered) = (ends_session(body), true);
                 self.errors += 1;
             }
+            (b'1', _) => (self.parsed, self.has_answered) = (self.parsed + 1, true),
             _ => self.has_answered = true,
         }
         Ok(())

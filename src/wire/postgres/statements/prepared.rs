@@ -12,8 +12,8 @@ use crate::wire::postgres::scanner::{Assignment, Way};
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedStatements {
     prepared: BTreeMap<Vec<u8>, Prepared>,
-    /// The statements whose Parse may still fail, each with the number of errors before it.
-    unconfirmed: Vec<(Vec<u8>, u64)>,
+    /// The statements whose Parse may still fail, each with the numbers of errors and of parsed statements before it.
+    unconfirmed: Vec<(Vec<u8>, u64, u64)>,
     /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
     removed: BTreeMap<Vec<u8>, Removed>,
 }
@@ -77,7 +77,8 @@ impl PreparedStatements {
         };
         prepared.only_assigns = only_assigns && self.unconfirmed.len() < PREPARED_MAX;
         if prepared.only_assigns {
-            self.unconfirmed.push((name.to_vec(), conversation.errors()));
+            self.unconfirmed
+                .push((name.to_vec(), conversation.errors(), conversation.parsed()));
         }
         prepared.only_assigns
     }
@@ -166,12 +167,17 @@ impl PreparedStatements {
 
     /// If a Parse or a Close fails, the server may keep an older statement under its name.
     pub(super) fn confirm(&mut self, conversation: &PostgresConversation) {
-        for (name, errors) in &self.unconfirmed {
+        let is_idle = conversation.activity() == Activity::Idle;
+        for (name, errors, parsed) in &self.unconfirmed {
             if let Some(prepared) = self.prepared.get_mut(name) {
                 prepared.only_assigns &= *errors == conversation.errors();
+                // The server has answered everything, and has parsed nothing.
+                if is_idle && *parsed == conversation.parsed() {
+                    prepared.assignments.clear();
+                }
             }
         }
-        if conversation.activity() == Activity::Idle {
+        if is_idle {
             self.unconfirmed.clear();
             for (name, removed) in std::mem::take(&mut self.removed) {
                 if removed.errors != conversation.errors() {
