@@ -56,7 +56,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         has_unsent: !outbox.is_empty(),
         is_broken,
     };
-    match flight.filter(Flight::is_committed) {
+    match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
         None => drain.close().await,
         Some(flight) => {
             // If the second branch wins, the flight is in doubt.

@@ -34,6 +34,8 @@ pub struct Holder<'k, D: Dialect> {
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
     open: OpenSession<Settings<D::Options>>,
+    /// The session's place under the earlier rules, while the server works on something that these didn't fence.
+    loose_before: Option<OpenSession<Settings<D::Options>>>,
     keeper: &'k Arc<Keeper>,
     origin: Origin,
     cert: Option<ClientCert>,
@@ -62,6 +64,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             is_read_only: false,
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open: serving.gate.sessions.open(),
+            loose_before: None,
             current_gate,
             serving,
             keeper,
@@ -264,9 +267,25 @@ impl<'k, D: Dialect> Holder<'k, D> {
     pub(super) fn take_new_rules(&mut self) {
         if self.has_new_rules() {
             self.serving = self.latest_gate();
-            self.open = self.gate().sessions.open();
+            let before = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
+            if before.is_loose() {
+                self.loose_before = Some(before);
+            }
             self.judge();
         }
+    }
+
+    /// Notes under which flight the server works from now on.
+    #[inline]
+    pub(super) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
+        self.open
+            .set_loose(flight.is_some_and(|flight| !flight.is_fenced_write()));
+        self.loose_before = None;
+    }
+
+    /// Whether the server works on something that no fence binds, although the rules have become stricter.
+    pub(super) fn is_overruled(&self) -> bool {
+        self.loose_before.is_some() || self.open.is_loose() && self.open.is_outdated()
     }
 
     // ---- the fences

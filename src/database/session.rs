@@ -171,6 +171,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                         Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
                             self.flight = Some(self.holder.admit(&self.link.client.stream).await?);
+                            self.holder.note_flight(self.flight.as_ref());
                         }
                     }
                     let piece = &self.link.client.inbox.filled()[..len];
@@ -208,17 +209,24 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
-    /// the fences of the new rules.
+    /// the fences of the new rules. So does a running statement that no fence binds.
     async fn admit_open_flight(&mut self) -> Result<(), End> {
-        let has_fences = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
+        let has_fences = self.has_fences();
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
             return Err(End::new(Reason::Draining, OUTDATED));
         }
-        let flight = self.holder.admit(&self.link.client.stream).await?;
+        let mut flight = self.holder.admit(&self.link.client.stream).await?;
         if !has_fences {
+            // The server has messages already, so a raise has to wait for their answers.
+            flight.go_on().map_err(|cut| self.holder.cut(cut))?;
+            self.holder.note_flight(Some(&flight));
             self.flight = Some(flight);
         }
         Ok(())
+    }
+
+    fn has_fences(&self) -> bool {
+        self.flight.as_ref().is_some_and(Flight::is_fenced_write)
     }
 
     /// Whether the session has a flight for which it was admitted.
@@ -248,6 +256,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             // The rest of a message belongs to the flight of its beginning.
             if !conversation.is_sending() {
                 self.flight = None;
+                self.holder.note_flight(None);
             }
         }
     }
@@ -310,9 +319,14 @@ impl<'k, D: Dialect> Session<'k, D> {
     /// Otherwise a new holder could not end it, and would wait for its row locks.
     fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
+        let could_pass = || match conversation.activity() {
+            Activity::Unfinished => true,
+            Activity::Working => !self.has_fences(),
+            Activity::Idle | Activity::Closing => false,
+        };
         self.holder.has_new_rules()
             && match self.is_fenced() {
-                true => conversation.activity() == Activity::Unfinished && self.holder.has_stricter_rules(),
+                true => could_pass() && self.holder.has_stricter_rules(),
                 false => conversation.in_transaction() && self.is_idle(),
             }
     }

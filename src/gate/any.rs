@@ -82,6 +82,10 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
         0
     }
+    /// After that: for how many sessions the store still works on something that could write past those rules.
+    fn loose_sessions(&self) -> usize {
+        0
+    }
 }
 
 /// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
@@ -184,22 +188,23 @@ impl<P: Protocol> AnyGate for Gate<P> {
         let follows = latest
             .and_then(typed)
             .is_some_and(|latest| P::follows(self, latest));
-        let stricter = rivals
-            .iter()
-            .filter(|_| !follows)
-            .filter_map(|rival| match typed::<P>(*rival) {
-                Some(rival) => {
-                    let is_stricter = P::rules(&rival.settings).is_stricter_than(P::rules(&self.settings));
-                    is_stricter.then(|| Rival::SameProtocol(Arc::clone(&rival.settings)))
-                }
-                None => {
-                    let mut rules = rival.rule_counters().into_iter().filter_map(|(rule, _)| rule);
-                    rules
-                        .any(|rule| rule.mode == Mode::Enforce)
-                        .then_some(Rival::OtherProtocol)
-                }
-            });
-        self.sessions.end_outdated(stricter.collect())
+        let stricter = rivals.iter().filter_map(|rival| match typed::<P>(*rival) {
+            Some(rival) => {
+                let is_stricter = P::rules(&rival.settings).is_stricter_than(P::rules(&self.settings));
+                is_stricter.then(|| Rival::SameProtocol(Arc::clone(&rival.settings)))
+            }
+            None => {
+                let mut rules = rival.rule_counters().into_iter().filter_map(|(rule, _)| rule);
+                rules
+                    .any(|rule| rule.mode == Mode::Enforce)
+                    .then_some(Rival::OtherProtocol)
+            }
+        });
+        self.sessions.end_outdated(stricter.collect(), follows)
+    }
+
+    fn loose_sessions(&self) -> usize {
+        self.sessions.loose()
     }
 }
 

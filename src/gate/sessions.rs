@@ -1,6 +1,9 @@
 //! The sessions that are open under one gate. A session is *outdated* if it stays under this gate after a
 //! reload, and could write past the rules that enforce from then on. The reload finds such sessions here, and
 //! each of them then ends in the way of its protocol.
+//!
+//! A session is *loose* while the store works for it on something that no fence binds. If the rules get stricter,
+//! the session has that work ended or fenced, and the reload waits for it.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,6 +17,8 @@ use parking_lot::Mutex;
 pub(crate) struct OpenSessions<S> {
     list: Mutex<List<S>>,
     has_rivals: AtomicBool,
+    /// The present rules are stricter than this gate's, whether its sessions follow them or not.
+    is_overruled: AtomicBool,
 }
 
 /// Rules of the present configuration that could stop a write which this gate lets through.
@@ -45,6 +50,7 @@ struct List<S> {
 struct Signal {
     is_outdated: AtomicBool,
     is_watched: AtomicBool,
+    is_loose: AtomicBool,
     /// A session sets this before it looks at `is_outdated`, and a reload takes it after setting that. The
     /// lock orders both, so one of them sees the other.
     task: Mutex<Option<Waker>>,
@@ -81,8 +87,21 @@ impl<S> OpenSessions<S> {
         self.has_rivals.load(Ordering::Relaxed)
     }
 
-    /// Tells the sessions to end that could write past these rules. Returns their number.
-    pub(super) fn end_outdated(&self, rivals: Vec<Rival<S>>) -> usize {
+    /// How many loose sessions could write past the present rules.
+    pub(super) fn loose(&self) -> usize {
+        if !self.is_overruled.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let list = self.list.lock();
+        let is_loose = |(signal, _): &&(Arc<Signal>, Obeys<S>)| signal.is_loose.load(Ordering::Relaxed);
+        list.open.values().filter(is_loose).count()
+    }
+
+    /// Tells the sessions to end that could write past these rules, unless they `follow` the reload. Returns their
+    /// number.
+    pub(super) fn end_outdated(&self, rivals: Vec<Rival<S>>, follow: bool) -> usize {
+        self.is_overruled.store(!rivals.is_empty(), Ordering::Relaxed);
+        let rivals = if follow { Vec::new() } else { rivals };
         let mut list = self.list.lock();
         self.has_rivals.store(!rivals.is_empty(), Ordering::Relaxed);
         list.rivals = rivals;
@@ -99,6 +118,16 @@ impl<S> OpenSession<S> {
     #[inline]
     pub(crate) fn is_outdated(&self) -> bool {
         self.signal.is_outdated.load(Ordering::Relaxed)
+    }
+
+    /// Whether the store works for the session on something that no fence binds.
+    pub(crate) fn is_loose(&self) -> bool {
+        self.signal.is_loose.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn set_loose(&self, is_loose: bool) {
+        self.signal.is_loose.store(is_loose, Ordering::Relaxed);
     }
 
     /// Ready when the session has to end. Only the session's own task may poll this.
@@ -150,6 +179,7 @@ impl<S> Default for OpenSessions<S> {
         OpenSessions {
             list: Mutex::new(list),
             has_rivals: AtomicBool::new(false),
+            is_overruled: AtomicBool::new(false),
         }
     }
 }

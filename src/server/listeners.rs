@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -158,6 +158,27 @@ impl Listeners {
             )
         };
         self.retired.iter().filter_map(end).sum()
+    }
+
+    /// Waits until the stores have no more work that earlier rules let pass and the present ones would fence. Gives a
+    /// warning if that takes longer than `patience`.
+    pub async fn wait_for_loose_sessions(&self, patience: Duration) -> Option<String> {
+        let deadline = Instant::now() + patience;
+        loop {
+            let gates = self.retired.iter().filter_map(|retired| retired.gate.upgrade());
+            let count: usize = gates.map(|gate| gate.loose_sessions()).sum();
+            if count == 0 {
+                return None;
+            }
+            if Instant::now() >= deadline {
+                let sessions = if count == 1 { "session" } else { "sessions" };
+                return Some(format!(
+                    "a store still works for {count} {sessions} on commands that the earlier rules didn't fence. These \
+                     can land after a new holder's write; reload again until this warning is gone"
+                ));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// Listens on addresses that are new.

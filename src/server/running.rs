@@ -204,8 +204,7 @@ impl Running {
             Ok(Ok((config, warnings))) => {
                 let warnings = warnings.iter().map(ToString::to_string);
                 let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
-                let taken = self.take(config, forget_old_names).await;
-                taken.map(|reloaded| Reloaded { warnings, ..reloaded })
+                self.take(config, warnings, forget_old_names).await
             }
             Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
             Err(error) => Err(NotReloaded(error.to_string())),
@@ -221,7 +220,12 @@ impl Running {
         outcome
     }
 
-    async fn take(&mut self, config: Config, forget_old_names: bool) -> Result<Reloaded, NotReloaded> {
+    async fn take(
+        &mut self,
+        config: Config,
+        mut warnings: Vec<String>,
+        forget_old_names: bool,
+    ) -> Result<Reloaded, NotReloaded> {
         let changed = reload::changed(&self.config.shown, &config.shown);
         reload::check_fixed(&changed)?;
         reload::check_kinds(&self.config, &config)?;
@@ -255,12 +259,17 @@ impl Running {
         self.config = config;
         // A core answers after it has taken its new gates. A core that hangs must not hang this task too.
         let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
+        warnings.extend(
+            self.listeners
+                .wait_for_loose_sessions(Duration::from_secs(2))
+                .await,
+        );
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,
             old_names,
             ended_sessions,
-            warnings: Vec::new(),
+            warnings,
         })
     }
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use crate::client::{FLUSH, SYNC, extended};
-use crate::database::{Database, fails, insert, output};
+use crate::database::{BLOCKED, Database, fails, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, program, wait_until};
 use crate::harness::pages::{blocks, page};
@@ -14,6 +14,7 @@ for_both!(
     open_session_falls_under_reloaded_rules,
     paused_transaction_falls_under_reloaded_rules,
     statement_from_before_a_reload_is_stopped,
+    running_statement_that_was_only_observed_is_stopped_for_a_new_holder,
     session_with_an_earlier_server_ends_when_the_rules_get_stricter,
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
     stop_goes_on_serving_while_a_transaction_is_open,
@@ -80,6 +81,31 @@ fn statement_from_before_a_reload_is_stopped(db: &Database) {
     gate.reload();
     db.holder(&gate, 34);
     old.answer().unwrap_err();
+}
+
+fn running_statement_that_was_only_observed_is_stopped_for_a_new_holder(db: &Database) {
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let mut old = db.holder(&gate, 33);
+    let _lock = db.block(&mut old);
+    gate.setup = db.setup("");
+    gate.reload();
+    db.wait_until_blocked();
+    db.holder(&gate, 34);
+    db.refuses(old.answer(), "stale-token");
+}
+
+#[test]
+fn whole_pipeline_that_stricter_rules_refuse_is_cancelled() {
+    let db = Database::postgres();
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let (mut tokenless, lock) = (db.login(gate.port).open(), db.lock_latch());
+    tokenless.write(&[&extended(BLOCKED)[..], &extended(&insert(0)), SYNC].concat());
+    db.wait_until_blocked();
+    gate.setup = db.setup("");
+    gate.reload();
+    db.refuses(tokenless.answer(), "missing-token");
+    drop(lock);
+    assert!(db.final_writes().is_empty());
 }
 
 fn session_with_an_earlier_server_ends_when_the_rules_get_stricter(db: &Database) {

@@ -177,6 +177,66 @@ fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_
     says(&old.ask("BLPOP orders:1 0"), &["stale token 33 < 34"]);
 }
 
+#[test]
+fn a_reload_warns_if_the_server_has_not_ended_such_a_command() {
+    let (server, gate) = redis::start_with(redis::setup(ORDERS));
+    let mut old = Client::holder(&gate, 33);
+    old.send("BLPOP orders:1 0");
+    redis::until(|| {
+        server
+            .client()
+            .ask("INFO clients")
+            .contains("\nblocked_clients:1")
+    });
+    server.pause();
+    change(&gate, "observe", "enforce");
+    says(&reload_ok(&gate), &["still works for 1 session"]);
+    server.go_on();
+    assert!(!reload_ok(&gate).contains("still works"));
+    says(&server.client().ask("INFO clients"), &["\nblocked_clients:0"]);
+    says(&old.reply(), &["-FENCED draining"]);
+}
+
+/// Sends most of a large `SET`. Returns the rest when the server has got a part of it.
+fn begin_large_set(client: &mut Client, server: &redis::Server) -> Vec<u8> {
+    let mut command = redis::written(&[b"SET", b"orders:1", &vec![b'x'; 400_000]]);
+    let rest = command.split_off(300_000);
+    client.send_bytes(&command);
+    redis::until(|| {
+        let clients = server.client().ask("CLIENT LIST");
+        let mut buffers = clients.split(' ').filter_map(|field| field.strip_prefix("qbuf="));
+        buffers.any(|len| len.parse::<usize>().unwrap() > 200_000)
+    });
+    rest
+}
+
+#[test]
+fn a_large_redis_command_goes_on_through_a_reload_and_the_next_one_has_the_new_rules() {
+    let (server, gate) = redis::start_with(redis::setup(&ORDERS.replace("observe", "enforce")));
+    let mut client = Client::holder(&gate, 33);
+    let rest = begin_large_set(&mut client, &server);
+    change(&gate, "orders/", "new/");
+    reload_ok(&gate);
+    gate.raise("new/2", 34);
+    client.send_bytes(&[rest, redis::written(&[b"SET", b"orders:2", b"33"])].concat());
+    assert_eq!(client.reply(), "+OK");
+    says(&client.reply(), &["stale token 33 < 34"]);
+    assert_eq!(server.client().ask("STRLEN orders:1"), ":400000");
+}
+
+#[test]
+fn a_large_redis_command_that_was_only_observed_does_not_pass_a_rule_that_enforces() {
+    let (server, gate) = redis::start_with(redis::setup(ORDERS));
+    let mut old = Client::holder(&gate, 33);
+    let rest = begin_large_set(&mut old, &server);
+    change(&gate, "observe", "enforce");
+    reload_ok(&gate);
+    assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 34"), "+OK");
+    old.send_bytes(&rest);
+    says(&old.reply(), &["-FENCED draining", "send it again"]);
+    assert_eq!(server.client().ask("GET orders:1"), "34");
+}
+
 /// Adds a listener before the gate's own one. Returns its port and its text.
 fn add_listener(gate: &Gate, protocol: &str, url: &str, rules: &str) -> (u16, String) {
     let port = free_ports().0;

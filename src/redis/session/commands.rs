@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::client::{Fate, Progress, ReceivedCommand};
 use super::pending::ReplyKind;
 use super::resource::Resources;
-use super::{End, Session};
+use super::{End, RULES_CHANGED, Session};
 use crate::base::Reason;
 use crate::keeper::Flight;
 use crate::observe::paced;
@@ -62,10 +62,10 @@ impl<'a> Session<'a> {
                 Progress::Commands => self.take_usual_commands() || self.take_command().await?,
                 Progress::Streaming | Progress::Skipping => self.take_piece(),
             };
-            if !took {
+            moved |= took;
+            if !took || self.waits_for_new_rules() {
                 break;
             }
-            moved = true;
         }
         let input = &self.client.input;
         if input.has_ended && !self.client.is_gone {
@@ -303,6 +303,11 @@ impl<'a> Session<'a> {
             return true;
         }
         let is_streaming = self.client.input.progress == Progress::Streaming;
+        if is_streaming && self.is_overruled() {
+            self.give_up_half_come();
+            self.refuse(&ErrorReply::new(Reason::Draining, RULES_CHANGED));
+            return true;
+        }
         let (len, ends) = match self.client.input.next_piece() {
             Ok((piece, ends)) => {
                 if is_streaming {
@@ -311,12 +316,8 @@ impl<'a> Session<'a> {
                 (piece.len(), ends)
             }
             Err(_) => {
-                // The server may have got a part of it, and wait for the rest.
-                self.server.end_requests();
-                self.pending.drop_half_come();
-                let text = "ERR Protocol error: a word of a command does not end where it should";
-                self.answer_error(text);
-                self.is_ending = true;
+                self.give_up_half_come();
+                self.answer_error("ERR Protocol error: a word of a command does not end where it should");
                 return true;
             }
         };
@@ -325,6 +326,13 @@ impl<'a> Session<'a> {
         }
         self.client.input.consume(len);
         len > 0
+    }
+
+    /// Ends the connection, because the server may have got a part of the command, and wait for the rest.
+    fn give_up_half_come(&mut self) {
+        self.server.end_requests();
+        self.pending.drop_half_come();
+        self.is_ending = true;
     }
 }
 

@@ -95,8 +95,10 @@ impl<'a> Session<'a> {
             true => ReplyKind::Blocking { unblocking: None },
             false => ReplyKind::Plain,
         };
-        self.blocks_without_token = may_block && write && self.notes.claims.writes_without_token();
-        let may_be_ended = flight.is_fenced_write() || self.blocks_without_token;
+        self.writes_without_token =
+            write && self.profile.transaction.is_none() && self.notes.claims.writes_without_token();
+        self.open.set_loose(may_block && self.writes_without_token);
+        let may_be_ended = flight.is_fenced_write() || self.writes_without_token;
         if may_block && may_be_ended && self.server.state.client_id.is_none() {
             self.server.state.client_id = Some(None);
             self.send_own(ReplyKind::ClientId, &[b"CLIENT", b"ID"]);

@@ -26,7 +26,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use self::client::{Client, Profile};
+use self::client::{Client, Profile, Progress};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
 pub use self::resource::Resource;
 use self::server::Server;
@@ -37,6 +37,7 @@ use crate::gate::{CurrentGate, GateOnCore, OUTDATED, OpenSession, Protocol};
 use crate::keeper::{Flight, Keeper};
 use crate::net::{Alarm, Stream};
 use crate::observe::paced;
+use crate::rules::Rules;
 use crate::rules::redis::Notes;
 use crate::upstream::Sent;
 use crate::wire::resp::write_command;
@@ -66,8 +67,8 @@ pub struct Session<'a> {
     admitted: (usize, u64),
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
-    /// The command that was judged last may block, and then write without a token that is compared.
-    blocks_without_token: bool,
+    /// The command that was judged last writes without a token that is compared, outside a transaction.
+    writes_without_token: bool,
 }
 
 /// The parts of a session that stay when there is a new configuration.
@@ -103,7 +104,7 @@ enum End {
     Lost(Reason),
 }
 
-/// Why a transaction or a blocking command doesn't go on under the rules that it began with.
+/// Why a transaction, a blocking command or a large one doesn't go on under the rules that it began with.
 const RULES_CHANGED: &str = "a reload has brought stricter rules since this began; send it again";
 
 /// After so many turns in which something was moved, other tasks get their turn.
@@ -136,7 +137,7 @@ impl<'a> Session<'a> {
             notes: Notes::default(),
             admitted: (0, 0),
             is_ending: false,
-            blocks_without_token: false,
+            writes_without_token: false,
         }
     }
 
@@ -187,13 +188,10 @@ impl<'a> Session<'a> {
         let mut busy_turns = 0;
         loop {
             let relayed = self.relay()?;
-            let is_replaced = self.is_replaced();
-            if is_replaced && self.pending.is_empty() && self.profile.transaction.is_none() {
+            let waits = self.waits_for_new_rules();
+            if waits && self.pending.is_empty() {
                 return Err(End::Replaced);
             }
-            // The commands under way are finished under the earlier rules, and new ones wait for that. A
-            // transaction is finished too.
-            let waits = is_replaced && self.profile.transaction.is_none();
             let took_commands = !waits && self.take_commands().await?;
             if self.pending.is_unblocking() {
                 self.unblock().await?;
@@ -217,6 +215,27 @@ impl<'a> Session<'a> {
         self.serving.is_replaced()
             && !self.is_ending
             && Redis::follows(self.gate, &self.current_gate.get().gate)
+    }
+
+    /// After a reload, the commands under way are finished under the earlier rules, and new ones wait for that. A
+    /// transaction is finished too, and so is a command of which only a part has come.
+    fn waits_for_new_rules(&self) -> bool {
+        self.is_replaced()
+            && self.profile.transaction.is_none()
+            && self.client.input.progress != Progress::Streaming
+    }
+
+    /// Whether the last command could write past rules that a reload has brought.
+    fn is_overruled(&self) -> bool {
+        let is_stricter = || {
+            let latest = self.current_gate.get();
+            latest
+                .gate
+                .settings
+                .rules
+                .is_stricter_than(&self.gate.settings.rules)
+        };
+        self.writes_without_token && self.is_replaced() && is_stricter()
     }
 
     /// A reload ends the session. Fenced writes that the server has got are answered first, because they

@@ -9,7 +9,6 @@ use super::pending::ReplyKind;
 use super::{End, Session};
 use crate::base::Reason;
 use crate::observe::paced;
-use crate::rules::Rules;
 
 /// Which action of the client ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,11 +45,8 @@ impl Session<'_> {
         let idle_until = self.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
-        let latest = (is_blocked && self.blocks_without_token).then(|| self.current_gate.get());
-        if let Some(latest) = &latest
-            && self.is_replaced()
-            && latest.gate.settings.rules.is_stricter_than(&gate.settings.rules)
-        {
+        let latest = (is_blocked && self.writes_without_token).then(|| self.current_gate.get());
+        if is_blocked && self.is_overruled() {
             self.pending.unblock();
             return Ok(());
         }
@@ -70,7 +66,7 @@ impl Session<'_> {
         if is_resting {
             self.idle.rest();
         }
-        let wake_on = match self.is_replaced() && self.profile.transaction.is_none() {
+        let wake_on = match self.waits_for_new_rules() {
             true => WakeOn::Nothing,
             false => WakeOn::Input,
         };
