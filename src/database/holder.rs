@@ -34,8 +34,8 @@ pub struct Holder<'k, D: Dialect> {
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
     open: OpenSession<Settings<D::Options>>,
-    /// The session's place under the earlier rules, while the server works on something that these didn't fence.
-    loose_before: Option<OpenSession<Settings<D::Options>>>,
+    /// Is there while the server works on something that earlier rules didn't fence.
+    loose_before: Option<Earlier<D>>,
     keeper: &'k Arc<Keeper>,
     origin: Origin,
     cert: Option<ClientCert>,
@@ -48,6 +48,14 @@ pub struct Holder<'k, D: Dialect> {
     /// There is one during a statement or a transaction, so that a stop waits for its end.
     busy: Option<Busy<'k>>,
     alarm: Alarm,
+}
+
+/// Keeps a session among those of an earlier gate, where a reload waits for it.
+#[derive(Debug)]
+struct Earlier<D: Dialect> {
+    _open: OpenSession<Settings<D::Options>>,
+    /// A reload finds only the gates that are still in use.
+    _serving: Arc<GateOnCore<Database<D>>>,
 }
 
 impl<'k, D: Dialect> Holder<'k, D> {
@@ -266,10 +274,13 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Puts the session under the rules of the last reload. It has to be admitted again after that.
     pub(super) fn take_new_rules(&mut self) {
         if self.has_new_rules() {
-            self.serving = self.latest_gate();
-            let before = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
-            if before.is_loose() {
-                self.loose_before = Some(before);
+            let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
+            let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
+            if open.is_loose() {
+                self.loose_before = Some(Earlier {
+                    _open: open,
+                    _serving: serving,
+                });
             }
             self.judge();
         }

@@ -15,6 +15,7 @@ for_both!(
     paused_transaction_falls_under_reloaded_rules,
     statement_from_before_a_reload_is_stopped,
     running_statement_that_was_only_observed_is_stopped_for_a_new_holder,
+    reload_warns_of_a_refused_statement_that_runs_on,
     session_with_an_earlier_server_ends_when_the_rules_get_stricter,
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
     stop_goes_on_serving_while_a_transaction_is_open,
@@ -92,6 +93,21 @@ fn running_statement_that_was_only_observed_is_stopped_for_a_new_holder(db: &Dat
     db.wait_until_blocked();
     db.holder(&gate, 34);
     db.refuses(old.answer(), "stale-token");
+}
+
+/// The block catches PostgreSQL's cancel, and the gate has no login with which it could kill a statement in MySQL.
+fn reload_warns_of_a_refused_statement_that_runs_on(db: &Database) {
+    let mut gate = db.setup("mode: observe").start(db.port);
+    let (mut tokenless, lock) = (db.login(gate.port).open(), db.lock_latch());
+    let stubborn = format!(
+        "DO $$ BEGIN LOOP BEGIN {BLOCKED}; EXIT; EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$"
+    );
+    tokenless.send(db.pick(&stubborn[..], BLOCKED));
+    db.wait_until_blocked();
+    gate.setup = db.setup("");
+    gate.reload();
+    gate.wait_for_log("still works for 1 session");
+    drop(lock);
 }
 
 #[test]

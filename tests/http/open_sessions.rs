@@ -197,6 +197,24 @@ fn a_reload_warns_if_the_server_has_not_ended_such_a_command() {
     says(&old.reply(), &["-FENCED draining"]);
 }
 
+#[test]
+fn such_a_command_is_ended_also_behind_replies_that_its_client_does_not_read() {
+    let (server, gate) = redis::start_with(redis::setup(ORDERS));
+    server.client().ask("SETRANGE large 3000000 x");
+    let mut old = Client::holder(&gate, 33);
+    old.send_all(&[&["GET large"; 12][..], &["BLPOP orders:1 0"]].concat());
+    let blocks = |count: &str| {
+        server
+            .client()
+            .ask("INFO clients")
+            .contains(&format!("\nblocked_clients:{count}"))
+    };
+    redis::until(|| blocks("1"));
+    change(&gate, "observe", "enforce");
+    reload_ok(&gate);
+    redis::until(|| blocks("0"));
+}
+
 /// Sends most of a large `SET`. Returns the rest when the server has got a part of it.
 fn begin_large_set(client: &mut Client, server: &redis::Server) -> Vec<u8> {
     let mut command = redis::written(&[b"SET", b"orders:1", &vec![b'x'; 400_000]]);

@@ -189,8 +189,11 @@ impl<'a> Session<'a> {
         loop {
             let relayed = self.relay()?;
             let waits = self.waits_for_new_rules();
-            if waits && self.pending.is_empty() {
-                return Err(End::Replaced);
+            if self.pending.is_empty() {
+                self.open.set_loose(false);
+                if waits {
+                    return Err(End::Replaced);
+                }
             }
             let took_commands = !waits && self.take_commands().await?;
             if self.pending.is_unblocking() {

@@ -83,9 +83,6 @@ impl<'a> Session<'a> {
         if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
             self.gate.metrics.upstream_seconds.observe(sent.elapsed());
         }
-        if matches!(reply.kind, ReplyKind::Blocking { .. }) {
-            self.open.set_loose(false);
-        }
         let fine = !frame.is_error();
         if fine {
             self.server.state.is_authenticated = Some(true);

@@ -45,24 +45,19 @@ impl Session<'_> {
         let idle_until = self.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
-        let latest = (is_blocked && self.writes_without_token).then(|| self.current_gate.get());
-        if is_blocked && self.is_overruled() {
-            self.pending.unblock();
+        let latest = self.open.is_loose().then(|| self.current_gate.get());
+        if latest.is_some() && self.is_overruled() && (is_blocked || !self.client.takes_replies()) {
+            self.give_way();
             return Ok(());
         }
         let mut closed = pin!(gate.phase.closed());
         let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
-        let closes = |cx: &mut Context<'_>| match is_blocked {
-            true if reloaded
-                .as_mut()
-                .as_pin_mut()
-                .is_some_and(|reloaded| reloaded.poll(cx).is_ready()) =>
-            {
-                Poll::Ready(())
-            }
-            true => closed.as_mut().poll(cx),
-            false => Poll::Pending,
-        };
+        let closes =
+            |cx: &mut Context<'_>| match reloaded.as_mut().as_pin_mut().map(|reloaded| reloaded.poll(cx)) {
+                Some(Poll::Ready(())) => Poll::Ready(()),
+                _ if is_blocked => closed.as_mut().poll(cx),
+                _ => Poll::Pending,
+            };
         if is_resting {
             self.idle.rest();
         }
@@ -78,7 +73,7 @@ impl Session<'_> {
         match woken? {
             Woken::GoOn => Ok(()),
             Woken::Late => Err(End::Order),
-            Woken::Ready(()) if !gate.phase.is_closed() => Ok(()),
+            Woken::Ready(()) if !is_blocked || !gate.phase.is_closed() => Ok(()),
             // The gate closes. No command is behind a blocked one, and an unfenced one leaves no doubt.
             Woken::Ready(()) if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
                 Err(End::Order)
@@ -178,12 +173,16 @@ impl Session<'_> {
 
     /// A raise waits for one of this client's commands, or cuts it.
     fn yield_to_raise(&mut self) {
-        if self.cut_if_stale() {
-            return;
+        if !self.cut_if_stale() {
+            self.give_way();
         }
+    }
+
+    /// Ends a wait of this client's that would delay a raise or a reload.
+    fn give_way(&mut self) {
         match self.pending.is_blocked() {
             true => self.pending.unblock(),
-            // A client that doesn't read its replies must not delay the raise.
+            // The client doesn't read its replies.
             false => self.client.is_gone = true,
         }
     }
