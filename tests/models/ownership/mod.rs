@@ -196,7 +196,14 @@ fn explore(name: &str, world: World) {
     let every_order = is_long_run();
     let world = World { every_order, ..world };
     let start = Instant::now();
-    let checker = world.checker().spawn_bfs().join();
+    // A search by breadth finds the shortest counterexample, but needs too much memory for the large worlds.
+    match is_long_run() {
+        true => report(name, &world.checker().spawn_dfs().join(), start),
+        false => report(name, &world.checker().spawn_bfs().join(), start),
+    }
+}
+
+fn report(name: &str, checker: &impl Checker<World>, start: Instant) {
     println!(
         "{name}: {} states, {} steps, depth {}, {:.1?}",
         checker.unique_state_count(),
