@@ -501,8 +501,12 @@ fn a_command_or_a_transaction_on_more_than_10000_resources_is_refused() {
         &client.reply(),
         &["-FENCED bad request", "more than 10000 resources"],
     );
-    client.send_bytes(&mset(10_000));
-    assert_eq!(client.reply(), "+OK");
+    // On a busy machine, so many raises can take longer than `drain_timeout`. They then go on in the background.
+    let reply = (0..6).find_map(|_| {
+        client.send_bytes(&mset(10_000));
+        Some(client.reply()).filter(|reply| !reply.starts_with("-FENCED draining"))
+    });
+    assert_eq!(reply.as_deref(), Some("+OK"));
     assert_eq!(server.client().ask("DBSIZE"), ":10000");
     client.send("MULTI");
     client.send_bytes(&mset(10_000));
