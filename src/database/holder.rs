@@ -34,7 +34,7 @@ pub struct Holder<'k, D: Dialect> {
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
     open: OpenSession<Settings<D::Options>>,
-    /// Is there while the server works on something that earlier rules didn't fence.
+    /// The session keeps this while the server runs a statement that earlier rules didn't fence.
     loose_before: Option<Earlier<D>>,
     keeper: &'k Arc<Keeper>,
     origin: Origin,
@@ -50,7 +50,7 @@ pub struct Holder<'k, D: Dialect> {
     alarm: Alarm,
 }
 
-/// Keeps a session among those of an earlier gate, where a reload waits for it.
+/// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
 #[derive(Debug)]
 struct Earlier<D: Dialect> {
     _open: OpenSession<Settings<D::Options>>,
@@ -286,7 +286,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         }
     }
 
-    /// Notes under which flight the server works from now on.
+    /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
     #[inline]
     pub(super) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
         self.open

@@ -225,6 +225,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         Ok(())
     }
 
+    /// Whether a raise can stop the flight. Under a rule that only observes, an admitted flight has no fences.
     fn has_fences(&self) -> bool {
         self.flight.as_ref().is_some_and(Flight::is_fenced_write)
     }
@@ -319,14 +320,14 @@ impl<'k, D: Dialect> Session<'k, D> {
     /// Otherwise a new holder could not end it, and would wait for its row locks.
     fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
-        let could_pass = || match conversation.activity() {
+        let must_be_admitted = || match conversation.activity() {
             Activity::Unfinished => true,
             Activity::Working => !self.has_fences(),
             Activity::Idle | Activity::Closing => false,
         };
         self.holder.has_new_rules()
             && match self.is_fenced() {
-                true => could_pass() && self.holder.has_stricter_rules(),
+                true => must_be_admitted() && self.holder.has_stricter_rules(),
                 false => conversation.in_transaction() && self.is_idle(),
             }
     }

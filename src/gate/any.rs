@@ -82,7 +82,7 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
         0
     }
-    /// After that: for how many sessions the store still works on something that could write past those rules.
+    /// How many sessions have commands at the store that could write past the rules of the last `rivals`.
     fn loose_sessions(&self) -> usize {
         0
     }

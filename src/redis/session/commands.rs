@@ -328,7 +328,8 @@ impl<'a> Session<'a> {
         len > 0
     }
 
-    /// Ends the connection, because the server may have got a part of the command, and wait for the rest.
+    /// Drops the command of which only a part has come. The connection ends, because the server may be waiting for
+    /// the rest.
     fn give_up_half_come(&mut self) {
         self.server.end_requests();
         self.pending.drop_half_come();

@@ -67,7 +67,7 @@ pub struct Session<'a> {
     admitted: (usize, u64),
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
-    /// The command that was judged last writes without a token that is compared, outside a transaction.
+    /// The last command is a write outside a transaction, and the gate compares no token for one of its keys.
     writes_without_token: bool,
 }
 

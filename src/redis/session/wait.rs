@@ -178,7 +178,7 @@ impl Session<'_> {
         }
     }
 
-    /// Ends a wait of this client's that would delay a raise or a reload.
+    /// Unblocks the client's command or disconnects the client, so that it doesn't delay a raise or a reload.
     fn give_way(&mut self) {
         match self.pending.is_blocked() {
             true => self.pending.unblock(),
