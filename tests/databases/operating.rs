@@ -95,7 +95,7 @@ fn running_statement_that_was_only_observed_is_stopped_for_a_new_holder(db: &Dat
     db.refuses(old.answer(), "stale-token");
 }
 
-/// The block catches PostgreSQL's cancel, and the gate has no login with which it could kill a statement in MySQL.
+/// In PostgreSQL, the `DO` block catches the cancel. In MySQL, the gate has no login for a `KILL`.
 fn reload_warns_of_a_refused_statement_that_runs_on(db: &Database) {
     let mut gate = db.setup("mode: observe").start(db.port);
     let (mut tokenless, lock) = (db.login(gate.port).open(), db.lock_latch());

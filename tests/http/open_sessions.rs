@@ -156,20 +156,19 @@ fn a_redis_transaction_does_not_pass_a_fence_that_a_reload_has_added() {
     assert_eq!(server.client().ask("DBSIZE"), ":0");
 }
 
+fn has_blocked_clients(server: &redis::Server, count: u8) -> bool {
+    let info = server.client().ask("INFO clients");
+    info.contains(&format!("\nblocked_clients:{count}"))
+}
+
 #[test]
 fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_holder() {
     let (server, gate) = redis::start_with(redis::setup(ORDERS));
     let mut old = Client::holder(&gate, 33);
-    let blocks = |count: u8| {
-        server
-            .client()
-            .ask("INFO clients")
-            .contains(&format!("\nblocked_clients:{count}"))
-    };
     old.send("BLPOP orders:1 0");
-    redis::until(|| blocks(1));
+    redis::until(|| has_blocked_clients(&server, 1));
     reload_ok(&gate);
-    assert!(blocks(1));
+    assert!(has_blocked_clients(&server, 1));
     change(&gate, "observe", "enforce");
     reload_ok(&gate);
     says(&old.reply(), &["-FENCED draining", "send it again"]);
@@ -178,41 +177,30 @@ fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_
 }
 
 #[test]
-fn a_reload_warns_if_the_server_has_not_ended_such_a_command() {
+fn a_reload_warns_if_the_server_has_not_ended_an_observed_blocking_command() {
     let (server, gate) = redis::start_with(redis::setup(ORDERS));
     let mut old = Client::holder(&gate, 33);
     old.send("BLPOP orders:1 0");
-    redis::until(|| {
-        server
-            .client()
-            .ask("INFO clients")
-            .contains("\nblocked_clients:1")
-    });
+    redis::until(|| has_blocked_clients(&server, 1));
     server.pause();
     change(&gate, "observe", "enforce");
     says(&reload_ok(&gate), &["still works for 1 session"]);
     server.go_on();
     assert!(!reload_ok(&gate).contains("still works"));
-    says(&server.client().ask("INFO clients"), &["\nblocked_clients:0"]);
+    assert!(has_blocked_clients(&server, 0));
     says(&old.reply(), &["-FENCED draining"]);
 }
 
 #[test]
-fn such_a_command_is_ended_also_behind_replies_that_its_client_does_not_read() {
+fn an_observed_blocking_command_is_ended_also_behind_replies_that_its_client_does_not_read() {
     let (server, gate) = redis::start_with(redis::setup(ORDERS));
     server.client().ask("SETRANGE large 3000000 x");
     let mut old = Client::holder(&gate, 33);
     old.send_all(&[&["GET large"; 12][..], &["BLPOP orders:1 0"]].concat());
-    let blocks = |count: &str| {
-        server
-            .client()
-            .ask("INFO clients")
-            .contains(&format!("\nblocked_clients:{count}"))
-    };
-    redis::until(|| blocks("1"));
+    redis::until(|| has_blocked_clients(&server, 1));
     change(&gate, "observe", "enforce");
     reload_ok(&gate);
-    redis::until(|| blocks("0"));
+    redis::until(|| has_blocked_clients(&server, 0));
 }
 
 /// Sends most of a large `SET`. Returns the rest when the server has got a part of it.
