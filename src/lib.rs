@@ -6,6 +6,7 @@
 //! 12 main.rs           the program: it only calls cli/
 //! 11 cli/              the commands: serve, check, explain, hold, fences, health, store, schema, demo
 //! 10 server/           start, reload and stop of the gates
+//!   hold/              runs a job under a lock, and adds the lock's number to its writes
 //!   protocols.rs       the table of protocols, a line for each
 //! 9 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
 //!   postgres/ mysql/
@@ -51,6 +52,7 @@ pub mod config;
 pub mod database;
 pub mod fence;
 pub mod gate;
+pub mod hold;
 pub mod http;
 pub mod keeper;
 pub mod ledger;

@@ -13,6 +13,7 @@ pub mod reason;
 pub mod secret;
 pub mod time;
 pub mod token;
+pub(crate) mod url;
 
 pub use buf::Buf;
 pub use cert::ClientCert;

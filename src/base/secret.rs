@@ -18,6 +18,11 @@ impl Secret {
         sound.then(|| Secret(text.into()))
     }
 
+    /// Takes a password as it is, with spaces and accents. `None` if it is empty.
+    pub(crate) fn of_password(text: &str) -> Option<Secret> {
+        (!text.is_empty()).then(|| Secret(text.into()))
+    }
+
     /// Whether the guess is right. The time that this takes tells an attacker the length of the secret, and
     /// nothing else.
     #[must_use]

@@ -1,41 +1,17 @@
-//! `fencegate hold`: runs a command while it holds a lock, and adds the lock's number to every write of the
-//! command. The command needs no change.
-//!
-//! [`hold`] takes the lock, opens the local ports (`via.rs`), makes the claims (`claim.rs`) and runs the
-//! command (`job.rs`). Meanwhile it renews the lock. If the lock is lost, it closes the ports first, and then
-//! ends the command.
+//! The arguments of `fencegate hold`. The module `hold` does the work.
 
-mod claim;
-mod gate;
-mod job;
-mod processes;
-mod say;
-mod signals;
-mod tls_options;
-mod via;
-
-use std::collections::HashSet;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
-
-use self::claim::Claim;
-use self::job::Job;
-use self::say::say;
-use self::signals::{Signals, exit_code_of};
-use self::via::{Ports, Via};
-use crate::base::clock::boot_now;
 use crate::config::some_duration;
-use crate::locks::{self, Doing, Lease, Lock, Next, Number, Taken, Trouble};
-use crate::rules::is_field_name;
+use crate::hold::{self, DEFAULT_HEADER, Options};
 
 /// The arguments of `fencegate hold`.
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, or a claim was refused; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, or the gate refused a claim or a write; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
@@ -44,6 +20,10 @@ pub(super) struct Arguments {
     /// or exec:COMMAND, which prints a number while this machine is the leader.
     #[arg(long, value_name = "URL", required_unless_present = "barrier")]
     lock: Option<String>,
+    /// The lock's name. The URL is then that of the service alone, as applications have it: with its database
+    /// and its options.
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
     /// Instead of taking a lock, start and end together with other calls of hold. The URL is of etcd or
     /// ZooKeeper.
     #[arg(long, value_name = "URL", conflicts_with_all = ["lock", "once"], requires = "parties")]
@@ -57,6 +37,10 @@ pub(super) struct Arguments {
     /// Give up if the lock can't be taken within this time.
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     wait: Option<Duration>,
+    /// Keep the lock at least this long, even if the command ends sooner. With --try, a short job that several
+    /// machines start at about the same time then runs only once.
+    #[arg(long, value_name = "DURATION", conflicts_with = "barrier", value_parser = some_duration)]
+    at_least: Option<Duration>,
     /// How long the lock lasts after its holder has failed.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = some_duration)]
     ttl: Duration,
@@ -65,7 +49,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     grace: Option<Duration>,
     /// Set the variable NAME to the same URL with a local port, which forwards to the gate at URL and adds
-    /// the token. The URL is http://, https://, redis://, postgres://, mysql:// or tcp://HOST:PORT/RESOURCE.
+    /// the token. The URL is http://, https://, redis://, rediss://, postgres://, mysql:// or tcp://HOST:PORT/RESOURCE.
     #[arg(long, value_name = "NAME=URL")]
     via: Vec<String>,
     /// The header field from which the gate's rules read the token. Another name than the default also
@@ -81,310 +65,20 @@ pub(super) struct Arguments {
     command: Vec<OsString>,
 }
 
-/// Why the command was not run, or not to its end.
-#[derive(Debug)]
-struct Stop {
-    exit_code: u8,
-    message: String,
-    /// The gate may not have got all writes yet. So the lock is not released, and ends with its ttl.
-    keeps_lock: bool,
-}
-
-/// The arguments, checked before `hold` takes the lock.
-struct Plan<'a> {
-    arguments: &'a Arguments,
-    lease: Lease,
-    vias: Vec<Via>,
-    claims: Vec<Claim>,
-}
-
 /// Runs a command under a lock.
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    // The runtime has only this thread. The kernel kills the command when this thread ends, because the
-    // thread has started it.
-    let ended = match super::runtime() {
-        Ok(runtime) => runtime.block_on(hold(arguments)),
-        Err(error) => Err(Stop::failed(error.message)),
-    };
-    let code = ended.unwrap_or_else(|stop| {
-        say!("{}", stop.message);
-        stop.exit_code
-    });
-    say::finish();
-    if code == exit_code_of(libc::SIGINT) && job::is_in_foreground() {
-        // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
-        // SAFETY: no memory is involved.
-        unsafe {
-            libc::signal(libc::SIGINT, libc::SIG_DFL);
-            libc::raise(libc::SIGINT);
-        }
-    }
-    ExitCode::from(code)
+pub(super) fn run(arguments: Arguments) -> ExitCode {
+    hold::run(&Options {
+        url: arguments.lock.or(arguments.barrier).unwrap_or_default(),
+        name: arguments.name,
+        parties: arguments.parties.map(usize::from),
+        once: arguments.once,
+        wait: arguments.wait,
+        at_least: arguments.at_least,
+        ttl: arguments.ttl,
+        grace: arguments.grace,
+        via: arguments.via,
+        header: arguments.header,
+        claim: arguments.claim,
+        command: arguments.command,
+    })
 }
-
-async fn hold(arguments: &Arguments) -> Result<u8, Stop> {
-    let plan = Plan::new(arguments).map_err(Stop::failed)?;
-    let (mut lock, warnings) = open(arguments).map_err(Stop::failed)?;
-    let lock = &mut *lock;
-    for warning in warnings {
-        say!("warning: {warning}");
-    }
-    let mut signals =
-        Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
-    let taken = match take(lock, arguments, &mut signals).await {
-        Ok(Some(taken)) => taken,
-        not_taken => {
-            // Other holders would wait behind this place in the lock's queue.
-            let _best_effort = briefly(lock.release()).await;
-            not_taken?;
-            return Err(why_not_taken(lock, arguments).await);
-        }
-    };
-    let outcome = run_under_lock(lock, taken, &plan, &mut signals).await;
-    if outcome.as_ref().is_err_and(|stop| stop.keeps_lock) {
-        return outcome;
-    }
-    if let Err(trouble) = briefly(lock.release()).await {
-        if !outcome.as_ref().is_err_and(|stop| stop.exit_code == LOST) {
-            say!("the lock can't be released, and ends with its ttl: {trouble}");
-        }
-        return outcome;
-    }
-    let others = wait_for_others(lock, &mut signals).await;
-    outcome.and_then(|code| others.map(|()| code))
-}
-
-fn open(arguments: &Arguments) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    match (&arguments.lock, &arguments.barrier, arguments.parties) {
-        (Some(url), ..) => locks::open(url, arguments.ttl),
-        (None, Some(url), Some(parties)) => locks::open_barrier(url, parties.into(), arguments.ttl),
-        _ => Err("--lock or --barrier is missing".into()),
-    }
-}
-
-/// Takes the lock. `None`: another process has it, or the time of `--wait` is over.
-async fn take(
-    lock: &mut dyn Lock,
-    arguments: &Arguments,
-    signals: &mut Signals,
-) -> Result<Option<Taken>, Stop> {
-    let wait = !arguments.once;
-    let taking = async {
-        loop {
-            match lock.take(wait).await {
-                Err(Trouble::Away(reason) | Trouble::Lost(reason)) if wait => {
-                    say!("the lock service doesn't answer; trying again: {reason}");
-                    sleep(RETRY).await;
-                }
-                taken => return taken,
-            }
-        }
-    };
-    tokio::select! {
-        taken = timeout(arguments.wait.unwrap_or(Duration::MAX), taking) => taken
-            .unwrap_or(Ok(None))
-            .map_err(|trouble| Stop::failed(format!("the lock can't be taken: {trouble}"))),
-        signal = signals.next() => Err(Stop::by_signal(signal, "while hold waited for the lock")),
-    }
-}
-
-/// Asks the service whether another process has the lock. If the service doesn't answer, that is the reason.
-async fn why_not_taken(lock: &mut dyn Lock, arguments: &Arguments) -> Stop {
-    if arguments.barrier.is_some() {
-        return Stop::new(BUSY, "not all parties have reached the barrier");
-    }
-    match briefly(lock.holder()).await {
-        Ok(Some(number)) => {
-            let message = format!("another process has the lock; its number is {number}");
-            Stop::new(BUSY, message)
-        }
-        Ok(None) => Stop::new(BUSY, "another process has the lock"),
-        Err(trouble) => Stop::failed(format!("the lock can't be taken: {trouble}")),
-    }
-}
-
-/// Limits a call to the lock service to a few seconds.
-async fn briefly<T>(call: Doing<'_, T>) -> Result<T, Trouble> {
-    timeout(ANSWER_MAX, call)
-        .await
-        .unwrap_or_else(|_late| Err(Trouble::Away("no answer".into())))
-}
-
-/// Waits until the other parties of a barrier have ended too.
-async fn wait_for_others(lock: &mut dyn Lock, signals: &mut Signals) -> Result<(), Stop> {
-    let all_released = async {
-        while let Err(trouble @ Trouble::Away(_)) = lock.released_by_all().await {
-            say!("the other parties may still run; asking again: {trouble}");
-            sleep(RETRY).await;
-        }
-    };
-    tokio::select! {
-        () = all_released => Ok(()),
-        signal = signals.next() => Err(Stop::by_signal(signal, "while hold waited for the other parties")),
-    }
-}
-
-/// Makes the claims and runs the command, and renews the lock meanwhile. When it returns, the ports are
-/// closed and the command has ended.
-async fn run_under_lock(
-    lock: &mut dyn Lock,
-    taken: Taken,
-    plan: &Plan<'_>,
-    signals: &mut Signals,
-) -> Result<u8, Stop> {
-    let mut lease = plan.lease;
-    lease.renewed(taken.asked_at);
-    let mut ports = Ports::open(&plan.vias, taken.number, &plan.arguments.header)
-        .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))?;
-    let mut job = None;
-    let lost = tokio::select! {
-        biased;
-        lost = keep(lock, &mut lease) => lost,
-        outcome = run_command(plan, taken.number, &mut ports, signals, &mut job) => {
-            ports.close().await;
-            if outcome.is_ok() {
-                ports.warn_of_unused();
-            }
-            return outcome;
-        }
-    };
-    ports.close().await;
-    say!("the lock is lost: {lost}");
-    if let Some(job) = &mut job {
-        let grace = match lost {
-            // Another process may have the lock already.
-            Trouble::Lost(_) => Duration::ZERO,
-            Trouble::Away(_) | Trouble::Refused(_) => lease.kill_at().since(boot_now()),
-        };
-        job.end(grace).await;
-    }
-    Err(Stop::new(LOST, "the command does not run any more"))
-}
-
-/// Renews the lock until that fails for too long. When it returns, the command has to end.
-async fn keep(lock: &mut dyn Lock, lease: &mut Lease) -> Trouble {
-    let mut trouble = Trouble::Away("it could not be renewed in time".into());
-    loop {
-        if lock.is_cut() {
-            return Trouble::Lost("the connection that holds it has ended".into());
-        }
-        match lease.next(boot_now()) {
-            // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
-            // over.
-            Next::Wait(wait) => sleep(wait.min(LOOK_AGAIN)).await,
-            Next::Renew => match timeout(lease.end_at().since(boot_now()), lock.keep()).await {
-                Ok(Ok(asked_at)) => lease.renewed(asked_at),
-                Ok(Err(lost @ Trouble::Lost(_))) => return lost,
-                Ok(Err(other)) => {
-                    trouble = other;
-                    // Little time may be left, for example if this process was stopped meanwhile.
-                    let left = lease.end_at().since(boot_now());
-                    sleep(LOOK_AGAIN.min(left / 4)).await;
-                }
-                Err(_late) => {}
-            },
-            Next::End => return trouble,
-        }
-    }
-}
-
-/// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and
-/// the gate has got all its writes. `running` gets the job, so that the caller can end it if the lock is
-/// lost.
-async fn run_command(
-    plan: &Plan<'_>,
-    number: Number,
-    ports: &mut Ports,
-    signals: &mut Signals,
-    running: &mut Option<Job>,
-) -> Result<u8, Stop> {
-    for claim in &plan.claims {
-        tokio::select! {
-            claimed = claim.make(number, &plan.arguments.header) => claimed?,
-            signal = signals.next() => return Err(Stop::by_signal(signal, "before the command was started")),
-        }
-    }
-    let mut variables = ports.variables();
-    variables.push(("FENCING_TOKEN".to_owned(), number.to_string()));
-    let job = running.insert(Job::start(&plan.arguments.command, variables)?);
-    let code = loop {
-        tokio::select! {
-            code = job.ended() => break code,
-            signal = signals.next() => job.signal(signal),
-        }
-    };
-    tokio::select! {
-        () = ports.finish() => Ok(code),
-        signal = signals.next() => Err(Stop {
-            keeps_lock: true,
-            ..Stop::by_signal(signal, "before the gate had got all writes; the lock ends with its ttl")
-        }),
-    }
-}
-
-impl Plan<'_> {
-    fn new(arguments: &Arguments) -> Result<Plan<'_>, String> {
-        let header = &arguments.header;
-        if !is_field_name(header) {
-            return Err(format!("--header {header:?} is not the name of a header field"));
-        }
-        if RESERVED.iter().any(|name| header.eq_ignore_ascii_case(name)) {
-            return Err(format!("--header {header} has another meaning in HTTP"));
-        }
-        let vias = arguments.via.iter().map(|via| Via::read(via));
-        let vias = vias.collect::<Result<Vec<_>, _>>()?;
-        let claims = arguments.claim.iter().map(|url| Claim::read(url));
-        let mut names = HashSet::new();
-        if let Some(twice) = vias.iter().find(|via| !names.insert(&via.variable)) {
-            return Err(format!("--via {} is given twice", twice.variable));
-        }
-        Ok(Plan {
-            arguments,
-            lease: Lease::new(arguments.ttl, arguments.grace)?,
-            vias,
-            claims: claims.collect::<Result<_, _>>()?,
-        })
-    }
-}
-
-impl Stop {
-    fn new(exit_code: u8, message: impl Into<String>) -> Stop {
-        Stop {
-            exit_code,
-            message: message.into(),
-            keeps_lock: false,
-        }
-    }
-
-    /// `hold` itself failed.
-    fn failed(message: impl Into<String>) -> Stop {
-        Stop::new(FAILED, message)
-    }
-
-    fn by_signal(signal: i32, when: &str) -> Stop {
-        Stop::new(exit_code_of(signal), format!("ended by a signal {when}"))
-    }
-}
-
-const DEFAULT_HEADER: &str = "Fencing-Token";
-/// Header fields that can't carry a token.
-const RESERVED: [&str; 7] = [
-    "Host",
-    "Content-Length",
-    "Content-Type",
-    "Transfer-Encoding",
-    "Connection",
-    "Expect",
-    "Authorization",
-];
-/// Another process has the lock.
-const BUSY: u8 = 75;
-/// The lock was lost.
-const LOST: u8 = 76;
-/// `hold` itself failed, or its arguments are wrong.
-pub(super) const FAILED: u8 = 125;
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-const RETRY: Duration = Duration::from_secs(1);
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// After this time, a message gives the reason for a wait.
-const SILENT_MAX: Duration = Duration::from_secs(2);

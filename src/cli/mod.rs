@@ -103,7 +103,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
     match verb {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
         Verb::Bypass(arguments) => return bypass::run(&arguments),
-        Verb::Hold(arguments) => return Ok(hold::run(&arguments)),
+        Verb::Hold(arguments) => return Ok(hold::run(arguments)),
         #[cfg(feature = "demo")]
         Verb::Demo(arguments) => return Ok(demo::run(&arguments)),
         #[cfg(feature = "demo")]
@@ -136,7 +136,7 @@ fn refuse_arguments(error: &clap::Error) -> ExitCode {
         Cow::Owned(text) => eprint!("{text}"),
     }
     let is_hold = std::env::args_os().nth(1).is_some_and(|verb| verb == "hold");
-    ExitCode::from(if is_hold { hold::FAILED } else { WRONG })
+    ExitCode::from(if is_hold { crate::hold::FAILED } else { WRONG })
 }
 
 /// Replaces the user and the password of each URL in the text by `…`.

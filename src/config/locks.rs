@@ -97,6 +97,9 @@ impl LockKeys {
         let places = &self.places;
         let mut url = self.url.clone();
         reader.shown.push((places.path("url"), url.to_string().into()));
+        for warning in url.warnings() {
+            reader.warn(places.value("url"), warning);
+        }
         if let Some(path) = &self.password_file {
             url.password = Some(in_file(reader, places, "password_file", path)?);
         }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::shape::Form;
-use super::values::whole;
+use crate::base::url::{Host, Parts};
 use crate::scalars;
 
 /// Where a backend is.
@@ -72,30 +72,25 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
         let (scheme, target) = ("unix", Target::Unix { path });
         return Ok(Url { scheme, target });
     }
-    let known = schemes.iter().find_map(|(scheme, port)| {
-        let rest = text.strip_prefix(scheme)?.strip_prefix("://")?;
-        Some((*scheme, *port, rest))
+    let known = Parts::split(text).and_then(|parts| {
+        let (scheme, port) = schemes.iter().find(|(scheme, _)| *scheme == parts.scheme)?;
+        Some((*scheme, *port, parts))
     });
-    let (scheme, default_port, rest) =
+    let (scheme, default_port, parts) =
         known.ok_or_else(|| format!("the backend's URL must start with a known scheme; {right}"))?;
-    if rest.contains('@') {
+    if text.contains('@') {
         return Err(format!(
             "the backend's URL can't have a user or a password; {right}"
         ));
     }
-    let authority = rest.strip_suffix('/').unwrap_or(rest);
-    if authority.contains(['/', '?', '#']) {
+    if !matches!(parts.rest, "" | "/") {
         return Err(format!(
             "{text:?} has a path or a query, but fencegate does not change the paths of requests; {right}"
         ));
     }
-    match split_authority(authority, default_port) {
-        Some((host, port)) if port != 0 => Ok(Url {
-            scheme,
-            target: Target::Tcp { host, port },
-        }),
-        Some(_) | None => Err(format!("{text:?} is not the URL of a backend; {right}")),
-    }
+    let target = target(parts.hosts, default_port)
+        .ok_or_else(|| format!("{text:?} is not the URL of a backend; {right}"))?;
+    Ok(Url { scheme, target })
 }
 
 /// The kernel's bound on the path of a socket, without the NUL at its end.
@@ -115,28 +110,17 @@ fn socket_path(text: &str) -> Option<PathBuf> {
     sound.then(|| PathBuf::from(path))
 }
 
-fn split_authority(authority: &str, default_port: u16) -> Option<(String, u16)> {
-    if let Some(inside) = authority.strip_prefix('[') {
-        let (host, port) = inside.split_once(']')?;
-        host.parse::<std::net::Ipv6Addr>().ok()?;
-        return Some((host.to_string(), read_port(port, default_port)?));
-    }
-    let at = authority.find(':').unwrap_or(authority.len());
-    let (host, port) = authority.split_at(at);
+/// One host in its plainest spelling.
+fn target(text: &str, default_port: u16) -> Option<Target> {
+    let Host { name: host, port } = Host::read(text)?;
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
     let sound = !host.is_empty()
-        && host
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    sound.then_some((host.to_string(), read_port(port, default_port)?))
-}
-
-fn read_port(text: &str, default_port: u16) -> Option<u16> {
-    match text {
-        "" => Some(default_port),
-        port => whole(port.strip_prefix(':')?)
-            .and_then(|port| u16::try_from(port).ok())
-            .filter(|port| *port != 0),
-    }
+        && text.bytes().all(is_plain)
+        && port.map_or(!text.ends_with(':'), |port| text.ends_with(&format!(":{port}")))
+        && host.contains(':') == text.starts_with('[')
+        && !host.contains(['[', ']']);
+    let port = port.unwrap_or(default_port);
+    (sound && port != 0).then_some(Target::Tcp { host, port })
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ impl Entry {
 }
 
 impl ConsulLock {
-    fn new(url: &Url<'_>, ttl: Duration) -> Result<ConsulLock, String> {
+    fn new(url: &Url, ttl: Duration) -> Result<ConsulLock, String> {
         let [host] = &url.hosts[..] else {
             return Err("consul:// must name exactly one agent".into());
         };

@@ -45,16 +45,19 @@ impl Drop for Asked {
 /// A leadership whose number a command prints.
 pub(super) struct Leadership {
     command: String,
+    /// The name from `--name`.
+    name: Option<String>,
     ttl: Duration,
     number: Option<Number>,
 }
 
 impl Leadership {
-    pub(super) fn new(command: &str, ttl: Duration) -> Result<Leadership, String> {
+    pub(super) fn new(command: &str, name: Option<&str>, ttl: Duration) -> Result<Leadership, String> {
         match command.trim() {
             "" => Err("exec: lacks its command, as exec:./term.sh".into()),
             command => Ok(Leadership {
                 command: command.to_owned(),
+                name: name.map(str::to_owned),
                 ttl,
                 number: None,
             }),
@@ -66,7 +69,7 @@ impl Leadership {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", &self.command])
-            .envs(lock.map(|lock| ("FENCEGATE_LOCK", lock)))
+            .envs(lock.or(self.name.as_deref()).map(|lock| ("FENCEGATE_LOCK", lock)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .kill_on_drop(true);

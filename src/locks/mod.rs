@@ -19,6 +19,7 @@ mod redis;
 mod servers;
 mod store_url;
 mod url;
+pub(crate) mod warnings;
 mod zookeeper;
 
 use std::fmt;
@@ -32,6 +33,7 @@ pub use self::observer::{Changes, LockState, Observer};
 pub use self::postgres::Server as PostgresServer;
 pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};
+use crate::base::url::{Parts, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 
 /// One lock at some service.
@@ -189,7 +191,7 @@ impl From<std::io::Error> for Trouble {
 
 /// A lock service, as its file describes it.
 struct Service {
-    /// How its URLs begin.
+    /// How its URLs begin, without `jdbc:` and without what follows a `+`.
     schemes: &'static [&'static str],
     /// The port where the URL has none.
     port: u16,
@@ -206,12 +208,12 @@ struct Service {
 }
 
 /// Opens a lock with a lease of this length. It adds warnings that the user should see.
-type Open = fn(&Url<'_>, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, String>;
+type Open = fn(&Url, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, String>;
 
 /// Makes a client that only reads.
-type Observe = fn(&Url<'_>) -> Result<Box<dyn Observer>, String>;
+type Observe = fn(&Url) -> Result<Box<dyn Observer>, String>;
 /// Opens a barrier for this number of parties.
-type OpenBarrier = fn(&Url<'_>, usize, Duration) -> Result<Box<dyn Lock>, String>;
+type OpenBarrier = fn(&Url, usize, Duration) -> Result<Box<dyn Lock>, String>;
 
 /// All lock services that have URLs.
 const SERVICES: [&Service; 6] = [
@@ -228,12 +230,7 @@ const SERVICES: [&Service; 6] = [
 /// # Errors
 /// What is wrong with the URL, and what would be right.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    if let Some(command) = url.strip_prefix("exec:") {
-        return Ok((Box::new(exec::Leadership::new(command, ttl)?), Vec::new()));
-    }
-    let (service, url, mut warnings) = read(url)?;
-    let lock = (service.open)(&url, ttl, &mut warnings)?;
-    Ok((lock, warnings))
+    open_named(url, None, None, ttl)
 }
 
 /// A barrier: `parties` clients start together and end together. All get the same number. The rest is as for
@@ -246,31 +243,43 @@ pub fn open_barrier(
     parties: usize,
     ttl: Duration,
 ) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    let (service, url, warnings) = read(url)?;
-    let open = service
-        .open_barrier
-        .ok_or("a barrier needs a URL of etcd or ZooKeeper, as etcd://10.0.0.1:2379/nightly")?;
-    Ok((open(&url, parties, ttl)?, warnings))
+    open_named(url, None, Some(parties), ttl)
 }
 
-fn read(text: &str) -> Result<(&'static Service, Url<'_>, Vec<String>), String> {
-    let service = service_of(text)?;
-    let url = Url::read(text, service.port, service.form)?;
+/// A lock, or with `parties` a barrier. With `name`, the URL is that of the service alone.
+pub(crate) fn open_named(
+    text: &str,
+    name: Option<&str>,
+    parties: Option<usize>,
+    ttl: Duration,
+) -> Result<(Box<dyn Lock>, Vec<String>), String> {
     let mut warnings = Vec::new();
-    if url.password().is_some() {
+    if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
+        return Ok((Box::new(exec::Leadership::new(command, name, ttl)?), warnings));
+    }
+    let service = service_of(text)?;
+    let url = Url::of_lock(text, name, (service.port, service.form), &mut warnings)?;
+    if url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name)) {
         warnings.push(format!(
             "other users of this machine can read the password in the lock's URL; put it into {} instead",
             service.password
         ));
     }
-    Ok((service, url, warnings))
+    let lock = match (parties, service.open_barrier) {
+        (None, _) => (service.open)(&url, ttl, &mut warnings)?,
+        (Some(parties), Some(open)) => open(&url, parties, ttl)?,
+        (Some(_), None) => {
+            return Err("a barrier needs a URL of etcd or ZooKeeper, as etcd://10.0.0.1:2379/nightly".into());
+        }
+    };
+    Ok((lock, warnings))
 }
 
 fn service_of(text: &str) -> Result<&'static Service, String> {
-    let scheme = text.split("://").next().unwrap_or_default();
+    let scheme = Parts::split(text).map(|parts| parts.family()).unwrap_or_default();
     let service = SERVICES
         .into_iter()
-        .find(|service| service.schemes.contains(&scheme));
+        .find(|service| service.schemes.contains(&&*scheme));
     let Some(service) = service else {
         let examples: Vec<&str> = SERVICES.iter().map(|service| service.example).collect();
         // The text may have a password in it.
@@ -313,22 +322,29 @@ impl ServiceUrl {
     /// A file that the client needs can't be used.
     pub fn observer(&self) -> Result<Box<dyn Observer>, String> {
         if let Some(command) = self.text.strip_prefix("exec:") {
-            return Ok(Box::new(exec::Leadership::new(command, OBSERVER_TTL)?));
+            return Ok(Box::new(exec::Leadership::new(command, None, OBSERVER_TTL)?));
         }
         let service = service_of(&self.text)?;
-        (service.observe)(&Url::of_service(
-            &self.text,
-            service.port,
-            service.form,
-            self.password.clone(),
-        )?)
+        (service.observe)(&self.read(service, &mut Vec::new())?)
+    }
+
+    /// What is probably not meant as the URL has it.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let _right_since_parse = service_of(&self.text).and_then(|service| self.read(service, &mut warnings));
+        warnings
+    }
+
+    fn read(&self, service: &Service, warnings: &mut Vec<String>) -> Result<Url, String> {
+        let usual = (service.port, service.form);
+        Url::of_service(&self.text, usual, self.password.clone(), warnings)
     }
 }
 
 impl fmt::Display for ServiceUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.text.split_once("://").filter(|_| self.format.is_some()) {
-            Some((scheme, rest)) => write!(f, "{scheme}://{}", rest.rsplit('@').next().unwrap_or_default()),
+        match Parts::split(&self.text).filter(|_| self.format.is_some()) {
+            Some(parts) => f.write_str(&parts.shown()),
             None => f.write_str("exec:(redacted)"),
         }
     }

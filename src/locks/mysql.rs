@@ -41,7 +41,7 @@ struct MysqlLock {
 }
 
 impl MysqlLock {
-    fn new(url: &Url<'_>, ttl: Duration, warnings: &mut Vec<String>) -> Result<MysqlLock, String> {
+    fn new(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<MysqlLock, String> {
         if url.database.is_empty() {
             return Err("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly".into());
         }
@@ -211,7 +211,7 @@ impl Observer for MysqlLock {
 }
 
 /// The first server of a URL.
-pub(super) fn server(url: &Url<'_>, warnings: &mut Vec<String>) -> Result<Opts, String> {
+pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Opts, String> {
     Ok(MysqlLock::new(url, OBSERVER_TTL, warnings)?
         .servers
         .into_present())

@@ -61,7 +61,7 @@ struct Session {
 }
 
 impl PostgresLock {
-    fn new(url: &Url<'_>, ttl: Duration, warnings: &mut Vec<String>) -> Result<PostgresLock, String> {
+    fn new(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<PostgresLock, String> {
         let [mode, root] = url.options(["sslmode", "sslrootcert"])?;
         let mode = mode.map(str::to_owned).or_else(|| variable("PGSSLMODE"));
         let secure = match mode.as_deref() {
@@ -228,7 +228,7 @@ impl Observer for PostgresLock {
 }
 
 /// The first server of a URL, without the session options of a lock.
-pub(super) fn server(url: &Url<'_>, warnings: &mut Vec<String>) -> Result<Server, String> {
+pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Server, String> {
     let mut server = PostgresLock::new(url, OBSERVER_TTL, warnings)?
         .servers
         .into_present();

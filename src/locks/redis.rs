@@ -73,7 +73,7 @@ struct Votes {
 }
 
 impl RedisLock {
-    fn new(url: &Url<'_>, ttl: Duration) -> Result<RedisLock, String> {
+    fn new(url: &Url, ttl: Duration) -> Result<RedisLock, String> {
         if url.hosts.len() == 2 {
             return Err(
                 "redis:// must name one server, or three or more; a majority of them must agree".into(),

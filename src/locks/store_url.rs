@@ -5,12 +5,13 @@ use std::fmt;
 
 use super::url::{Form, Url, name_and_port};
 use super::{mysql, postgres};
+use crate::base::url::Parts;
 
 /// The URL of one server. It is shown without its login and its options.
 pub struct StoreUrl<'u> {
-    text: &'u str,
+    scheme: &'u str,
     port: u16,
-    url: Url<'u>,
+    url: Url,
 }
 
 impl<'u> StoreUrl<'u> {
@@ -19,20 +20,21 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// What is wrong with the URL. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
-        let url = Url::parse(text, port, Form::Database).map_err(|_| WRONG)?;
-        let is_one_server = matches!(&url.hosts[..], [host]
-            if !host.contains(['?', '#']) && name_and_port(host).is_ok_and(|(_, port)| port != 0));
+        let parts = Parts::split(text).ok_or(WRONG)?;
+        let url = Url::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
+        let is_one_server =
+            matches!(&url.written[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
         // After a password with a plain `/`, the rest of the password would be shown as the path.
-        let has_late_login = text.splitn(4, '/').nth(3).is_some_and(|path| path.contains('@'));
-        if !is_one_server || has_late_login {
+        if !is_one_server || parts.has_late_login() {
             return Err(WRONG.into());
         }
-        Ok(StoreUrl { text, port, url })
+        let scheme = parts.scheme;
+        Ok(StoreUrl { scheme, port, url })
     }
 
     /// The word before `://`.
     pub fn scheme(&self) -> &str {
-        self.url.scheme
+        self.scheme
     }
 
     /// `HOST:PORT`, or `HOST` if the port is the usual one.
@@ -73,11 +75,7 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// The user is missing, or an option is wrong.
     pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
-        let mode = if tls {
-            "sslmode=verify-full"
-        } else {
-            "sslmode=disable"
-        };
+        let mode = ("sslmode", if tls { "verify-full" } else { "disable" });
         self.with_option(mode, |url| postgres::server(url, warnings))
     }
 
@@ -86,19 +84,15 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
-        let mode = if tls {
-            "ssl-mode=VERIFY_IDENTITY"
-        } else {
-            "ssl-mode=DISABLED"
-        };
+        let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
         self.with_option(mode, |url| mysql::server(url, warnings))
     }
 
     /// Calls `open` with one more option. It replaces an earlier option of the same name.
     fn with_option<T>(
         &self,
-        option: &str,
-        open: impl FnOnce(&Url<'_>) -> Result<T, String>,
+        option: (&str, &str),
+        open: impl FnOnce(&Url) -> Result<T, String>,
     ) -> Result<T, String> {
         if self.path().is_empty() {
             return Err(format!(
@@ -106,18 +100,8 @@ impl<'u> StoreUrl<'u> {
                 self.scheme()
             ));
         }
-        let separator = if self
-            .text
-            .rsplit('@')
-            .next()
-            .is_some_and(|rest| rest.contains('?'))
-        {
-            '&'
-        } else {
-            '?'
-        };
-        let text = format!("{}{separator}{option}", self.text);
-        let url = Url::parse(&text, self.port, Form::Database)?;
+        let mut url = self.url.clone();
+        url.options.push((option.0.to_owned(), option.1.to_owned()));
         // These errors were written for the URL of a lock.
         open(&url).map_err(|error| {
             ["lock's ", "lock, ", "?lock=nightly"]

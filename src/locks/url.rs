@@ -1,27 +1,36 @@
-//! A lock's URL: `SCHEME://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/NAME`, and in a database
-//! `…/DATABASE?lock=NAME[&OPTION=VALUE…]`. Pure.
+//! What the URL of a lock or of a lock service means. Pure.
+//!
+//! Two versions of `hold` must never take different locks for the same URL. So the reading of a URL that one
+//! version has accepted never changes, even where it is probably not what the user meant. New meanings need
+//! a spelling that earlier versions refuse: `--name`, another scheme, or another option.
 
 use crate::base::Secret;
+use crate::base::url::{Host, Parts};
 
-/// The parts of a lock's URL.
-#[derive(Debug)]
-pub(super) struct Url<'u> {
-    pub(super) scheme: &'u str,
+/// The parts of a lock's URL, decoded.
+#[derive(Clone)]
+pub(super) struct Url {
+    /// In small letters, with `jdbc:` and a driver's name if the URL has them.
+    pub(super) scheme: String,
     /// The user that logs in.
     pub(super) user: Option<String>,
     password: Option<Secret>,
-    /// Each with its port.
+    /// Each with its port. Only the URL of a database may have none.
     pub(super) hosts: Vec<String>,
-    /// The lock's name, decoded; empty in the URL of a service.
+    /// The same hosts as the URL has them.
+    pub(super) written: Vec<Host>,
+    /// The lock's name; empty in the URL of a service.
     pub(super) name: String,
-    /// The name of the database; empty if the URL names none.
+    /// The path without its first slash, unless the path is the lock's name.
     pub(super) database: String,
-    /// The options of a database's URL without `lock`.
-    options: Vec<(String, String)>,
+    /// The options without `lock`.
+    pub(super) options: Vec<(String, String)>,
+    /// The name comes from `--name`. Only then may variables such as `PGPORT` complete a URL that has a host.
+    pub(super) is_named_apart: bool,
 }
 
-/// How the rest of the URL is read.
-#[derive(Clone, Copy)]
+/// Where the URLs of a service name their lock, unless `--name` does.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     /// `/NAME`
     Name,
@@ -29,74 +38,144 @@ pub(super) enum Form {
     Database,
 }
 
-impl<'u> Url<'u> {
-    /// Reads a URL whose hosts have this port unless they name one. No error shows a password.
-    pub(super) fn read(text: &'u str, port: u16, form: Form) -> Result<Url<'u>, String> {
-        let url = Url::parse(text, port, form)?;
-        let scheme = url.scheme;
+impl Url {
+    /// Reads the URL of a lock whose hosts have this port unless they name one. No error shows a password.
+    pub(super) fn of_lock(
+        text: &str,
+        name: Option<&str>,
+        (port, form): (u16, Form),
+        warnings: &mut Vec<String>,
+    ) -> Result<Url, String> {
+        let parts = Parts::split(text).ok_or(WRONG)?;
+        let scheme = parts.scheme.to_ascii_lowercase();
+        let mut url = match name.is_none() && ALL_IS_NAME.contains(&&*scheme) {
+            true => Url::with_path_as_name(parts, port, warnings)?,
+            false => Url::with_options(parts, port, form)?,
+        };
+        match name {
+            Some("") => return Err("--name is empty".into()),
+            Some(_) if !url.name.is_empty() => {
+                return Err("--name and the option lock both name the lock; leave one out".into());
+            }
+            Some(name) => (url.name, url.is_named_apart) = (name.to_owned(), true),
+            None if url.name.is_empty() && scheme == "rediss" => url.take_path_as_name()?,
+            None => {}
+        }
         if url.name.is_empty() {
-            return Err(match form {
-                Form::Name => format!("{WRONG}: this one lacks the lock's name"),
-                Form::Database => {
-                    format!("the URL lacks the lock's name, as {scheme}://me@db/app?lock=nightly")
-                }
-            });
+            let example = match ALL_IS_NAME.contains(&&*scheme) {
+                true => format!("as {scheme}://HOST/nightly"),
+                false => "as the option ?lock=nightly".into(),
+            };
+            return Err(format!(
+                "the URL lacks the lock's name; give it {example}, or with --name nightly"
+            ));
+        }
+        if url.name.trim() != url.name {
+            warnings
+                .push("the lock's name begins or ends with white space, which is part of the name".into());
         }
         Ok(url)
     }
 
     /// Reads the URL of a service, which names no lock. `password` replaces the one in the URL.
     pub(super) fn of_service(
-        text: &'u str,
-        port: u16,
-        form: Form,
+        text: &str,
+        (port, form): (u16, Form),
         password: Option<Secret>,
-    ) -> Result<Url<'u>, String> {
-        let url = Url::parse(text, port, form)?;
+        warnings: &mut Vec<String>,
+    ) -> Result<Url, String> {
+        let mut parts = Parts::split(text).ok_or(WRONG)?;
+        if ALL_IS_NAME.contains(&parts.scheme) && !parts.rest.is_empty() && !parts.rest.contains('/') {
+            warnings.push("the options directly after the host are ignored; put a / before the ?".into());
+            parts.rest = "";
+        }
+        let mut url = Url::with_options(parts, port, form)?;
         if !url.name.is_empty() {
             return Err("this URL must not name a lock; the key `lock` does that".into());
         }
-        Ok(Url {
-            password: password.or(url.password),
-            ..url
-        })
+        url.password = password.or(url.password);
+        Ok(url)
     }
 
-    pub(super) fn parse(text: &'u str, port: u16, form: Form) -> Result<Url<'u>, String> {
-        let (scheme, rest) = text.split_once("://").ok_or(WRONG)?;
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (user, password) = (decoded(user)?, decoded(password)?);
-        let secret = Secret::of_file(password.as_bytes());
-        if secret.is_none() && !password.is_empty() {
-            return Err("a password in a lock's URL can only have visible characters".into());
+    /// Reads a URL as applications have it: with a path, and options after a `?`.
+    pub(super) fn with_options(parts: Parts<'_>, port: u16, form: Form) -> Result<Url, String> {
+        let written = parts.each_host().ok_or(NO_HOST)?;
+        let mut url = Url::new(parts, written, port, form)?;
+        let has_early_slash = parts.has_late_login() && !parts.options().any(|(name, _)| name == "lock");
+        if has_early_slash && form == Form::Name {
+            return Err(format!("the lock's URL has an @ after its host; {ENCODE}"));
         }
-        if hosts.split(',').any(str::is_empty) {
-            return Err(format!("{WRONG}: this one lacks its host"));
+        url.database = decoded(parts.path().strip_prefix('/').unwrap_or(parts.path()))?;
+        for (name, value) in parts.options() {
+            url.options.push((decoded(name)?, decoded(value)?));
         }
-        let (database, mut options) = match form {
-            Form::Name => (String::new(), vec![("lock".to_owned(), decoded(path)?)]),
-            Form::Database => {
-                let (database, query) = path.split_once('?').unwrap_or((path, ""));
-                (decoded(database)?, options(query)?)
-            }
+        let mut options = url.options.iter();
+        if let Some(at) = options.position(|(key, name)| key == "lock" && !name.is_empty()) {
+            url.name = url.options.remove(at).1;
+        }
+        Ok(url)
+    }
+
+    /// Reads a URL in which all after the first slash is the lock's name, even a `?`.
+    fn with_path_as_name(parts: Parts<'_>, port: u16, warnings: &mut Vec<String>) -> Result<Url, String> {
+        let after_login = format!("{}{}", parts.hosts, parts.rest);
+        let (hosts, path) = after_login.split_once('/').unwrap_or((&after_login, ""));
+        let plain = hosts.split(',').map(|host| host.split(['?', '#']).next());
+        let written = plain.map(|host| Host::read(host?)).collect::<Option<_>>();
+        let mut url = Url::new(parts, written.ok_or(NO_HOST)?, port, Form::Name)?;
+        url.name = decoded(path)?;
+        let doubt = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
+            format!("the @ after the host is part of the lock's name; {ENCODE}")
+        } else if hosts.contains(['?', '#']) {
+            "the options directly after the host are ignored, and the lock's name is all after the first /"
+                .into()
+        } else if path.contains(['?', '#']) {
+            "all after the host is the lock's name, also the ? or # and what follows it: no option is read"
+                .into()
+        } else if url.scheme == "redis" && begins_with_number(path) {
+            "the lock is in Redis' database 0, and the number after the host is part of its name".into()
+        } else {
+            return Ok(url);
         };
-        let at = options
-            .iter()
-            .position(|(key, name)| key == "lock" && !name.is_empty());
+        warnings.push(format!(
+            "this is probably not the lock that you mean: {doubt}. {APART}"
+        ));
+        Ok(url)
+    }
+
+    fn new(parts: Parts<'_>, written: Vec<Host>, port: u16, form: Form) -> Result<Url, String> {
+        let lacks_host = written.is_empty() || written.iter().any(|host| host.name.is_empty());
+        if lacks_host && form == Form::Name {
+            return Err(NO_HOST.into());
+        }
+        let (user, password) = parts.user_and_password();
+        let password =
+            decoded(password).map_err(|_| format!("the lock's password is wrongly written; {ENCODE}"))?;
         Ok(Url {
-            scheme,
-            user: Some(user).filter(|user| !user.is_empty()),
-            password: secret,
-            hosts: hosts.split(',').map(|host| with_port(host, port)).collect(),
-            name: at.map(|at| options.swap_remove(at).1).unwrap_or_default(),
-            database,
-            options,
+            scheme: parts.scheme.to_ascii_lowercase(),
+            user: Some(decoded(user)?).filter(|user| !user.is_empty()),
+            password: Secret::of_password(&password),
+            hosts: written.iter().map(|host| host.address(port)).collect(),
+            written,
+            name: String::new(),
+            database: String::new(),
+            options: Vec::new(),
+            is_named_apart: false,
         })
     }
 
-    /// The password, if the URL has one.
+    /// `rediss://HOST/NAME` is the same lock as `redis://HOST/NAME`.
+    fn take_path_as_name(&mut self) -> Result<(), String> {
+        if begins_with_number(&self.database) {
+            return Err(format!(
+                "the number after the host can be a database or part of the lock's name. {APART}"
+            ));
+        }
+        self.name = std::mem::take(&mut self.database);
+        Ok(())
+    }
+
+    /// The password, if the URL's login has one.
     pub(super) fn password(&self) -> Option<String> {
         self.password
             .as_ref()
@@ -112,6 +191,7 @@ impl<'u> Url<'u> {
         for (key, value) in &self.options {
             match known.iter().position(|known| known == key) {
                 Some(at) => values[at] = Some(&**value),
+                None if N == 0 => return Err(format!("the lock's URL can't have the option {key:?}")),
                 None => {
                     return Err(format!(
                         "the lock's URL has an unknown option {key:?}; the options are lock, {}",
@@ -128,25 +208,13 @@ impl<'u> Url<'u> {
 pub(super) fn name_and_port(host: &str) -> Result<(&str, u16), String> {
     host.rsplit_once(':')
         .and_then(|(name, port)| Some((name.trim_matches(['[', ']']), port.parse().ok()?)))
-        .ok_or_else(|| format!("{host:?} is not HOST:PORT"))
+        .ok_or_else(|| NO_HOST.into())
 }
 
-/// `HOST`, `HOST:PORT`, `[::1]`, `[::1]:PORT`.
-fn with_port(host: &str, port: u16) -> String {
-    match host.rsplit_once(':') {
-        Some((before, _)) if !before.contains(':') || before.ends_with(']') => host.to_owned(),
-        _ => format!("{host}:{port}"),
-    }
-}
-
-fn options(query: &str) -> Result<Vec<(String, String)>, String> {
-    let options = query.split('&').filter(|option| !option.is_empty());
-    options
-        .map(|option| {
-            let (key, value) = option.split_once('=').unwrap_or((option, ""));
-            Ok((decoded(key)?, decoded(value)?))
-        })
-        .collect()
+fn begins_with_number(path: &str) -> bool {
+    path.split('/')
+        .next()
+        .is_some_and(|first| first.parse::<u16>().is_ok())
 }
 
 fn decoded(text: &str) -> Result<String, String> {
@@ -155,69 +223,13 @@ fn decoded(text: &str) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|_| "a lock's name must be UTF-8 text".to_owned())
 }
 
+/// Without `--name`, all after the host of these URLs is the lock's name. This list never changes.
+const ALL_IS_NAME: [&str; 5] = ["etcd", "etcds", "zookeeper", "consul", "redis"];
 const WRONG: &str = "a lock must be a URL, as etcd://10.0.0.1:2379/nightly";
+const NO_HOST: &str = "the lock's URL lacks a right HOST or HOST:PORT; in a password, write %2F for /";
+const ENCODE: &str = "in a password, write %2F for /, %40 for @ and %25 for %";
+const APART: &str = "To leave no doubt, give the service's URL to --lock and the lock's name to --name, as \
+    --lock redis://HOST/2 --name nightly. If that is another lock, change all its holders at once";
 
 #[cfg(test)]
-mod tests {
-    use super::{Form, Url, name_and_port};
-    use crate::base::percent::encoded;
-
-    fn read(text: &str) -> Result<Url<'_>, String> {
-        Url::read(text, 2379, Form::Name)
-    }
-
-    #[test]
-    fn a_url_is_split_into_its_parts() {
-        let url = read("etcd://10.0.0.1,b:1,[::1],[::1]:2/jobs/nightly%20one").unwrap();
-        assert_eq!(url.hosts, ["10.0.0.1:2379", "b:1", "[::1]:2379", "[::1]:2"]);
-        assert_eq!((url.scheme, &*url.name), ("etcd", "jobs/nightly one"));
-        assert_eq!((&url.user, url.password()), (&None, None));
-        assert_eq!(name_and_port(&url.hosts[3]), Ok(("::1", 2)));
-        assert!(name_and_port("a:b").is_err());
-        let url = read("redis://me:p%40ss@h/x").unwrap();
-        assert_eq!(url.user.as_deref(), Some("me"));
-        assert_eq!(url.password().as_deref(), Some("p@ss"));
-        assert!(!format!("{url:?}").contains("p@ss"));
-    }
-
-    #[test]
-    fn the_url_of_a_database_names_the_lock_in_an_option() {
-        let read = |text| Url::read(text, 5432, Form::Database);
-        let url = read("postgres://me@db/app?sslmode=require&lock=a%26b").unwrap();
-        assert_eq!((&*url.database, &*url.name), ("app", "a&b"));
-        assert_eq!(url.options(["x", "sslmode"]), Ok([None, Some("require")]));
-        assert!(url.options(["x"]).unwrap_err().contains("sslmode"));
-        for wrong in ["postgres://db/app", "postgres://db/app?lock=", "postgres://db"] {
-            assert!(read(wrong).unwrap_err().contains("?lock=nightly"), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn errors_never_show_the_password() {
-        for wrong in [
-            "nightly",
-            "etcd://",
-            "etcd://h",
-            "etcd://h/",
-            "etcd://h,,i/x",
-            "redis://me:secret@/x",
-            "redis://me:sec%20ret@/x",
-            "etcd://h/%2",
-            "etcd://h/%zz",
-            "etcd://h/%ff",
-        ] {
-            let said = read(wrong).unwrap_err();
-            assert!(
-                !said.contains("secret") && said.contains("lock"),
-                "{wrong}: {said}"
-            );
-        }
-    }
-
-    #[test]
-    fn an_encoded_name_is_decoded() {
-        let text = "a b/ü%@:";
-        let url = format!("etcd://h/{}", encoded(text));
-        assert_eq!(read(&url).unwrap().name, text);
-    }
-}
+mod tests;

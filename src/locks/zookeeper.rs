@@ -65,7 +65,7 @@ struct Place {
 }
 
 impl ZookeeperLock {
-    fn new(url: &Url<'_>, ttl: Duration) -> ZookeeperLock {
+    fn new(url: &Url, ttl: Duration) -> ZookeeperLock {
         let login = match (&url.user, url.password()) {
             (Some(user), Some(password)) => Some(format!("{user}:{password}")),
             _ => variable("ZOOKEEPER_AUTH"),

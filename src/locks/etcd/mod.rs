@@ -76,7 +76,7 @@ struct Place {
 type Found<const GETS: usize> = (i64, [Vec<KeyValue>; GETS]);
 
 impl EtcdLock {
-    fn new(url: &Url<'_>, ttl: Duration) -> Result<EtcdLock, String> {
+    fn new(url: &Url, ttl: Duration) -> Result<EtcdLock, String> {
         let secure = url.scheme == "etcds";
         let mut options = ConnectOptions::new()
             .with_connect_timeout(PATIENCE)

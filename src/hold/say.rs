@@ -2,10 +2,12 @@
 //! stalled, and `hold` must still renew the lock and end the command in time.
 
 use std::io::Write;
-use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
+
+use crate::base::url::Doubtful;
 
 enum Line {
     Text(String),
@@ -13,6 +15,7 @@ enum Line {
     End(Sender<()>),
 }
 
+static HIDDEN: OnceLock<Doubtful> = OnceLock::new();
 static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
@@ -30,11 +33,19 @@ static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
 /// Writes a message, which has the form of a `println!`. It never waits: if too many lines wait already, the
 /// message is dropped.
 macro_rules! say {
-    ($($text:tt)*) => { $crate::cli::hold::say::write(&format!($($text)*)) };
+    ($($text:tt)*) => { $crate::hold::say::write(&format!($($text)*)) };
 }
 pub(super) use say;
 
+/// No later message shows these words.
+pub(super) fn hide(words: Doubtful) {
+    HIDDEN.get_or_init(|| words);
+}
+
 pub(super) fn write(text: &str) {
+    let text = HIDDEN
+        .get()
+        .map_or_else(|| text.to_owned(), |words| words.hidden_in(text));
     let _dropped = LINES.try_send(Line::Text(format!("fencegate hold: {text}\n")));
 }
 

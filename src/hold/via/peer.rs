@@ -10,7 +10,7 @@ use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
 
-use crate::cli::hold::processes::{descendants, entries};
+use crate::hold::processes::{descendants, entries};
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
