@@ -3,6 +3,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod clusters;
 mod databases;
 mod documentation;
 mod hold;
