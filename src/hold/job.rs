@@ -5,19 +5,20 @@
 //! processes into other groups, but these belong to the job too. Daemons, which have left the session, are
 //! not waited for. Only a lost lock ends them as well.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Stop;
 use super::processes::{self, Process};
 use super::say::say;
-use super::signals::exit_code_of;
+use super::signals::{self, Signal, exit_code_of};
 use crate::locks;
 
 /// The command and the processes that it has started.
@@ -28,14 +29,16 @@ pub(super) struct Job {
     status: Option<ExitStatus>,
     /// The process group of the command.
     group: i32,
-    /// The signal to pass on, and the processes that have got it.
-    signal: Option<(i32, Vec<i32>)>,
+    /// Processes that get a signal when the leader of their group has ended. Until then the leader alone has
+    /// got it: `timeout`, for example, passes signals on to its group itself.
+    owed: Vec<(i32, i32)>,
+    was_asked_to_end: bool,
     includes_daemons: bool,
     has_told_of_rest: bool,
     /// The settings that the terminal had before the command, if there is a terminal.
     terminal: Option<libc::termios>,
     /// Receives a signal when a child process has ended.
-    children: Signal,
+    children: unix::Signal,
 }
 
 impl Job {
@@ -71,7 +74,8 @@ impl Job {
                 Some(_) => unsafe { libc::getpgrp() },
                 None => command,
             },
-            signal: None,
+            owed: Vec::new(),
+            was_asked_to_end: false,
             includes_daemons: false,
             has_told_of_rest: false,
             terminal,
@@ -79,14 +83,56 @@ impl Job {
         })
     }
 
-    /// Passes a signal on to the whole job. [`Job::ended`] sends it, once to each process.
-    pub(super) fn signal(&mut self, signal: i32) {
-        let is_from_terminal =
-            matches!(signal, libc::SIGINT | libc::SIGQUIT) && self.terminal.is_some() && is_in_foreground();
-        // The terminal has sent such a signal to the job already.
-        if !is_from_terminal {
-            self.signal = Some((signal, Vec::new()));
+    /// Passes a signal on, once, to the processes that the job has at this moment. Those that it starts later
+    /// may be its way to clean up.
+    pub(super) fn signal(&mut self, signal: Signal) {
+        self.was_asked_to_end |= signal.asks_to_end();
+        let running = match signal.number {
+            libc::SIGKILL => self.running(),
+            _ => self.of_job(processes::descendants_without_inner_jobs()),
+        };
+        let (own, others): (Vec<&Process>, _) =
+            running.iter().partition(|process| process.group == self.group);
+        if self.terminal.is_none() && !own.is_empty() {
+            // This also reaches a process that is being started.
+            send(-self.group, signal.number);
+        } else if !signal.is_from_terminal {
+            for process in own {
+                send(process.id, signal.number);
+            }
         }
+        for process in others {
+            match signal.asks_to_end() && is_led(process, &running) {
+                true => self.owed.push((process.id, signal.number)),
+                false => send(process.id, signal.number),
+            }
+        }
+    }
+
+    /// Stops the whole job, and then this process. Returns when this process goes on; the job is still
+    /// stopped then.
+    pub(super) fn pause(&mut self, signal: Signal) {
+        signals::obey(signal.number, || {
+            self.signal(signal);
+            // An editor, for example, restores the terminal before it stops itself.
+            let deadline = Instant::now() + LOOK_AGAIN;
+            while Instant::now() < deadline && !self.running().iter().all(|process| process.is_stopped) {
+                std::thread::sleep(STOPPED_SOON);
+            }
+            stop_all();
+        });
+    }
+
+    /// Lets the job go on after [`Job::pause`].
+    pub(super) fn resume() {
+        for process in processes::descendants() {
+            send(process.id, libc::SIGCONT);
+        }
+    }
+
+    /// Whether the job has got TERM, or a similar signal.
+    pub(super) fn was_asked_to_end(&self) -> bool {
+        self.was_asked_to_end
     }
 
     /// Waits until the whole job has ended, and returns the exit code of the command.
@@ -94,7 +140,7 @@ impl Job {
         loop {
             let children = self.reap();
             let running = self.running();
-            self.send_signal(&running);
+            self.send_owed(&running);
             match (self.status, running.first()) {
                 // A process may have started another one and ended while the lists were read. The other one
                 // is a new child then.
@@ -121,48 +167,37 @@ impl Job {
             Duration::ZERO => (libc::SIGKILL, Instant::now()),
             _ => (libc::SIGTERM, Instant::now() + grace),
         };
-        self.signal(signal);
+        self.was_asked_to_end = true;
+        self.signal(Signal::own(signal));
         while timeout_at(deadline, self.ended()).await.is_err() {
             // This is repeated, because a process may have started another one before it was killed.
-            self.signal(libc::SIGKILL);
+            self.signal(Signal::own(libc::SIGKILL));
             deadline = Instant::now() + KILL_AGAIN;
         }
-        if let Some(settings) = &self.terminal {
+        if let Some(settings) = self.terminal.as_ref().filter(|_| is_in_foreground()) {
             // A command that was killed could not restore them itself.
             // SAFETY: the settings live through the call.
             unsafe { libc::tcsetattr(0, libc::TCSADRAIN, settings) };
         }
     }
 
-    /// Sends the signal to the processes that have not got it yet. While the leader of another group runs, it
-    /// alone gets the signal: `timeout`, for example, passes signals on to its group itself.
-    fn send_signal(&mut self, running: &[Process]) {
-        let Some((signal, told)) = &mut self.signal else {
-            return;
-        };
-        for process in running {
-            let is_led = process.group != self.group
-                && process.group != process.id
-                && running.iter().any(|other| other.id == process.group);
-            if told.contains(&process.id) || is_led && *signal != libc::SIGKILL {
-                continue;
-            }
-            told.push(process.id);
-            // SAFETY: no memory is involved. The process ran a moment ago, and the kernel does not reuse its
-            // id so soon.
-            unsafe {
-                libc::kill(process.id, *signal);
-                if matches!(*signal, libc::SIGTERM | libc::SIGHUP) {
-                    // A stopped process would get the signal only when it goes on.
-                    libc::kill(process.id, libc::SIGCONT);
+    /// Sends the signals that were held back, where the leader of the group has ended.
+    fn send_owed(&mut self, running: &[Process]) {
+        self.owed.retain(
+            |&(id, signal)| match running.iter().find(|process| process.id == id) {
+                Some(process) if is_led(process, running) => true,
+                Some(_) => {
+                    send(id, signal);
+                    false
                 }
-            }
-        }
+                None => false,
+            },
+        );
     }
 
     /// Says once that the command has ended and others of its processes still run.
     fn tell_of_rest(&mut self, id: i32) {
-        if self.signal.is_some() || std::mem::replace(&mut self.has_told_of_rest, true) {
+        if self.was_asked_to_end || std::mem::replace(&mut self.has_told_of_rest, true) {
             return;
         }
         say!("the command has ended, but it has left process {id} running: the lock is kept");
@@ -187,12 +222,47 @@ impl Job {
     }
 
     fn running(&self) -> Vec<Process> {
+        self.of_job(processes::descendants())
+    }
+
+    fn of_job(&self, mut running: Vec<Process>) -> Vec<Process> {
         // SAFETY: no memory is involved.
         let session = unsafe { libc::getsid(0) };
-        let mut running = processes::descendants();
         running.retain(|process| self.includes_daemons || process.session == session);
         running
     }
+}
+
+/// Sends a signal to a process, or to the group `-id`.
+fn send(id: i32, signal: i32) {
+    // SAFETY: no memory is involved. The process ran a moment ago, and the kernel does not reuse its id so soon.
+    unsafe {
+        libc::kill(id, signal);
+        if matches!(signal, libc::SIGTERM | libc::SIGHUP) {
+            // A stopped process would get the signal only when it goes on.
+            libc::kill(id, libc::SIGCONT);
+        }
+    }
+}
+
+/// Sends STOP to all processes below this one, also to those that are started meanwhile.
+fn stop_all() {
+    let mut told = HashSet::new();
+    loop {
+        let mut new = processes::descendants();
+        new.retain(|process| told.insert(process.id));
+        if new.is_empty() {
+            return;
+        }
+        for process in new {
+            send(process.id, libc::SIGSTOP);
+        }
+    }
+}
+
+/// Whether another running process leads the group of this one.
+fn is_led(process: &Process, running: &[Process]) -> bool {
+    process.group != process.id && running.iter().any(|other| other.id == process.group)
 }
 
 fn own_children() -> Vec<u32> {
@@ -201,10 +271,9 @@ fn own_children() -> Vec<u32> {
 
 /// Runs in the new process, before the command replaces this program.
 fn prepare_command(parent: u32) -> io::Result<()> {
+    signals::reset();
     // SAFETY: no memory is involved.
     let present_parent = unsafe {
-        // fencegate ignores this signal, and the command would inherit that.
-        libc::signal(libc::SIGXFSZ, libc::SIG_DFL);
         libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
         libc::getppid()
     };
@@ -233,4 +302,5 @@ fn terminal_settings() -> Option<libc::termios> {
 }
 
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const STOPPED_SOON: Duration = Duration::from_millis(10);
 const KILL_AGAIN: Duration = Duration::from_millis(50);

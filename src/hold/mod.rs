@@ -8,6 +8,7 @@
 mod claim;
 mod gate;
 mod job;
+mod keeping;
 mod processes;
 mod say;
 mod signals;
@@ -16,6 +17,7 @@ mod via;
 
 use std::collections::HashSet;
 use std::ffi::OsString;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -23,12 +25,13 @@ use tokio::time::{sleep, timeout};
 
 use self::claim::Claim;
 use self::job::Job;
+use self::keeping::{keep, keep_until};
 use self::say::say;
-use self::signals::{Signals, exit_code_of};
+use self::signals::{Signal, Signals, exit_code_of};
 use self::via::{Ports, Via};
 use crate::base::clock::boot_now;
 use crate::base::url::Doubtful;
-use crate::locks::{self, Doing, Lease, Lock, Next, Number, Taken, Trouble};
+use crate::locks::{self, Doing, Lease, Lock, Number, Taken, Trouble};
 use crate::rules::is_field_name;
 
 /// What the user asks for. `cli/hold.rs` describes each option.
@@ -59,6 +62,14 @@ struct Stop {
     keeps_lock: bool,
 }
 
+/// How the attempt to take the lock has ended.
+enum Answer {
+    Taken(Taken),
+    Busy,
+    /// The time of `--wait` is over.
+    NotInTime,
+}
+
 /// The options, checked before `hold` takes the lock.
 struct Plan<'a> {
     options: &'a Options,
@@ -86,16 +97,14 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     say::finish();
     if code == exit_code_of(libc::SIGINT) && job::is_in_foreground() {
         // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
-        // SAFETY: no memory is involved.
-        unsafe {
-            libc::signal(libc::SIGINT, libc::SIG_DFL);
-            libc::raise(libc::SIGINT);
-        }
+        signals::obey(libc::SIGINT, || {});
     }
     ExitCode::from(code)
 }
 
 async fn hold(options: &Options) -> Result<u8, Stop> {
+    let mut signals =
+        Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
     let plan = Plan::new(options).map_err(Stop::failed)?;
     let (mut lock, warnings) = locks::open_named(
         &options.url,
@@ -108,15 +117,12 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     for warning in warnings {
         say!("warning: {warning}");
     }
-    let mut signals =
-        Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
     let taken = match take(lock, options, &mut signals).await {
-        Ok(Some(taken)) => taken,
+        Ok(Answer::Taken(taken)) => taken,
         not_taken => {
             // Other holders would wait behind this place in the lock's queue.
             let _best_effort = briefly(lock.release()).await;
-            not_taken?;
-            return Err(why_not_taken(lock, options).await);
+            return Err(why_not_taken(lock, options, &not_taken?).await);
         }
     };
     let outcome = run_under_lock(lock, taken, &plan, &mut signals).await;
@@ -133,8 +139,8 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     outcome.and_then(|code| others.map(|()| code))
 }
 
-/// Takes the lock. `None`: another process has it, or the time of `--wait` is over.
-async fn take(lock: &mut dyn Lock, options: &Options, signals: &mut Signals) -> Result<Option<Taken>, Stop> {
+/// Takes the lock, unless another process has it for too long.
+async fn take(lock: &mut dyn Lock, options: &Options, signals: &mut Signals) -> Result<Answer, Stop> {
     let wait = !options.once;
     let taking = async {
         loop {
@@ -148,15 +154,17 @@ async fn take(lock: &mut dyn Lock, options: &Options, signals: &mut Signals) -> 
         }
     };
     tokio::select! {
-        taken = timeout(options.wait.unwrap_or(Duration::MAX), taking) => taken
-            .unwrap_or(Ok(None))
-            .map_err(|trouble| Stop::failed(format!("the lock can't be taken: {trouble}"))),
-        signal = signals.next() => Err(Stop::by_signal(signal, "while hold waited for the lock")),
+        taken = timeout(options.wait.unwrap_or(Duration::MAX), taking) => match taken {
+            Ok(Ok(taken)) => Ok(taken.map_or(Answer::Busy, Answer::Taken)),
+            Ok(Err(trouble)) => Err(Stop::failed(format!("the lock can't be taken: {trouble}"))),
+            Err(_late) => Ok(Answer::NotInTime),
+        },
+        signal = signals.ending() => Err(Stop::by_signal(signal, "while hold waited for the lock")),
     }
 }
 
 /// Asks the service whether another process has the lock. If the service doesn't answer, that is the reason.
-async fn why_not_taken(lock: &mut dyn Lock, options: &Options) -> Stop {
+async fn why_not_taken(lock: &mut dyn Lock, options: &Options, answer: &Answer) -> Stop {
     if options.parties.is_some() {
         return Stop::new(BUSY, "not all parties have reached the barrier");
     }
@@ -165,8 +173,10 @@ async fn why_not_taken(lock: &mut dyn Lock, options: &Options) -> Stop {
             let message = format!("another process has the lock; its number is {number}");
             Stop::new(BUSY, message)
         }
-        Ok(None) => Stop::new(BUSY, "another process has the lock"),
-        Err(trouble) => Stop::failed(format!("the lock can't be taken: {trouble}")),
+        Err(trouble) if matches!(answer, Answer::NotInTime) => {
+            Stop::failed(format!("the lock can't be taken: {trouble}"))
+        }
+        Ok(None) | Err(_) => Stop::new(BUSY, "another process has the lock"),
     }
 }
 
@@ -187,7 +197,7 @@ async fn wait_for_others(lock: &mut dyn Lock, signals: &mut Signals) -> Result<(
     };
     tokio::select! {
         () = all_released => Ok(()),
-        signal = signals.next() => Err(Stop::by_signal(signal, "while hold waited for the other parties")),
+        signal = signals.ending() => Err(Stop::by_signal(signal, "while hold waited for the other parties")),
     }
 }
 
@@ -203,56 +213,30 @@ async fn run_under_lock(
     lease.renewed(taken.asked_at);
     let mut ports = Ports::open(&plan.vias, taken.number, &plan.options.header)
         .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))?;
-    let mut job = None;
+    let (mut job, began) = (None, boot_now());
+    // One future for the whole time, so that the end of the command doesn't drop a renewal.
+    let mut keeping = pin!(keep(lock, lease));
     let lost = tokio::select! {
         biased;
-        lost = keep(lock, &mut lease) => lost,
+        lost = &mut keeping => lost,
         outcome = run_command(plan, taken.number, &mut ports, signals, &mut job) => {
             ports.close().await;
             if outcome.is_ok() {
                 ports.warn_of_unused();
             }
+            let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
+            if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
+                keep_until(began.plus(at_least), keeping, signals).await;
+            }
             return outcome;
         }
     };
     ports.close().await;
-    say!("the lock is lost: {lost}");
+    say!("the lock is lost: {}", lost.why);
     if let Some(job) = &mut job {
-        let grace = match lost {
-            // Another process may have the lock already.
-            Trouble::Lost(_) => Duration::ZERO,
-            Trouble::Away(_) | Trouble::Refused(_) => lease.kill_at().since(boot_now()),
-        };
-        job.end(grace).await;
+        job.end(lost.kill_at.since(boot_now())).await;
     }
     Err(Stop::new(LOST, "the command does not run any more"))
-}
-
-/// Renews the lock until that fails for too long. When it returns, the command has to end.
-async fn keep(lock: &mut dyn Lock, lease: &mut Lease) -> Trouble {
-    let mut trouble = Trouble::Away("it could not be renewed in time".into());
-    loop {
-        if lock.is_cut() {
-            return Trouble::Lost("the connection that holds it has ended".into());
-        }
-        match lease.next(boot_now()) {
-            // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
-            // over.
-            Next::Wait(wait) => sleep(wait.min(LOOK_AGAIN)).await,
-            Next::Renew => match timeout(lease.end_at().since(boot_now()), lock.keep()).await {
-                Ok(Ok(asked_at)) => lease.renewed(asked_at),
-                Ok(Err(lost @ Trouble::Lost(_))) => return lost,
-                Ok(Err(other)) => {
-                    trouble = other;
-                    // Little time may be left, for example if this process was stopped meanwhile.
-                    let left = lease.end_at().since(boot_now());
-                    sleep(LOOK_AGAIN.min(left / 4)).await;
-                }
-                Err(_late) => {}
-            },
-            Next::End => return trouble,
-        }
-    }
 }
 
 /// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and
@@ -268,7 +252,7 @@ async fn run_command(
     for claim in &plan.claims {
         tokio::select! {
             claimed = claim.make(number, &plan.options.header) => claimed?,
-            signal = signals.next() => return Err(Stop::by_signal(signal, "before the command was started")),
+            signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
         }
     }
     let mut variables = ports.variables();
@@ -277,16 +261,26 @@ async fn run_command(
     let code = loop {
         tokio::select! {
             code = job.ended() => break code,
-            signal = signals.next() => job.signal(signal),
+            signal = signals.next() => pass_on(signal, job).await,
         }
     };
     tokio::select! {
         () = ports.finish() => Ok(code),
-        signal = signals.next() => Err(Stop {
+        signal = signals.ending() => Err(Stop {
             keeps_lock: true,
             ..Stop::by_signal(signal, "before the gate had got all writes; the lock ends with its ttl")
         }),
     }
+}
+
+async fn pass_on(signal: Signal, job: &mut Job) {
+    if !signal.stops() {
+        return job.signal(signal);
+    }
+    job.pause(signal);
+    // If the lease has run out meanwhile, `keep` notices that during this sleep, and the job never goes on.
+    sleep(Duration::from_millis(10)).await;
+    Job::resume();
 }
 
 impl Plan<'_> {
@@ -350,7 +344,6 @@ const BUSY: u8 = 75;
 const LOST: u8 = 76;
 /// `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// After this time, a message gives the reason for a wait.

@@ -8,14 +8,32 @@ pub(super) struct Process {
     pub(super) id: i32,
     pub(super) group: i32,
     pub(super) session: i32,
+    pub(super) is_stopped: bool,
 }
 
 /// All processes below this one that still run.
 pub(super) fn descendants() -> Vec<Process> {
+    descendants_through(|_| true)
+}
+
+/// The same without the job of an inner `hold`, which passes signals on itself.
+pub(super) fn descendants_without_inner_jobs() -> Vec<Process> {
+    let name = fs::read("/proc/self/comm").ok();
+    descendants_through(|id| {
+        let words = fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default();
+        words.split(|&byte| byte == 0).nth(1) != Some(b"hold")
+            || fs::read(format!("/proc/{id}/comm")).ok() != name
+    })
+}
+
+/// Only the children of processes that pass `is_open` are listed.
+fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
     let mut ids = children(std::process::id());
     let mut at = 0;
     while let Some(&id) = ids.get(at) {
-        ids.extend(children(id));
+        if is_open(id) {
+            ids.extend(children(id));
+        }
         at += 1;
     }
     ids.into_iter()
@@ -44,7 +62,8 @@ pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
 fn parse(stat: &str) -> Option<Process> {
     let id = stat.split(' ').next()?.parse().ok()?;
     let mut words = stat.rsplit_once(") ")?.1.split(' ');
-    if matches!(words.next()?, "Z" | "X") {
+    let state = words.next()?;
+    if matches!(state, "Z" | "X") {
         return None;
     }
     let mut numbers = words.skip(1).map_while(|word| word.parse().ok());
@@ -52,6 +71,7 @@ fn parse(stat: &str) -> Option<Process> {
         id,
         group: numbers.next()?,
         session: numbers.next()?,
+        is_stopped: state == "T",
     })
 }
 
@@ -65,6 +85,7 @@ mod tests {
             id: 7,
             group: 5,
             session: 3,
+            is_stopped: false,
         };
         assert_eq!(parse("7 (a) b) S 1 5 3 0 -1"), Some(process));
         assert_eq!(parse("7 (a) Z 1 5 3 0 -1"), None);

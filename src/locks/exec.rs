@@ -1,6 +1,6 @@
 //! A leadership that another program manages: a Raft term, Kafka's epochs, HDFS's NameNode epoch, a
 //! Kubernetes Lease. There is nothing to lock, only a number to read. A command prints the number while this
-//! machine leads, and fails otherwise.
+//! machine leads, exits with 75 if it can't tell, and fails in another way otherwise.
 
 use std::pin::pin;
 use std::process::Stdio;
@@ -27,18 +27,26 @@ pub fn asked() -> u32 {
 
 /// Notes the process for as long as this value lives. A guard, since a question that takes too long is
 /// dropped in the middle.
-struct Asked;
+struct Asked {
+    /// The process, until it has ended. It leads a group.
+    running: Option<u32>,
+}
 
 impl Asked {
     fn note(process: Option<u32>) -> Asked {
         ASKED.store(process.unwrap_or(0), Ordering::Relaxed);
-        Asked
+        Asked { running: process }
     }
 }
 
 impl Drop for Asked {
     fn drop(&mut self) {
         ASKED.store(0, Ordering::Relaxed);
+        if let Some(group) = self.running {
+            // Else each question that hangs would leave its programs behind.
+            // SAFETY: no memory is involved. The id is still taken, because nobody has waited for the process.
+            unsafe { libc::kill(-group.cast_signed(), libc::SIGKILL) };
+        }
     }
 }
 
@@ -78,6 +86,7 @@ impl Leadership {
         unsafe {
             command.pre_exec(|| {
                 libc::setsid();
+                unblock_signals();
                 Ok(())
             });
         }
@@ -85,18 +94,20 @@ impl Leadership {
         // Standard error is inherited, so the user sees the command's own messages.
         let asking = async {
             let mut child = command.spawn()?;
-            let _until_it_has_ended = Asked::note(child.id());
+            let mut asked = Asked::note(child.id());
             let stdout = child.stdout.take().expect("the output is piped");
             let (mut text, mut output) = (Vec::new(), stdout.take(OUTPUT_BYTES_MAX));
             let mut reading = pin!(output.read_to_end(&mut text));
             let status = tokio::select! {
                 _read = &mut reading => child.wait().await,
                 status = child.wait() => {
+                    asked.running = None;
                     // Processes that the command has started may keep the output open.
                     let _or_enough_came = timeout(OUTPUT_WITHIN, reading).await;
                     status
                 }
             };
+            asked.running = None;
             status.map(|status| (status, text))
         };
         let (status, text) = timeout(patience, asking)
@@ -106,7 +117,13 @@ impl Leadership {
         match status.code() {
             Some(0) => {}
             Some(126 | 127) => return Err(Trouble::Refused("the command can't be run".into())),
-            _ => return Ok(None),
+            Some(NO_ANSWER) => {
+                return Err(Trouble::Away(format!(
+                    "the command can't tell who leads (exit code {NO_ANSWER})"
+                )));
+            }
+            None => return Err(Trouble::Away(format!("the command was ended by {status}"))),
+            Some(_) => return Ok(None),
         }
         let text = String::from_utf8_lossy(&text);
         let number = Number::read(text.trim());
@@ -170,6 +187,18 @@ impl Observer for Leadership {
     }
 }
 
+/// `hold` blocks signals, and a process that it starts would inherit that. This may be called between fork and
+/// exec.
+pub(crate) fn unblock_signals() {
+    // SAFETY: all zeros is the empty set, and it lives through the call.
+    unsafe {
+        let none: libc::sigset_t = std::mem::zeroed();
+        libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());
+    }
+}
+
+/// `EX_TEMPFAIL` of sysexits.h.
+const NO_ANSWER: i32 = 75;
 /// Longer than any number.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 const OUTPUT_WITHIN: Duration = Duration::from_millis(100);

@@ -28,6 +28,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 pub use self::exec::asked;
+pub(crate) use self::exec::unblock_signals;
 pub use self::lease::{Lease, Next};
 pub use self::observer::{Changes, LockState, Observer};
 pub use self::postgres::Server as PostgresServer;

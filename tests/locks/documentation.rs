@@ -328,7 +328,7 @@ fn unchanged_jobs_pass_the_number_on() {
 }
 
 #[test]
-fn a_leader_reads_its_number_and_nobody_else() {
+fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = etcd::Setup::members(2).start();
     let script = block("**A Raft term.**");
@@ -344,6 +344,13 @@ fn a_leader_reads_its_number_and_nobody_else() {
         let (leader, follower) = if etcd.leader() == 0 { (a, b) } else { (b, a) };
         leader.out.trim().parse::<u64>().is_ok() && follower.code != Some(0) && follower.out.is_empty()
     });
+
+    let nobody = [
+        ("ETCDCTL_API", "3".into()),
+        ("ETCDCTL_ENDPOINTS", "127.0.0.1:1".into()),
+        ("ETCDCTL_COMMAND_TIMEOUT", "100ms".into()),
+    ];
+    assert_eq!(shell(&folder, &script, &nobody).code, Some(75));
 
     let node = |id: &str| [("NODE_ID", id.to_owned())];
     fake_program(

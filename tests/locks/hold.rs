@@ -14,7 +14,7 @@ use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::{self, Client, RULES, Server};
 
 /// The command `hold` with this lock, these options and a shell script as its job.
-fn hold(lock: &str, options: &[&str], script: &str) -> Command {
+pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
     let mut command = Command::new(program());
     command
         .args(["hold", "--lock", lock])
@@ -36,7 +36,7 @@ fn nightly(etcd: &Etcd) -> String {
     etcd.endpoint(0).replace("http://", "etcd://") + "/nightly"
 }
 
-fn run(mut command: Command) -> (i32, String) {
+pub fn run(mut command: Command) -> (i32, String) {
     let output: Output = command.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     (
@@ -45,12 +45,12 @@ fn run(mut command: Command) -> (i32, String) {
     )
 }
 
-fn signal(child: &Child, signal: i32) {
+pub fn signal(child: &Child, signal: i32) {
     send_signal(child.id().cast_signed(), signal);
 }
 
 /// Waits until the file has a complete line, and returns its text.
-fn text_of(path: &Path) -> String {
+pub fn text_of(path: &Path) -> String {
     wait_until("a line in the file", || {
         fs::read_to_string(path).is_ok_and(|text| text.ends_with('\n'))
     });
@@ -750,36 +750,5 @@ fn a_lock_in_redis_has_a_number_that_outlives_the_servers_memory() {
         server.client().ask("GET nightly"),
         "other",
         "the other client must keep the lock"
-    );
-}
-
-#[test]
-fn an_election_of_others_is_followed_for_one_term() {
-    let folder = tempfile::tempdir().unwrap();
-    let (term, began) = (folder.path().join("term"), folder.path().join("began"));
-    let lock = format!("exec:cat {}", term.display());
-    assert_eq!(
-        run(hold(&lock, &["--try"], "true")).0,
-        75,
-        "there is no leader yet"
-    );
-    fs::write(&term, "3.7\n").unwrap();
-    let script = format!("echo $FENCING_TOKEN > {}; sleep 60", began.display());
-    let mut held = hold(&lock, &["--ttl", "2s"], &script).spawn().unwrap();
-    assert_eq!(text_of(&began), "3.7");
-    fs::write(&term, "4.1\n").unwrap();
-    assert_eq!(held.wait().unwrap().code(), Some(76));
-    // `hold` doesn't wait for processes that the command leaves behind, even if they keep the output open.
-    let (code, printed) = run(hold(
-        "exec:sleep 20 & echo 7",
-        &["--ttl", "2s"],
-        "echo $FENCING_TOKEN",
-    ));
-    assert_eq!((code, &*printed), (0, "7\n"));
-    fs::write(&term, "leader\n").unwrap();
-    let (code, printed) = run(hold(&lock, &[], "true"));
-    assert!(
-        code == 125 && printed.contains("not a number"),
-        "{code}: {printed}"
     );
 }

@@ -3,10 +3,14 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod at_least;
 mod clusters;
 mod databases;
 mod documentation;
+mod elections;
 mod hold;
 mod random_leases;
 mod services;
+mod signals;
+mod urls;
 mod watch_and_confirm;
