@@ -113,11 +113,9 @@ impl Drop for Server {
 pub fn newer_server(name: &str) -> Option<PathBuf> {
     let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}/bin/{name}"));
     if !program.is_file() {
-        // Not `eprintln!`, whose text is shown only for a test that fails.
-        let text = format!(
-            "skipped: a test needs {name} from conda-forge. `.ci/setup` installs it with micromamba\n"
-        );
-        std::io::stderr().write_all(text.as_bytes()).unwrap();
+        super::skip(&format!(
+            "{name} from conda-forge is missing. `.ci/setup` installs it with micromamba"
+        ));
         return None;
     }
     Some(program)

@@ -252,7 +252,7 @@ fn a_backend_at_an_ipv6_address_is_reached_and_host_keeps_its_brackets() {
     let listener = match TcpListener::bind("[::1]:0") {
         Ok(listener) => listener,
         Err(error) => {
-            eprintln!("skipped: this machine has no IPv6 ({error})");
+            crate::harness::skip(&format!("this machine has no IPv6 ({error})"));
             return;
         }
     };

@@ -43,7 +43,7 @@ fn a_new_holder_waits_for_an_owner_that_does_not_know_that_its_lease_was_revoked
 #[test]
 fn a_paused_leader_of_etcd_lets_no_stale_write_through() {
     if !gate::is_long_run() {
-        return eprintln!("skipped: it takes a minute. Set FENCEGATE_LONG=1");
+        return crate::harness::skip("it takes a minute. Set FENCEGATE_LONG=1");
     }
     let (etcd, stub) = (etcd::Setup::members(3).start(), Stub::start());
     let setup = with_lease(&etcd.endpoints(), Duration::from_secs(15));
@@ -86,7 +86,7 @@ fn a_version_of_etcd_that_revokes_leases_early_is_named_at_the_start() {
         .map_while(|n| n.parse().ok())
         .collect();
     if !matches!(numbers[..], [3, 4, ..31] | [3, 5, ..13]) {
-        return eprintln!("skipped: etcd {} doesn't have the fault", status.version());
+        return crate::harness::skip(&format!("etcd {} doesn't have the fault", status.version()));
     }
     let gate = with_lease(&etcd.endpoints(), Duration::from_secs(30)).start(stub.port);
     gate.wait_for_log("can revoke leases early");

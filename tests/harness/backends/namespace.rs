@@ -24,7 +24,7 @@ impl Namespace {
         };
         let allowed = run(unshare().args([installed("/usr/sbin/nft"), "add table inet empty"]));
         if allowed.code != Some(0) {
-            return eprintln!("skipped: no nftables in a network namespace: {}", allowed.err);
+            return crate::harness::skip(&format!("no nftables in a network namespace: {}", allowed.err));
         }
         let thread = std::thread::current();
         let name = thread.name().expect("a test's thread has the name of the test");
