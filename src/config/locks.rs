@@ -2,7 +2,7 @@
 
 use super::kinds::Optional;
 use super::reader::Reader;
-use super::secret::in_file;
+use super::secret::read_password;
 use super::shape::Form;
 use super::values::{File, Flag, Name, Text};
 use crate::base::TokenFormat;
@@ -101,7 +101,7 @@ impl LockKeys {
             reader.warn(places.value("url"), warning);
         }
         if let Some(path) = &self.password_file {
-            url.password = Some(in_file(reader, places, "password_file", path)?);
+            url.password = Some(reader.made(places, "password_file", read_password(path))?);
         }
         let names = reader.made(places, "lock", LockNames::parse(&self.resource, &self.lock))?;
         let guarded: Vec<_> = fences

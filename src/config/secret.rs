@@ -39,6 +39,16 @@ pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) ->
     }
 }
 
+/// Reads the password of another service: one line, which may have spaces and accents.
+pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
+    let shown = path.display();
+    let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
+    let text = str::from_utf8(bytes.trim_ascii()).ok();
+    let line = text.filter(|text| !text.contains(char::is_control));
+    line.and_then(|line| Secret::of_password(line.trim_start_matches('\u{feff}')))
+        .ok_or_else(|| format!("{shown} must hold the password as one line of UTF-8 text, and nothing else"))
+}
+
 /// Reads a secret from a file.
 ///
 /// # Errors

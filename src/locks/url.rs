@@ -101,8 +101,8 @@ impl Url {
     pub(super) fn with_options(parts: Parts<'_>, port: u16, form: Form) -> Result<Url, String> {
         let written = parts.each_host().ok_or(NO_HOST)?;
         let mut url = Url::new(parts, written, port, form)?;
-        let has_early_slash = parts.has_late_login() && !parts.options().any(|(name, _)| name == "lock");
-        if has_early_slash && form == Form::Name {
+        // A password with a plain `/`. But `?lock=` is a released form, in which a database may have an `@`.
+        if parts.path().contains('@') && !parts.options().any(|(name, _)| name == "lock") {
             return Err(format!("the lock's URL has an @ after its host; {ENCODE}"));
         }
         url.database = decoded(parts.path().strip_prefix('/').unwrap_or(parts.path()))?;
