@@ -26,15 +26,14 @@ pub(super) struct Claim {
 
 impl Claim {
     pub(super) fn read(url: &str) -> Result<Claim, String> {
-        let gate = GateUrl::read(url)?;
+        let gate = GateUrl::read(url).map_err(|error| format!("--claim: {error}"))?;
         if gate.protocol != Protocol::Http {
             return Err(
                 "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today".into(),
             );
         }
-        let path = gate.rest.split('?').next().unwrap_or_default();
         Ok(Claim {
-            shown: format!("{}://{}{path}", gate.scheme, gate.host),
+            shown: gate.shown().unwrap_or_else(|| "the URL of --claim".into()),
             gate,
         })
     }
@@ -102,14 +101,15 @@ impl Claim {
     }
 
     async fn ask(&self, number: Number, header: &str) -> io::Result<Response<Bytes>> {
+        let place = &self.gate.places[0];
         let slash = if self.gate.rest.starts_with('/') { "" } else { "/" };
         let request = Request::head(format!("{slash}{}", self.gate.rest))
-            .header(HOST, &self.gate.host)
+            .header(HOST, &place.host)
             .header(header, number.to_string())
             .header("Fencegate-Claim", "PUT")
             .body(Full::default())
             .map_err(io::Error::other)?;
-        ask(self.gate.connect().await?, request, 0).await
+        ask(place.connect().await?, request, 0).await
     }
 }
 

@@ -1,26 +1,35 @@
-//! The address of a gate, and a connection to it.
+//! The URL of a gate, as an application has it, and the same URL for a local port.
+//!
+//! `options.rs` reads the query, `hosts.rs` finds the gate's addresses, and `place.rs` connects to one of them.
 
-use std::io;
-use std::time::Duration;
+mod hosts;
+mod options;
+mod place;
+mod tls;
 
-use tokio::time::timeout;
+use std::fmt::Display;
 
-use super::tls_options::TlsOptions;
-use crate::net::{ClientFiles, ClientTls, Stream, dial};
+use self::options::Options;
+pub(super) use self::place::Place;
+use super::tls_options::{Mode, TlsOptions};
+use crate::base::url::Parts;
 
-/// A URL that leads to a gate: `SCHEME://[LOGIN@]HOST[:PORT][REST]`.
+/// A URL that leads to a gate. It has no `Debug`, because that would show the password.
+#[derive(Clone)]
 pub(super) struct GateUrl {
-    pub(super) scheme: &'static str,
     pub(super) protocol: Protocol,
-    /// `USER:PASSWORD@`, or nothing.
-    pub(super) login: String,
-    /// `HOST` or `HOST:PORT`, as the URL has it.
-    pub(super) host: String,
-    /// The path and all that follows it.
+    /// The gates, in the order in which they are tried. There is at least one.
+    pub(super) places: Vec<Place>,
+    /// The path and all that follows it, without the options that only `hold` uses.
     pub(super) rest: String,
-    /// The host without brackets, and the port.
-    address: (String, u16),
-    tls: Option<ClientTls>,
+    /// The scheme for the local port.
+    scheme: String,
+    /// `USER:PASSWORD@`, or nothing.
+    login: String,
+    /// The client looks at the server behind each host, and chooses one. So each host needs a local port.
+    is_choosy: bool,
+    /// The host and the path may be pieces of a password with a plain `/`.
+    is_doubtful: bool,
 }
 
 /// How a gate takes the token.
@@ -38,168 +47,256 @@ pub(super) enum Protocol {
     Tcp,
 }
 
+/// What a scheme says.
+struct Scheme {
+    protocol: Protocol,
+    /// The name without `jdbc:` and without a driver.
+    family: String,
+    /// `jdbc`, what follows a `+`, or nothing.
+    driver: String,
+    has_tls: bool,
+    usual_port: Option<u16>,
+}
+
 impl GateUrl {
     /// Reads a URL. If it leads to a local port of an outer `hold`, the result leads to the gate behind that
     /// port. Otherwise the outer `hold` would replace the token.
+    ///
+    /// # Errors
+    /// What is wrong. The text repeats no part of the URL, because a password could stand in any part of a
+    /// wrong one.
     pub(super) fn read(text: &str) -> Result<GateUrl, String> {
         GateUrl::read_behind(text, &std::env::var(GATES).unwrap_or_default())
     }
 
     fn read_behind(text: &str, gates: &str) -> Result<GateUrl, String> {
-        let url = GateUrl::parse(text)?;
-        let gate = gates.split_whitespace().find_map(|entry| {
-            let (port, gate) = entry.split_once('=')?;
-            (url.host == format!("127.0.0.1:{port}")).then_some(gate)
-        });
-        let Some(gate) = gate else {
-            return Ok(url);
-        };
-        GateUrl::parse(&match gate.split_once('?') {
-            Some((origin, tls)) => format!("{origin}{}", TlsOptions::read(&url.rest).replaced_by(tls)),
-            None => format!("{gate}{}", url.rest),
+        let mut url = GateUrl::parse(text)?;
+        for place in std::mem::take(&mut url.places) {
+            let mut entries = gates.split_whitespace().filter_map(|entry| entry.split_once('='));
+            let Some((_, origin)) = entries.find(|(port, _)| place.is_local_port(port)) else {
+                url.places.push(place);
+                continue;
+            };
+            let behind = GateUrl::parse(origin)?;
+            if behind.protocol != url.protocol {
+                return Err("the URL leads to a port of an outer hold that has another protocol".into());
+            }
+            if url.login.is_empty() {
+                url.login = behind.login;
+            }
+            url.places.extend(behind.places);
+        }
+        Ok(url)
+    }
+
+    fn parse(text: &str) -> Result<GateUrl, String> {
+        let parts = split(text).ok_or("this is not the URL of a gate, as http://gate:8080")?;
+        GateUrl::of(&parts).map_err(|error| match parts.has_late_login() {
+            true => format!("{error}. {ENCODE}"),
+            false => error,
         })
     }
 
-    /// The resource of a plain TCP session.
+    fn of(parts: &Parts<'_>) -> Result<GateUrl, String> {
+        let scheme = Scheme::read(parts)?;
+        let is_doubtful = parts.has_late_login();
+        let mut options = Options::read(parts, scheme.protocol);
+        let hosts = hosts::take(parts, &scheme, &mut options)?;
+        let tls = take_tls(&scheme, &mut options)?;
+        let places = hosts.into_iter().map(|host| Place::new(host, &scheme, &tls));
+        let places = places
+            .collect::<Result<_, _>>()
+            .map_err(|error| match is_doubtful {
+                true => "the host or a file for TLS is wrong".into(),
+                false => error,
+            })?;
+        Ok(GateUrl {
+            protocol: scheme.protocol,
+            places,
+            is_choosy: options.has(&["targetsessionattrs", "targetservertype"]),
+            rest: options.rest(),
+            scheme: scheme.local(parts.scheme),
+            login: parts.login.to_owned(),
+            is_doubtful,
+        })
+    }
+
+    /// The URL for each local port that this one needs.
+    pub(super) fn for_each_port(&self) -> Vec<GateUrl> {
+        let for_one = |places: &[Place]| GateUrl {
+            places: places.to_vec(),
+            ..self.clone()
+        };
+        let at_once = if self.is_choosy { 1 } else { self.places.len() };
+        self.places.chunks(at_once).map(for_one).collect()
+    }
+
+    /// The same URL for these local ports, which have no TLS.
+    pub(super) fn local(&self, ports: &[u16]) -> String {
+        let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        format!("{}://{}{}{}", self.scheme, self.login, hosts.join(","), self.rest)
+    }
+
+    /// The URL for an inner `hold`: without a path and without spaces.
+    pub(super) fn origin(&self) -> String {
+        let login = self.login.split_inclusive(char::is_whitespace);
+        let login = login.map(|piece| {
+            let (word, space) = piece.split_at(piece.trim_end().len());
+            word.to_owned() + &crate::base::percent::encoded(space)
+        });
+        place::origin(&self.places, &login.collect::<String>())
+    }
+
+    /// The resource of a plain TCP session, or the name of a database with the options.
     pub(super) fn resource(&self) -> &str {
         self.rest.trim_start_matches('/')
     }
 
-    /// The URL without its path. The URL of a database keeps its options for TLS.
-    pub(super) fn origin(&self) -> String {
-        let origin = format!("{}://{}{}", self.scheme, self.login, self.host);
-        match self.protocol {
-            Protocol::Postgres | Protocol::Mysql if self.has_tls() => {
-                format!("{origin}?{}", TlsOptions::read(&self.rest).query())
-            }
-            _ => origin,
+    /// The URL as messages show it: without its login and its query, which may be secret.
+    pub(super) fn shown(&self) -> Option<String> {
+        let path = self.rest.split(['?', '#']).next().unwrap_or_default();
+        let place = &self.places[0];
+        (!self.is_doubtful).then(|| format!("{}://{}{path}", place.scheme, place.host))
+    }
+
+    /// The message for a gate that can't be reached.
+    pub(super) fn unreachable(&self, error: impl Display) -> String {
+        if self.is_doubtful {
+            return format!("the gate can't be reached: {error}. {ENCODE}");
         }
+        let hosts: Vec<_> = self.places.iter().map(|place| &*place.host).collect();
+        format!("the gate at {} can't be reached: {error}", hosts.join(","))
     }
+}
 
-    /// The same URL for a local port, which has no TLS.
-    pub(super) fn local(&self, port: u16) -> String {
-        let rest = match self.protocol {
-            Protocol::Postgres if self.has_tls() => TlsOptions::read(&self.rest).with_mode("disable"),
-            Protocol::Mysql if self.has_tls() => TlsOptions::read(&self.rest).with_mode("DISABLED"),
-            _ => self.rest.clone(),
+impl Scheme {
+    fn read(parts: &Parts<'_>) -> Result<Scheme, String> {
+        let (family, written) = (parts.family(), parts.scheme.to_ascii_lowercase());
+        let driver = match written.split_once('+') {
+            Some((_, driver)) => driver,
+            None if written.starts_with("jdbc:") => "jdbc",
+            None => "",
         };
-        let scheme = self.scheme.replace("https", "http");
-        format!("{scheme}://{}127.0.0.1:{port}{rest}", self.login)
-    }
-
-    pub(super) fn has_tls(&self) -> bool {
-        self.tls.is_some()
-    }
-
-    fn parse(text: &str) -> Result<GateUrl, String> {
-        // The login may have a password.
-        let shown = text.rsplit_once('@').map_or(text, |(_login, rest)| rest);
-        let wrong = || format!("{shown:?} is not the URL of a gate, as http://gate:8080");
-        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
-        let known = SCHEMES.into_iter().find(|(known, ..)| *known == scheme);
-        let (scheme, protocol, default_port) = known.ok_or_else(|| {
-            format!(
-                "{scheme}:// is not known here; there are http://, https://, redis://, postgres://, mysql:// and tcp://HOST:PORT/RESOURCE"
-            )
-        })?;
-        let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        let (login, host) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-        let address = address(host, default_port).ok_or_else(wrong)?;
-        let tls = tls_files(scheme, protocol, rest).map(|files| ClientTls::load(files, &address.0));
-        Ok(GateUrl {
-            scheme,
+        let known = SCHEMES.into_iter().find(|(name, ..)| *name == family);
+        let known = known.filter(|(_, protocol, ..)| match protocol {
+            Protocol::Postgres | Protocol::Mysql => driver != "srv",
+            Protocol::Redis => matches!(driver, "" | "unix" | "socket"),
+            Protocol::Http | Protocol::Tcp => driver.is_empty(),
+        });
+        let (_, protocol, has_tls, usual_port) = known.ok_or(
+            "this scheme is not known; there are http://, https://, redis://, rediss://, postgres://, mysql:// and \
+             tcp://HOST:PORT/RESOURCE. Clients for Sentinel, for a cluster or for SRV records would go past the gate",
+        )?;
+        Ok(Scheme {
             protocol,
-            login: login.to_owned(),
-            host: host.to_owned(),
-            rest: rest.to_owned(),
-            tls: tls.transpose().map_err(|error| format!("{shown}: {error}"))?,
-            address,
+            family,
+            driver: driver.to_owned(),
+            has_tls,
+            usual_port,
         })
     }
 
-    /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
-    /// that has come in part. The connection to a database begins without TLS.
-    pub(super) async fn connect(&self) -> io::Result<Stream> {
-        let socket = timeout(CONNECT_MAX, dial((&*self.address.0, self.address.1))).await??;
-        socket.set_nodelay(true)?;
-        let mut stream = Stream::tcp(socket);
-        stream.reset_on_drop();
+    /// Whether the URL's path is that of a Unix socket.
+    fn is_for_socket(&self) -> bool {
+        self.protocol == Protocol::Redis && (self.family == "unix" || !self.driver.is_empty())
+    }
+
+    /// The scheme for a local port.
+    fn local(&self, written: &str) -> String {
         match self.protocol {
-            Protocol::Postgres | Protocol::Mysql => Ok(stream),
-            Protocol::Http | Protocol::Redis | Protocol::Tcp => self.start_tls(stream).await,
+            Protocol::Http => "http",
+            Protocol::Redis if self.family.starts_with("valkey") => "valkey",
+            Protocol::Redis => "redis",
+            Protocol::Postgres | Protocol::Mysql | Protocol::Tcp => written,
         }
-    }
-
-    /// Does the TLS handshake, if the URL asks for TLS.
-    pub(super) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
-        match &self.tls {
-            Some(tls) => timeout(CONNECT_MAX, tls.upgrade(stream)).await?,
-            None => Ok(stream),
-        }
+        .to_owned()
     }
 }
 
-/// The files for TLS to the gate. `None` if the URL doesn't ask for TLS.
-fn tls_files(scheme: &str, protocol: Protocol, rest: &str) -> Option<ClientFiles> {
-    let options = TlsOptions::read(rest);
-    let mut files = match protocol {
-        Protocol::Http if scheme == "https" => ClientFiles::default(),
-        Protocol::Postgres if options.is_required() => options.files("postgresql"),
-        Protocol::Mysql if options.is_required() => options.files("mysql"),
-        _ => return None,
-    };
-    files.ca = files
-        .ca
-        .or_else(|| std::env::var_os("SSL_CERT_FILE").map(Into::into));
-    Some(files)
+/// Splits the URL. An `@` in an option doesn't end a login, also if the URL has no path.
+fn split(text: &str) -> Option<Parts<'_>> {
+    let whole = Parts::split(text)?;
+    let before_query = text.split_once('?').and_then(|(head, query)| {
+        let is_option = query.split('@').next()?.contains('=');
+        let parts = Parts::split(head).filter(|parts| is_option && parts.each_host().is_some())?;
+        let rest = &text[head.len() - parts.rest.len()..];
+        Some(Parts { rest, ..parts })
+    });
+    Some(before_query.unwrap_or(whole))
 }
 
-/// Splits `HOST[:PORT]`. An IPv6 address has brackets.
-fn address(host: &str, default_port: Option<u16>) -> Option<(String, u16)> {
-    let (name, port) = match host.rsplit_once(':') {
-        Some((name, port)) if !port.ends_with(']') => (name, port.parse().ok()?),
-        _ => (host, default_port?),
-    };
-    (!name.is_empty()).then(|| (name.trim_matches(['[', ']']).to_owned(), port))
+/// Takes the options for TLS out of the query, and turns TLS off in it.
+fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String> {
+    match scheme.protocol {
+        Protocol::Redis if scheme.has_tls => {
+            Ok(TlsOptions::of_redis(&options.take_all(TlsOptions::is_for_tls)))
+        }
+        Protocol::Http if scheme.has_tls => Ok(TlsOptions::with(Mode::Required)),
+        Protocol::Http | Protocol::Redis | Protocol::Tcp => Ok(TlsOptions::with(Mode::Off)),
+        Protocol::Postgres | Protocol::Mysql => {
+            let given = options.clone().take_all(TlsOptions::is_for_tls);
+            let is_postgres = scheme.protocol == Protocol::Postgres;
+            let tls = TlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
+            if tls.mode != Mode::Off {
+                options.take_all(TlsOptions::is_for_tls);
+                options.extend(tls.switch_off.clone());
+            }
+            Ok(tls)
+        }
+    }
 }
 
-/// Each scheme with its default port.
-const SCHEMES: [(&str, Protocol, Option<u16>); 8] = [
-    ("http", Protocol::Http, Some(80)),
-    ("https", Protocol::Http, Some(443)),
-    ("redis", Protocol::Redis, Some(6379)),
-    ("postgres", Protocol::Postgres, Some(5432)),
-    ("postgresql", Protocol::Postgres, Some(5432)),
-    ("mysql", Protocol::Mysql, Some(3306)),
-    ("mariadb", Protocol::Mysql, Some(3306)),
-    ("tcp", Protocol::Tcp, None),
+/// Each scheme, whether it has TLS, and its usual port.
+const SCHEMES: [(&str, Protocol, bool, Option<u16>); 12] = [
+    ("http", Protocol::Http, false, Some(80)),
+    ("https", Protocol::Http, true, Some(443)),
+    ("redis", Protocol::Redis, false, Some(6379)),
+    ("rediss", Protocol::Redis, true, Some(6379)),
+    ("valkey", Protocol::Redis, false, Some(6379)),
+    ("valkeys", Protocol::Redis, true, Some(6379)),
+    ("unix", Protocol::Redis, false, None),
+    ("postgres", Protocol::Postgres, false, Some(5432)),
+    ("postgresql", Protocol::Postgres, false, Some(5432)),
+    ("mysql", Protocol::Mysql, false, Some(3306)),
+    ("mariadb", Protocol::Mysql, false, Some(3306)),
+    ("tcp", Protocol::Tcp, false, None),
 ];
 /// The variable that tells an inner `hold` which gate is behind each local port: `PORT=ORIGIN`, separated by
-/// spaces.
+/// spaces. Older versions read it too.
 pub(super) const GATES: &str = "FENCEGATE_HOLD_GATES";
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const ENCODE: &str = "If the password has a /, ? or #, write it as %2F, %3F or %23";
 
 #[cfg(test)]
 mod tests {
     use super::GateUrl;
 
+    /// The job's URL, and the one for an inner `hold`.
+    fn both(text: &str, gates: &str) -> String {
+        let url = GateUrl::read_behind(text, gates).unwrap();
+        format!("{} {}", url.local(&[9]), url.origin())
+    }
+
     #[test]
     fn a_gates_url_is_read_in_its_parts() {
-        let read = |text: &str| {
-            let url = GateUrl::read(text).unwrap();
-            (url.login, url.host, url.address.1, url.rest)
-        };
-        let parts =
-            |login: &str, host: &str, port: u16, rest: &str| (login.into(), host.into(), port, rest.into());
-        assert_eq!(read("http://gate"), parts("", "gate", 80, ""));
-        assert_eq!(read("http://gate:8080/a?b"), parts("", "gate:8080", 8080, "/a?b"));
-        assert_eq!(read("http://[::1]:81"), parts("", "[::1]:81", 81, ""));
-        assert_eq!(read("redis://:pw@gate/0"), parts(":pw@", "gate", 6379, "/0"));
-        assert_eq!(read("tcp://gate:7/r"), parts("", "gate:7", 7, "/r"));
+        for (text, wanted) in [
+            ("http://gate", "http://127.0.0.1:9 http://gate"),
+            (
+                "https://[::1]:81/a?b&&",
+                "http://127.0.0.1:9/a?b&& https://[::1]:81",
+            ),
+            ("redis://:p w@g/0", "redis://:p w@127.0.0.1:9/0 redis://:p%20w@g"),
+            (
+                "redis://g?password=a@b",
+                "redis://127.0.0.1:9?password=a@b redis://g",
+            ),
+            ("tcp://g:7/r?host=x", "tcp://127.0.0.1:9/r?host=x tcp://g:7"),
+        ] {
+            assert_eq!(both(text, ""), wanted);
+        }
         for wrong in [
-            "gate:80",
-            "ftp://gate",
-            "tcp://gate/r",
+            "g:80",
+            "ftp://g",
+            "tcp://g/r",
             "http://",
             "http://:80",
             "http://h:xx",
@@ -211,12 +308,18 @@ mod tests {
     #[test]
     fn an_inner_hold_writes_to_the_gate_itself() {
         let gates = "4=http://x 41=https://gate:8443 42=redis://:pw@gate:6380";
-        let inner = |text: &str| {
-            let url = GateUrl::read_behind(text, gates).unwrap();
-            url.origin() + &url.rest
-        };
-        assert_eq!(inner("http://127.0.0.1:41/a"), "https://gate:8443/a");
-        assert_eq!(inner("redis://:pw@127.0.0.1:42/0"), "redis://:pw@gate:6380/0");
-        assert_eq!(inner("http://127.0.0.1:411/a"), "http://127.0.0.1:411/a");
+        for (text, wanted) in [
+            ("http://127.0.0.1:41/a", "http://127.0.0.1:9/a https://gate:8443"),
+            (
+                "redis://localhost:42/0",
+                "redis://:pw@127.0.0.1:9/0 redis://:pw@gate:6380",
+            ),
+            (
+                "http://127.0.0.1:411/a",
+                "http://127.0.0.1:9/a http://127.0.0.1:411",
+            ),
+        ] {
+            assert_eq!(both(text, gates), wanted);
+        }
     }
 }

@@ -1,12 +1,19 @@
 //! Local ports that forward to a gate and add the token, as the gate takes it for each protocol. Only
 //! processes of the same user can use them.
+//!
+//! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers
+//! for refusals, which `refusals.rs` collects.
 
 mod http;
 mod mysql;
+mod one_way;
 mod opening;
 mod peer;
 mod postgres;
 mod redis;
+mod refusals;
+mod relay;
+mod tcp;
 
 use std::future::pending;
 use std::io;
@@ -16,30 +23,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use memchr::memmem;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::mysql::Handshake;
-use self::opening::{Endpoint, NotOpened};
-use self::peer::Guard;
+use self::opening::Endpoint;
+use self::peer::{Denied, Guard};
+use self::refusals::Refusals;
 use super::gate::{GATES, GateUrl, Protocol};
 use super::say::say;
 use super::{DEFAULT_HEADER, SILENT_MAX};
-use crate::base::Reason;
 use crate::locks::Number;
-use crate::net::{Alarm, Duplex, Stream, linger};
-use crate::wire::postgres::fatal;
+use crate::net::Stream;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
-#[derive(Clone)]
 pub(super) struct Via {
     pub(super) variable: String,
-    gate: Arc<GateUrl>,
+    gate: GateUrl,
 }
 
 /// The open ports.
@@ -55,13 +57,15 @@ pub(super) struct Ports {
 
 struct Port {
     number: u16,
-    via: Via,
+    variable: String,
+    gate: GateUrl,
     token: Number,
     /// The header field for the token, in HTTP.
     header: String,
     guard: Arc<Guard>,
     is_used: AtomicBool,
-    has_warned: AtomicBool,
+    refusals: Refusals,
+    signed: http::Signed,
 }
 
 impl Via {
@@ -74,12 +78,13 @@ impl Via {
             .bytes()
             .all(|byte| byte == b'_' || byte.is_ascii_alphanumeric());
         if !is_word || name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
-            return Err(format!("--via {name:?} is not the name of a variable"));
+            // The text is not shown: it may be a part of a login.
+            return Err("--via: the text before the = is not the name of a variable".into());
         }
         if name == "FENCING_TOKEN" {
             return Err("--via FENCING_TOKEN: this variable has the lock's number".into());
         }
-        let gate = GateUrl::read(url)?;
+        let gate = GateUrl::read(url).map_err(|error| format!("--via {name}: {error}"))?;
         if gate.protocol == Protocol::Tcp && gate.resource().is_empty() {
             return Err(format!(
                 "--via {name} lacks the resource, as tcp://gate:7000/orders"
@@ -87,7 +92,7 @@ impl Via {
         }
         Ok(Via {
             variable: name.to_owned(),
-            gate: Arc::new(gate),
+            gate,
         })
     }
 }
@@ -101,16 +106,22 @@ impl Ports {
             finishing: watch::Sender::new(false),
         };
         let guard = Arc::new(Guard::new(token.to_string()));
-        for via in vias {
+        let gates = vias.iter().flat_map(|via| {
+            let gates = via.gate.for_each_port().into_iter();
+            gates.map(|gate| (&via.variable, gate))
+        });
+        for (variable, gate) in gates {
             let listener = listen()?;
             let port = Arc::new(Port {
                 number: listener.local_addr()?.port(),
-                via: via.clone(),
+                variable: variable.clone(),
+                gate,
                 token,
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
                 is_used: AtomicBool::new(false),
-                has_warned: AtomicBool::new(false),
+                refusals: Refusals::of(variable),
+                signed: http::Signed::new(),
             });
             ports.ports.push(Arc::clone(&port));
             let connections = Arc::clone(&ports.connections);
@@ -126,11 +137,12 @@ impl Ports {
     /// inside the command.
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let mut variables = Vec::new();
-        let mut gates = String::new();
-        for Port { number, via, .. } in self.ports.iter().map(|port| &**port) {
-            variables.push((via.variable.clone(), via.gate.local(*number)));
-            gates += &format!("{number}={} ", via.gate.origin());
+        for ports in self.by_variable() {
+            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect();
+            variables.push((ports[0].variable.clone(), ports[0].gate.local(&numbers)));
         }
+        let entry = |port: &Arc<Port>| format!("{}={} ", port.number, port.gate.origin());
+        let mut gates: String = self.ports.iter().map(entry).collect();
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
         variables.push((GATES.to_owned(), gates));
@@ -139,14 +151,24 @@ impl Ports {
 
     /// Warns of ports without a connection: the command may write to the store directly.
     pub(super) fn warn_of_unused(&self) {
-        for port in &self.ports {
-            if !port.is_used.load(Ordering::Relaxed) {
-                let name = &port.via.variable;
+        for ports in self.by_variable() {
+            if !ports.iter().any(|port| port.is_used.load(Ordering::Relaxed)) {
+                let name = &ports[0].variable;
                 say!(
                     "warning: the command has sent nothing to ${name}; its writes to other addresses are not protected"
                 );
             }
         }
+    }
+
+    /// Which write was refused for its token, why, and how many more. `None` if there was no such write.
+    pub(super) fn refusal(&self) -> Option<String> {
+        refusals::summary(self.ports.iter().map(|port| &port.refusals))
+    }
+
+    /// The ports of each variable. A variable has several if its client chooses among several hosts.
+    fn by_variable(&self) -> impl Iterator<Item = &[Arc<Port>]> {
+        self.ports.chunk_by(|one, next| one.variable == next.variable)
     }
 
     /// Accepts no new connections, and waits until the gates have got everything that the command has sent.
@@ -226,132 +248,38 @@ impl Port {
         let _best_effort = client.set_nodelay(true);
         let mut client = Stream::tcp(client);
         client.reset_on_drop();
-        let port = self.number;
-        if let Err(reason) = self.guard.admit(peer, port) {
-            return say!("a connection to the local port {port} was refused: {reason}");
+        let client = Endpoint::new(client);
+        if let Err(denied) = self.guard.admit(peer, self.number) {
+            return self.deny(client, &denied).await;
         }
         self.is_used.store(true, Ordering::Relaxed);
-        let (mut client, mut handshake) = (Endpoint::new(client), Handshake::default());
-        let (reason, message) = match self.open(&mut client, &mut handshake).await {
-            Ok(gate) => return self.forward(client, gate, &handshake).await,
-            Err(NotOpened::ClientLeft) => return,
-            Err(NotOpened::Malformed(malformed)) => (Reason::BadRequest, malformed.to_string()),
-            Err(NotOpened::Unreachable(error)) => (
-                Reason::UpstreamUnreachable,
-                format!("the gate at {} can't be reached: {error}", self.via.gate.host),
-            ),
-        };
-        self.refuse(client, &handshake, reason, &message).await;
-    }
-
-    /// Connects to the gate. Only MySQL uses `handshake`.
-    async fn open(&self, client: &mut Endpoint, handshake: &mut Handshake) -> Result<Endpoint, NotOpened> {
-        match self.via.gate.protocol {
-            Protocol::Postgres => postgres::open(client, self).await,
-            Protocol::Mysql => handshake.open(client, self).await,
-            Protocol::Http | Protocol::Redis | Protocol::Tcp => {
-                Ok(Endpoint::new(self.via.gate.connect().await?))
-            }
+        match self.gate.protocol {
+            Protocol::Http => http::serve(client, self).await,
+            Protocol::Redis => redis::serve(client, self).await,
+            Protocol::Postgres => postgres::serve(client, self).await,
+            Protocol::Mysql => mysql::serve(client, self).await,
+            Protocol::Tcp => tcp::serve(client, self).await,
         }
     }
 
-    /// Tells the client why its connection is not forwarded, if its protocol has a way to say that.
-    async fn refuse(&self, mut client: Endpoint, handshake: &Handshake, reason: Reason, message: &str) {
-        say!("{message}");
-        let text = format!("fencegate hold: {message}");
-        let answer = match self.via.gate.protocol {
-            Protocol::Http => http::bad_gateway(message).into_bytes(),
-            Protocol::Redis => format!("-ERR {text}\r\n").into_bytes(),
-            Protocol::Postgres => fatal(reason, &text),
-            Protocol::Mysql => handshake.error(&text),
-            Protocol::Tcp => return,
-        };
-        let _client_has_left = client.send(&answer).await;
-        close(client.stream).await;
-    }
-
-    async fn forward(&self, client: Endpoint, gate: Endpoint, handshake: &Handshake) {
-        let (from_client, to_client) = split(client.into_duplex());
-        let (from_gate, to_gate) = split(gate.into_duplex());
-        let mut requests = OneWay::new(from_client, to_gate);
-        let mut answers = OneWay::new(from_gate, to_client);
-        let all_is_sent = AtomicBool::new(false);
-        let has_gate_ended = tokio::select! {
-            () = self.forward_requests(&mut requests, handshake, &all_is_sent) => false,
-            has_ended = self.forward_answers(&mut answers, &all_is_sent) => has_ended,
-        };
-        if has_gate_ended {
-            // The client gets everything that the gate has sent, even if the client is still sending.
-            close(requests.from.unsplit(answers.to).into_stream()).await;
-            answers.from.unsplit(requests.to).into_stream().forgive();
+    /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
+    async fn deny(&self, mut client: Endpoint, denied: &Denied) {
+        say!(
+            "a connection to the local port {} was refused: {denied}",
+            self.number
+        );
+        if *denied != Denied::Closed || client.peek(1).await.is_err() {
+            return;
         }
-    }
-
-    /// Forwards the client's requests, with the token. Returns only if the client's connection breaks.
-    async fn forward_requests(&self, requests: &mut OneWay, handshake: &Handshake, all_is_sent: &AtomicBool) {
-        let gate = &self.via.gate;
-        let ended = match gate.protocol {
-            Protocol::Http => http::forward(requests, self).await,
-            Protocol::Redis => redis::forward(requests, self.token).await,
-            Protocol::Postgres => requests.pass_all().await,
-            Protocol::Mysql => handshake.forward(requests, self).await,
-            Protocol::Tcp => {
-                requests.received = format!("FENCE {} {}\n", gate.resource(), self.token).into_bytes();
-                requests.pass_all().await
-            }
+        let what = match self.gate.protocol {
+            Protocol::Http => http::unread_write(&mut client).await,
+            Protocol::Redis => redis::unread_write(&mut client).await,
+            Protocol::Tcp => Some(tcp::session(self)),
+            // These clients wait for the end of their login before they write.
+            Protocol::Postgres | Protocol::Mysql => None,
         };
-        match ended {
-            Ok(()) => {
-                let _gate_has_left = requests.to.shutdown().await;
-                all_is_sent.store(true, Ordering::Relaxed);
-            }
-            // The gate may have sent an answer before it ended the connection.
-            Err(Broken::Receiver) => {}
-            Err(Broken::Sender) => return,
-        }
-        pending().await
-    }
-
-    /// Forwards the gate's answers. True if the gate has ended the connection, false if the client has.
-    async fn forward_answers(&self, answers: &mut OneWay, all_is_sent: &AtomicBool) -> bool {
-        loop {
-            match answers.receive().await {
-                Ok(true) => {}
-                Ok(false) => return true,
-                Err(_) => {
-                    self.warn_once(
-                        "the gate broke a connection; it may have refused a write, or received only a part of it",
-                    );
-                    return true;
-                }
-            }
-            self.warn_of_refusal(&answers.received);
-            // A client may leave before it has read the answers. If it had sent everything, its requests
-            // still have to reach the gate.
-            if answers.pass(answers.received.len()).await.is_err() && !all_is_sent.load(Ordering::Relaxed) {
-                return false;
-            }
-        }
-    }
-
-    /// Warns if the gate refuses a request. The command may not show it, or even report success.
-    fn warn_of_refusal(&self, answer: &[u8]) {
-        let head = &answer[..answer.len().min(HEAD_SHOWN_MAX)];
-        // The error of a database is its last message.
-        let tail = &answer[answer.len() - head.len()..];
-        let reason = match self.via.gate.protocol {
-            Protocol::Http if head.starts_with(b"HTTP/1.1 4") || head.starts_with(b"HTTP/1.1 5") => {
-                after(head, REASON)
-            }
-            Protocol::Redis => head.strip_prefix(b"-FENCED "),
-            Protocol::Postgres => after(tail, b"\0Mfencegate: "),
-            Protocol::Mysql => after(tail, b"#45000fencegate: "),
-            Protocol::Http | Protocol::Tcp => None,
-        };
-        if let Some(reason) = reason.and_then(|reason| reason.split(|byte| matches!(byte, b'\r' | 0)).next())
-        {
-            let reason = String::from_utf8_lossy(reason);
-            self.warn_once(&format!("the gate refuses a request: {reason}"));
+        if let Some(what) = what {
+            self.refusals.note_unchecked(&what);
         }
     }
 
@@ -363,94 +291,7 @@ impl Port {
             &self.header
         }
     }
-
-    fn warn_once(&self, message: &str) {
-        if !self.has_warned.swap(true, Ordering::Relaxed) {
-            say!("${}: {message}", self.via.variable);
-        }
-    }
 }
 
-/// One direction of a forwarded connection.
-struct OneWay {
-    from: ReadHalf<Duplex>,
-    to: WriteHalf<Duplex>,
-    /// Bytes that were not passed on yet.
-    received: Vec<u8>,
-}
-
-/// The side whose connection broke.
-enum Broken {
-    Sender,
-    Receiver,
-}
-
-impl OneWay {
-    fn new(from: ReadHalf<Duplex>, to: WriteHalf<Duplex>) -> OneWay {
-        let received = Vec::new();
-        OneWay { from, to, received }
-    }
-
-    /// Waits for more bytes. False if the sender has ended its side.
-    async fn receive(&mut self) -> Result<bool, Broken> {
-        self.received.reserve(BUF_BYTES);
-        let len = self.from.read_buf(&mut self.received).await;
-        len.map(|len| len > 0).map_err(|_| Broken::Sender)
-    }
-
-    /// Waits until `len` bytes are there. False if the sender ends its side before.
-    async fn fill(&mut self, len: usize) -> Result<bool, Broken> {
-        while self.received.len() < len && self.receive().await? {}
-        Ok(self.received.len() >= len)
-    }
-
-    /// Passes on the next `left` bytes as they come, or fewer if the sender ends its side.
-    async fn pass_next(&mut self, mut left: usize) -> Result<(), Broken> {
-        while left > 0 && self.fill(1).await? {
-            let len = left.min(self.received.len());
-            self.pass(len).await?;
-            left -= len;
-        }
-        Ok(())
-    }
-
-    /// Passes on the first `len` received bytes.
-    async fn pass(&mut self, len: usize) -> Result<(), Broken> {
-        let sent = send(&mut self.to, &self.received[..len]).await;
-        self.received.drain(..len);
-        sent
-    }
-
-    /// Passes on everything, until the sender ends its side.
-    async fn pass_all(&mut self) -> Result<(), Broken> {
-        loop {
-            self.pass(self.received.len()).await?;
-            if !self.receive().await? {
-                return Ok(());
-            }
-        }
-    }
-}
-
-async fn send(to: &mut WriteHalf<Duplex>, bytes: &[u8]) -> Result<(), Broken> {
-    to.write_all(bytes).await.map_err(|_| Broken::Receiver)?;
-    to.flush().await.map_err(|_| Broken::Receiver)
-}
-
-/// The bytes after the first `marker`.
-fn after<'b>(bytes: &'b [u8], marker: &[u8]) -> Option<&'b [u8]> {
-    memmem::find(bytes, marker).map(|at| &bytes[at + marker.len()..])
-}
-
-/// Closes a connection so that the client gets everything that was sent to it.
-async fn close(client: Stream) {
-    client.forgive();
-    linger::close(client, &mut Alarm::default()).await;
-}
-
-const BUF_BYTES: usize = 64 * 1024;
 /// Some gates don't end a connection after its client has.
 const FINISH_MAX: Duration = Duration::from_secs(30);
-/// The part of an answer in which the reason is searched.
-const HEAD_SHOWN_MAX: usize = 2048;
-const REASON: &[u8] = b"\r\nFencegate-Reason: ";

@@ -7,6 +7,7 @@ use std::thread;
 
 use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY, program, run};
 use crate::harness::gate::Setup;
+use crate::held::entrance;
 
 /// Reads pass, so that each command gets as far as its write.
 const BUCKET: &str = r#"
@@ -20,15 +21,16 @@ const BUCKET: &str = r#"
 #[test]
 fn stale_aws_cli_fails_says_why_and_keeps_its_files() {
     let Some(aws) = aws_cli_2() else {
-        return eprintln!("skipped: aws-cli 2 is missing. `.ci/setup` installs it with micromamba");
+        return crate::harness::skip("aws-cli 2 is missing. `.ci/setup` installs it with micromamba");
     };
     let (store, folder) = (S3::start(), tempfile::tempdir().unwrap());
     let gate = Setup::rules(BUCKET).listener("errors: s3").start(store.port);
     fs::create_dir(folder.path().join("out")).unwrap();
     fs::write(folder.path().join("out/report"), "the only copy").unwrap();
     fs::write(folder.path().join("big"), vec![b'x'; 9 << 20]).unwrap();
-    let url = format!("http://127.0.0.1:{}", gate.port);
     let s3 = |token: u64, words: &str| {
+        let entrance = entrance(&gate, token);
+        let url = format!("http://127.0.0.1:{}", entrance.port);
         let mut command = program(aws.to_str().unwrap(), folder.path());
         command.envs([
             ("AWS_ACCESS_KEY_ID", ACCESS_KEY),

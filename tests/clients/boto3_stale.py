@@ -1,7 +1,7 @@
 """A holder becomes stale in the middle of its work. Prints a line of JSON for each call: name, status, error
 code and number of retries.
 
-    boto3_stale.py URL
+    boto3_stale.py OLD_HOLDERS_URL NEW_HOLDERS_URL
 """
 
 import json
@@ -14,10 +14,10 @@ from botocore.exceptions import ClientError
 BUCKET = "orders"
 
 
-def holder(token):
+def holder(token, url):
     s3 = boto3.client(
         "s3",
-        endpoint_url=sys.argv[1],
+        endpoint_url=url,
         region_name="us-east-1",
         aws_access_key_id="key",
         aws_secret_access_key="secret",
@@ -43,7 +43,7 @@ def note(what, call, **arguments):
     return answer
 
 
-old, new = holder(33), holder(34)
+old, new = holder(33, sys.argv[1]), holder(34, sys.argv[2])
 upload = note("create", old.create_multipart_upload, Key="parts")["UploadId"]
 part = {"Key": "parts", "UploadId": upload, "PartNumber": 1, "Body": b"old"}
 parts = [{"PartNumber": 1, "ETag": note("part", old.upload_part, **part)["ETag"]}]

@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use crate::harness::backends::{Apache, Nginx, ProgramOutput, program, python, run};
 use crate::harness::gate::{Gate, RULE, Setup, ask, rule_with};
+use crate::held::{entrance, held};
 use tempfile::TempDir;
 
 // ---- litmus
@@ -83,11 +84,24 @@ fn litmus_passes_whole_through_the_gate_to_apache() {
 }
 
 #[test]
+fn litmus_passes_whole_through_hold_with_a_token() {
+    let apache = Apache::start();
+    let gate = Setup::rules(&OPEN.replace("missing: pass", "")).start(apache.port);
+    let hold = held(&gate, 34);
+    let through = litmus(hold.port);
+    assert_eq!(
+        (through.tests.len(), through.count("pass")),
+        (104, 104),
+        "{through:?}"
+    );
+}
+
+#[test]
 fn litmus_finds_the_same_through_the_gate_to_nginx() {
     let nginx = Nginx::start();
     let gate = Setup::rules(OPEN).start(nginx.port);
     let mut direct = litmus(nginx.port);
-    let through = litmus(gate.port);
+    let through = litmus(entrance(&gate, 34).port);
     assert!(direct.count("pass") > 40, "{direct:?}");
     assert_eq!(direct.tests, through.tests);
     // If the target has a fragment, nginx ignores the fragment and deletes the file. The gate refuses such a
@@ -124,7 +138,16 @@ fn local(folder: &TempDir, name: &str, text: &str) {
 /// Runs rclone. `:webdav:` is the gate.
 #[track_caller]
 fn rclone(gate: &Gate, folder: &TempDir, header: &str, words: &[&str]) -> ProgramOutput {
-    let url = format!("http://127.0.0.1:{}", gate.port);
+    // Under `hold`, each request has the token.
+    let entrance = match header {
+        HOLDER => Some(entrance(gate, 34)),
+        STALE => Some(entrance(gate, 33)),
+        _ => None,
+    };
+    let url = format!(
+        "http://127.0.0.1:{}",
+        entrance.as_ref().map_or(gate.port, |entrance| entrance.port)
+    );
     let mut command = program("/usr/bin/rclone", folder.path());
     command.args(["--config", "/dev/null", "--webdav-url", &url]);
     run(command.args([header]).args(words))
@@ -156,6 +179,28 @@ fn rclone_with_a_token_uploads_lists_moves_and_deletes() {
     rclone(&["deletefile", ":webdav:orders/b"]).is_fine();
     rclone(&["purge", ":webdav:orders/new"]).is_fine();
     assert_eq!(rclone(&["lsf", ":webdav:orders"]).is_fine().out, "");
+}
+
+/// rclone deletes the target before it sends its MOVE.
+#[test]
+fn rclone_moves_onto_a_file_through_hold() {
+    let (apache, gate, folder) = share(RULE);
+    for name in ["a", "b"] {
+        gate.send(
+            ask("PUT", &format!("/orders/{name}"))
+                .token(34)
+                .body(name.repeat(usize::from(name == "a") + 1)),
+        );
+    }
+    let hold = held(&gate, 34);
+    let mut command = program("/usr/bin/rclone", folder.path());
+    command.args([
+        "--config",
+        "/dev/null",
+        &format!("--webdav-url=http://127.0.0.1:{}", hold.port),
+    ]);
+    run(command.args(["moveto", ":webdav:orders/a", ":webdav:orders/b"])).is_fine();
+    assert_eq!(fs::read(apache.file("/orders/b")).unwrap(), b"aa");
 }
 
 #[test]
@@ -211,8 +256,8 @@ fn a_stale_move_that_must_not_overwrite_gets_no_412() {
 
 /// Runs cadaver with these lines as its input.
 #[track_caller]
-fn cadaver(gate: &Gate, folder: &TempDir, lines: &str) -> ProgramOutput {
-    let url = format!("http://127.0.0.1:{}/orders/", gate.port);
+fn cadaver(port: u16, folder: &TempDir, lines: &str) -> ProgramOutput {
+    let url = format!("http://127.0.0.1:{port}/orders/");
     local(folder, "lines", lines);
     let lines = fs::File::open(folder.path().join("lines")).unwrap();
     let mut command = program("/usr/bin/cadaver", folder.path());
@@ -223,10 +268,22 @@ const SESSION: &str = "put mine a\nls\nlock a\nput mine a\nunlock a\nmove a b\nc
                        cat d/c\npropset b x y\ndelete b\nrmcol d\nquit\n";
 
 #[test]
+fn cadaver_works_through_hold_where_a_token_is_asked_for() {
+    let (_apache, gate, folder) = share(RULE);
+    local(&folder, "mine", "text");
+    let printed = cadaver(held(&gate, 34).port, &folder, SESSION);
+    assert!(
+        !printed.is_fine().out.contains("failed") && printed.out.contains("text"),
+        "{}",
+        printed.out
+    );
+}
+
+#[test]
 fn cadaver_works_where_no_token_is_asked_for_until_somebody_brings_one() {
     let (apache, gate, folder) = share(&rule_with(RULE, "missing: pass_until_fenced"));
     local(&folder, "mine", "text");
-    let printed = cadaver(&gate, &folder, SESSION);
+    let printed = cadaver(gate.port, &folder, SESSION);
     assert!(!printed.is_fine().out.contains("failed"), "{}", printed.out);
     assert!(printed.out.contains("text"), "{}", printed.out);
     assert_eq!(
@@ -235,7 +292,7 @@ fn cadaver_works_where_no_token_is_asked_for_until_somebody_brings_one() {
         "only mod_dav's folder of properties is left"
     );
     gate.send(ask("PUT", "/orders/a").token(34).body("held"));
-    let printed = cadaver(&gate, &folder, "put mine a\ndelete a\ncat a\nquit\n");
+    let printed = cadaver(gate.port, &folder, "put mine a\ndelete a\ncat a\nquit\n");
     assert_eq!(
         printed.out.matches("428 Precondition Required").count(),
         2,
@@ -258,7 +315,8 @@ print(answer.status_code, answer.headers['Fencing-Token-Highest'], answer.json()
 fn clients_that_push_a_large_body_flat_out_read_why_it_was_refused() {
     let (_apache, gate, folder) = share(RULE);
     gate.send(ask("PUT", "/orders/a").token(34).body("held"));
-    let url = format!("http://127.0.0.1:{}/orders/a", gate.port);
+    let entrance = entrance(&gate, 33);
+    let url = format!("http://127.0.0.1:{}/orders/a", entrance.port);
     for size in [100_000, 10_000_000, 50_000_000] {
         let mut requests = program(&python(), folder.path());
         let put = run(requests.args(["-c", PUSH, &url, &size.to_string()]));

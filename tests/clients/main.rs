@@ -12,6 +12,7 @@ mod dav_race;
 mod documentation;
 #[cfg(feature = "demo")]
 mod first_steps;
+mod held;
 mod lock_down;
 #[cfg(feature = "demo")]
 mod s3;

@@ -8,8 +8,9 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python, run};
-use crate::harness::gate::{Conn, Gate, PATIENCE, RawBackend, Setup, read_request};
+use crate::harness::gate::{self, Conn, Gate, PATIENCE, Pki, RawBackend, Setup, read_request};
 use crate::harness::secrets::Secrets;
+use crate::held::entrance;
 use tempfile::TempDir;
 
 /// A bucket is one resource. Requests for the bucket itself, such as a bulk delete, belong to it, too.
@@ -51,7 +52,7 @@ fn boto3_sees_the_same_through_the_gate_whether_its_token_is_signed_or_not() {
                 .out
                 .clone()
         };
-        let (without, with) = (results(direct.port), results(gate.port));
+        let (without, with) = (results(direct.port), results(entrance(&gate, 34).port));
         assert!(without.contains("\"complete\""), "{without}");
         for (without, with) in without.lines().zip(with.lines()) {
             assert_eq!(without, with, "{}", gate.log());
@@ -88,7 +89,8 @@ fn the_store_refuses_what_a_proxy_could_have_changed() {
         let mut conn = Conn::open(port);
         conn.send(raw).reply()
     };
-    for port in [store.port, gate.port] {
+    let entrance = entrance(&gate, 34);
+    for port in [store.port, entrance.port] {
         assert_eq!(send(port, &kept).status, 200, "{kept}");
         for (is, other) in [
             ("s3.test:9000", "s3.test"),
@@ -105,7 +107,9 @@ fn the_store_refuses_what_a_proxy_could_have_changed() {
 #[test]
 fn a_stale_boto3_is_refused_at_once_whatever_it_was_about_to_do() {
     let (store, gate, folder) = start();
-    let printed = boto3("boto3_stale.py", folder.path(), gate.port, &[]);
+    let (old, new) = (entrance(&gate, 33), entrance(&gate, 34));
+    let new_url = format!("http://127.0.0.1:{}", new.port);
+    let printed = boto3("boto3_stale.py", folder.path(), old.port, &[&new_url]);
     let calls: Vec<serde_json::Value> = printed
         .is_fine()
         .out
@@ -136,6 +140,36 @@ fn a_stale_boto3_is_refused_at_once_whatever_it_was_about_to_do() {
     );
     assert_eq!(store.content("a").as_deref(), Some("new again"));
     assert!(!store.file("b").exists() && !store.file("parts").exists());
+}
+
+#[test]
+fn signed_requests_and_presigned_urls_pass_hold_and_a_gate_with_tls() {
+    let (store, pki, folder) = (S3::start(), Pki::new(), tempfile::tempdir().unwrap());
+    let gate = Setup::rules(BUCKET)
+        .listener(&pki.listener("server"))
+        .start(store.port);
+    let url = format!("https://localhost:{}", gate.port);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/boto3_presigned.py");
+    let early = run(program(&python(), folder.path()).args([script, &url]));
+    let mut hold = program(gate::program().to_str().unwrap(), folder.path());
+    hold.args(["hold", "--lock", "exec:echo 34", "--via", &format!("STORE={url}")])
+        .args(["--", &python(), script])
+        .envs([("GATE", &*url), ("EARLY", early.is_fine().out.trim())]);
+    let printed = run(hold.env("SSL_CERT_FILE", pki.path("ca.pem")));
+    assert_eq!(
+        printed.is_fine().out,
+        "200\n200\n200\nTrue\n200\n403\n200\n",
+        "{}",
+        printed.err
+    );
+    assert!(
+        printed.err.contains("signed for the gate's own name"),
+        "{}",
+        printed.err
+    );
+    for key in ["signed", "v4", "v2", "form", "early", "late"] {
+        assert_eq!(store.content(key).as_deref(), Some("v"), "{key}");
+    }
 }
 
 // ---- curl, rclone, s3cmd
@@ -217,7 +251,7 @@ fn rclone_sees_the_same_through_the_gate() {
     };
     let without = outputs(&direct, direct.port);
     assert!(without.contains("big;6291456;"), "{without}");
-    assert_eq!(without, outputs(&behind, gate.port));
+    assert_eq!(without, outputs(&behind, entrance(&gate, 34).port));
 }
 
 #[test]
@@ -259,7 +293,7 @@ fn s3cmd_sees_the_same_through_the_gate_where_it_sends_its_token() {
     };
     let without = outputs(direct.port);
     assert!(without.len() > 5, "{without:?}");
-    assert_eq!(without, outputs(gate.port));
+    assert_eq!(without, outputs(entrance(&gate, 34).port));
     assert_eq!(fs::read_to_string(folder.path().join("got")).unwrap(), "text");
     // For these commands, s3cmd does not send the additional header, so the gate refuses them.
     for words in [
@@ -380,7 +414,7 @@ fn boto3_sees_the_same_with_the_gates_credentials() {
             .out
             .clone()
     };
-    assert_eq!(results(direct.port), results(gate.port));
+    assert_eq!(results(direct.port), results(entrance(&gate, 34).port));
 }
 
 #[test]
@@ -396,8 +430,14 @@ fn uploads_in_parts_work_only_with_the_gates_credentials() {
         "s3://orders/s3cmd",
     ];
     s3cmd(&folder, store.port, &upload).failed();
-    s3cmd(&folder, gate.port, &upload).is_fine();
-    rclone(&folder, gate.port, &[HOLDER, "copyto", "big", ":s3:orders/a b+ü"]).is_fine();
+    let entrance = entrance(&gate, 34);
+    s3cmd(&folder, entrance.port, &upload).is_fine();
+    rclone(
+        &folder,
+        entrance.port,
+        &[HOLDER, "copyto", "big", ":s3:orders/a b+ü"],
+    )
+    .is_fine();
     for key in ["s3cmd", "a b+ü"] {
         assert!(fs::read(store.file(key)).unwrap() == big, "{key}");
     }

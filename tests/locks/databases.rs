@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
 
+use crate::harness::backends::free_port;
 use crate::harness::gate::{Front, Gate, Pki, Setup, program, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 
@@ -89,6 +90,105 @@ fn unchanged_mysql_clients_write_under_the_lock_with_and_without_tls() {
     assert_fails(
         &mut hold(35, &(url("mysql", &secure) + "?ssl-mode=REQUIRED"), &write),
         "ERROR 1644",
+    );
+}
+
+#[test]
+fn a_refusal_of_postgres_fails_a_job_that_hides_it() {
+    let server = Service::postgres();
+    let gate = postgres().start(server.port);
+    let url = url("postgres", &gate);
+    let look_alike = "DO $$ BEGIN RAISE 'fencegate: stale-token: x' USING ERRCODE = 'ZF001'; END $$";
+    assert_code(
+        hold(34, &url, &format!("{PSQL} \"$0\"; true")).arg(look_alike),
+        0,
+        "stale-token: x",
+    );
+    assert_code(
+        &mut hold(33, &url, &format!("{PSQL} 'SELECT 1'; true")),
+        76,
+        "the login at $DB: stale-token",
+    );
+    for (token, last, what) in [
+        (35, "", "an idle session"),
+        (37, "-c BEGIN", "an open transaction"),
+    ] {
+        let newer = overtake(token + 1, &format!("{PSQL} \"SELECT 1\""));
+        let script = format!("{PSQL} 'SELECT 1' {last} -c \"\\\\! $1\"; true");
+        let mut job = hold(token, &url, &script);
+        assert_code(
+            job.arg(program()).arg(newer),
+            76,
+            &format!("{what} at $DB: stale-token"),
+        );
+    }
+    let waits = format!("until {PSQL} 'SELECT wait_event FROM pg_stat_activity' | grep PgSleep; do :; done");
+    let newer = overtake(40, &format!("{PSQL} \"SELECT 1\""));
+    let script = format!("{PSQL} '/* a */ select pg_sleep(20)' & {waits}; sh -c \"$1\"; wait");
+    assert_code(
+        hold(39, &url, &script).arg(program()).arg(newer),
+        76,
+        "SELECT at $DB: stale-token",
+    );
+}
+
+#[test]
+fn a_refusal_of_mysql_fails_a_job_that_hides_it() {
+    let server = Service::mariadb();
+    let gate = mysql().start(server.port);
+    let url = url("mysql", &gate);
+    let script = format!("{MARIADB} \"$0\" --compress; true");
+    let look_alike = "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'fencegate: stale-token: x'";
+    assert_code(hold(34, &url, &script).arg(look_alike), 0, "stale-token: x");
+    assert_code(
+        hold(33, &url, &script).arg("SELECT 1"),
+        76,
+        "the login at $DB: stale-token",
+    );
+    let mut job = hold(34, &url, &script);
+    job.arg("SELECT seq FROM seq_1_to_252; \\! sh -c \"$NEWER\"\n CREATE TABLE t (v int)");
+    job.env("NEWER", overtake(35, &format!("{MARIADB} \"SELECT 1\"")));
+    assert_code(&mut job, 76, "CREATE at $DB: stale-token");
+}
+
+#[test]
+fn postgres_is_reached_by_the_urls_of_applications() {
+    let (server, pki) = (Service::postgres(), Pki::new());
+    let gate = postgres().listener(&pki.listener("server")).start(server.port);
+    let closed = free_port();
+    let (port, script) = (gate.port, format!("{PSQL} 'SHOW fencegate.token'"));
+    for url in [
+        format!("postgres://me@127.0.0.1:{port}/app?sslmode=prefer"),
+        format!("postgres://me@127.0.0.1:{closed},127.0.0.1:{port}/app"),
+        format!("postgres://me@127.0.0.1:{closed}/app?host=localhost&hostaddr=127.0.0.1&port={port}"),
+    ] {
+        assert_prints(&mut hold(34, &url, &script), "34");
+    }
+    let choosy =
+        format!("postgres://me@127.0.0.1:{closed},127.0.0.1:{port}/app?target_session_attrs=primary");
+    assert_code(&mut hold(34, &choosy, &script), 0, "34\n");
+    let mut job = hold(34, &url("postgres", &gate), &script);
+    assert_fails(job.env("PGSSLMODE", "verify-full"), "certificate");
+    assert_prints(job.env("PGSSLROOTCERT", pki.path("ca.pem")), "34");
+}
+
+/// A shell command that runs a script under a newer lock.
+fn overtake(token: u64, script: &str) -> String {
+    let (program, script) = (program(), script.replace('\'', "\""));
+    format!(
+        "{} hold --lock 'exec:echo {token}' --via DB=$DB -- sh -c '{script}'",
+        program.display()
+    )
+}
+
+#[track_caller]
+fn assert_code(command: &mut Command, code: i32, text: &str) {
+    let output = command.output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(
+        output.status.code() == Some(code) && printed.contains(text),
+        "{}: {printed}",
+        output.status
     );
 }
 

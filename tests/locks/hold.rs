@@ -677,7 +677,7 @@ fn what_may_surprise_is_said() {
     let script = "curl -s -o /dev/null -d x $STORE/orders/1";
     let (code, printed) = run(hold(&lock, &["--via", &gate_url(&gate)], script));
     assert!(
-        code == 0 && printed.contains("$STORE: the gate refuses a request: stale-token"),
+        code == 76 && printed.contains("$STORE: the gate refuses a request: stale-token"),
         "{printed}"
     );
     for lock in ["redis://127.0.0.1:1/x", "exec:no-such-command"] {

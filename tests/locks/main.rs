@@ -13,4 +13,5 @@ mod random_leases;
 mod services;
 mod signals;
 mod urls;
+mod via;
 mod watch_and_confirm;

@@ -1,108 +1,164 @@
-//! HTTP: adds the header field with the token to each request. A `Host` that names the local port becomes the
-//! gate's, unless the request is signed. Everything else is forwarded as it came.
+//! HTTP: adds the header field with the token to each request, and finds the gate's refusals among the answers.
+//!
+//! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs`
+//! translates between the two, in the requests (`head.rs`) and in the answers (`answers.rs`). A signature
+//! forbids that (`signed.rs`).
 
-use super::{BUF_BYTES, Broken, OneWay, Port, send};
+mod answers;
+mod h2;
+mod head;
+mod names;
+mod signed;
+
+use tokio::sync::oneshot;
+
+use self::head::Head;
+use self::names::Names;
+pub(super) use self::signed::Signed;
+use super::Port;
+use super::one_way::{BUF_BYTES, Broken, OneWay};
+use super::opening::{Endpoint, connect};
+use super::refusals::Request;
+use super::relay::{Dialect, Session, relay};
 use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_request};
 
-/// Forwards the requests of one connection.
-pub(super) async fn forward(requests: &mut OneWay, port: &Port) -> Result<(), Broken> {
-    while let Some(head_len) = receive_head(requests).await? {
-        let head: Vec<u8> = requests.received.drain(..head_len).collect();
-        let framing = parse_request(&head, &mut HeaderStorage::new()).map(|head| head.framing);
-        send(&mut requests.to, &with_token(&head, port)).await?;
-        match framing {
-            Ok(framing) if forward_body(requests, framing).await? => {}
-            _ => break,
-        }
-    }
-    // The client has ended its side, or the gate will refuse the request. No other request can begin after
-    // it.
-    requests.pass_all().await
+struct Http {
+    names: Names,
 }
 
-/// Receives a whole head, and returns its length. `None` if the client has ended its side, or if the head is
+/// What the reader of an answer has to know about its request.
+#[derive(Default)]
+struct Note {
+    is_head: bool,
+    /// The client uses the local port as a proxy, and knows the store by the gate's name.
+    is_proxied: bool,
+    /// The request has a signature for the local port, so its `Host` has stayed.
+    signature: Option<signed::Kind>,
+    /// Learns whether the connection has changed its protocol.
+    upgrade: Option<oneshot::Sender<bool>>,
+    /// The request was not sent. The client gets this when the gate has answered all earlier ones.
+    own_answer: Option<Vec<u8>>,
+}
+
+pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+    match client.peek(4).await {
+        Ok(b"PRI ") => return h2::serve(client, port.number).await,
+        Ok(_) => {}
+        Err(_has_left) => return,
+    }
+    match connect(port).await {
+        Ok(gate) => {
+            let names = Names::new(port, gate.stream.peer_address());
+            relay(&Http { names }, Session::new(port), client, gate).await;
+        }
+        Err(why) => {
+            let answer = |_, text: &str| own_answer("502 Bad Gateway", "text/plain; charset=utf-8", text);
+            client.refuse(why, port, answer).await;
+        }
+    }
+}
+
+/// The first request of a client that has left, if that is a write.
+pub(super) async fn unread_write(client: &mut Endpoint) -> Option<String> {
+    let bytes = client.remains().await;
+    let (what, is_write) = Head::read(&bytes[..find_head_end(bytes, 0)?]).describe();
+    is_write.then_some(what)
+}
+
+impl Dialect for Http {
+    type Note = Note;
+
+    async fn requests(&self, requests: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        while let Some(len) = receive_head(requests).await? {
+            let bytes: Vec<u8> = requests.received.drain(..len).collect();
+            let parsed = parse_request(&bytes, &mut HeaderStorage::new())
+                .map(|head| (head.framing, head.wants_upgrade));
+            let mut head = Head::read(&bytes);
+            let mut request = self.prepare(&mut head, session.port).await;
+            if request.note.own_answer.is_some() {
+                session.expect(Some(request));
+                return Ok(());
+            }
+            let (tell, upgraded) = oneshot::channel();
+            request.note.upgrade = matches!(parsed, Ok((_, true))).then_some(tell);
+            session.expect(Some(request));
+            requests.send(&head.written()).await?;
+            match parsed {
+                Ok((framing, _)) if pass_body(requests, framing).await? && upgraded.await != Ok(true) => {}
+                _ => break,
+            }
+        }
+        // The client has ended its side, the gate will refuse the request, or the protocol has changed. No other
+        // request can begin after that.
+        requests.pass_all().await
+    }
+
+    async fn answers(&self, answers: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let ended = answers::forward(answers, &self.names, session).await;
+        if let Some(Some(answer)) = session.look_at_first(|first| first.note.own_answer.clone()) {
+            session.take_first();
+            answers.send(&answer).await?;
+        }
+        ended
+    }
+}
+
+impl Http {
+    /// Makes the head that the gate gets.
+    async fn prepare(&self, head: &mut Head, port: &Port) -> Request<Note> {
+        let (what, is_write) = head.describe();
+        let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
+        let mut note = Note {
+            is_head: head.method() == "HEAD",
+            is_proxied: !is_for_port && head.is_absolute(),
+            signature: port.signed.kind(head).filter(|_| is_for_port),
+            ..Note::default()
+        };
+        head.set_token(&port.header, port.token);
+        if note.signature.is_some() {
+            note.own_answer = port.signed.refusal(head, port).await;
+        } else if is_for_port {
+            head.name_gate(&self.names);
+        }
+        Request::new(what, is_write, note)
+    }
+}
+
+/// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is
 /// too long.
-async fn receive_head(requests: &mut OneWay) -> Result<Option<usize>, Broken> {
+async fn receive_head(bytes: &mut OneWay) -> Result<Option<usize>, Broken> {
     let mut seen = 0;
     loop {
-        let head_len = find_head_end(&requests.received, seen);
-        seen = requests.received.len();
-        if head_len.is_some() || seen > HEAD_BYTES_MAX || !requests.receive().await? {
+        let head_len = find_head_end(&bytes.received, seen);
+        seen = bytes.received.len();
+        if head_len.is_some() || seen > HEAD_BYTES_MAX || !bytes.receive().await? {
             return Ok(head_len);
         }
     }
 }
 
-/// Forwards a body. False if it is malformed, or if the client has ended its side before the body's end.
-async fn forward_body(requests: &mut OneWay, framing: Framing) -> Result<bool, Broken> {
+/// Forwards a body. False if it is malformed, or if the sender has ended its side before the body's end.
+async fn pass_body(bytes: &mut OneWay, framing: Framing) -> Result<bool, Broken> {
     let mut body = BodyReader::new(framing, HEAD_BYTES_MAX);
     while !body.is_done() {
-        let (len, needs_more) = match body.next(&requests.received) {
+        let (len, needs_more) = match body.next(&bytes.received) {
             Ok(Piece::Data { skip, len }) => (skip + len, false),
             Ok(Piece::NeedMore { skip }) => (skip, true),
             Ok(Piece::End { consumed, .. }) => (consumed, false),
             Err(_) => return Ok(false),
         };
-        requests.pass(len).await?;
-        if needs_more && !requests.receive().await? {
+        bytes.pass(len).await?;
+        if needs_more && !bytes.receive().await? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-/// The head with the token's field instead of all fields of that name.
-fn with_token(head: &[u8], port: &Port) -> Vec<u8> {
-    let is_signed = lines(head)
-        .any(|line| value_of(line, "authorization").is_some_and(|value| value.starts_with(b"AWS4-")));
-    let mut out = Vec::with_capacity(head.len() + 64);
-    let (mut is_dropped, mut has_token) = (false, false);
-    for line in lines(head) {
-        // A line that begins with a space continues the field before it.
-        if !line.starts_with(b" ") && !line.starts_with(b"\t") {
-            is_dropped = value_of(line, &port.header).is_some();
-        }
-        if is_dropped {
-            continue;
-        }
-        match value_of(line, "host") {
-            Some(host) if !is_signed && port.is_named_by(host) => {
-                out.extend_from_slice(format!("Host: {}\r\n", port.via.gate.host).as_bytes());
-            }
-            _ => out.extend_from_slice(line),
-        }
-        // The field follows the request line. Empty lines may stand before that line.
-        if !has_token && line.len() > 2 {
-            has_token = true;
-            out.extend_from_slice(format!("{}: {}\r\n", port.header, port.token).as_bytes());
-        }
-    }
-    out
-}
-
-fn lines(head: &[u8]) -> impl Iterator<Item = &[u8]> {
-    head.split_inclusive(|byte| *byte == b'\n')
-}
-
-fn value_of<'l>(line: &'l [u8], name: &str) -> Option<&'l [u8]> {
-    let colon = line.iter().position(|byte| *byte == b':')?;
-    let is_it = line[..colon].trim_ascii().eq_ignore_ascii_case(name.as_bytes());
-    is_it.then(|| line[colon + 1..].trim_ascii())
-}
-
-impl Port {
-    fn is_named_by(&self, host: &[u8]) -> bool {
-        let name = host.strip_suffix(format!(":{}", self.number).as_bytes());
-        name.is_some_and(|name| name == b"127.0.0.1" || name.eq_ignore_ascii_case(b"localhost"))
-    }
-}
-
-/// The answer to a client if the gate can't be reached.
-pub(super) fn bad_gateway(detail: &str) -> String {
-    format!(
-        "HTTP/1.1 502 Bad Gateway\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{detail}\n",
-        detail.len() + 1
-    )
+/// An answer of `hold` itself, which ends the connection.
+fn own_answer(status: &str, kind: &str, body: &str) -> Vec<u8> {
+    let len = body.len() + 1;
+    format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{body}\n").into()
 }
 
 const HEAD_BYTES_MAX: usize = 16 * BUF_BYTES;

@@ -1,73 +1,161 @@
-//! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`.
-//! The local side has no TLS.
+//! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
+//! finds the gate's errors among the answers. The local side has no TLS. The gate offers no compression.
 
 use std::io;
+use std::time::Duration;
 
-use super::opening::{Endpoint, NO_TLS, NotOpened, client_left};
-use super::{Broken, OneWay, Port};
+use tokio::time::timeout;
+
+use super::Port;
+use super::one_way::{Broken, OneWay};
+use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
+use super::refusals::{Request, database_refusal, is_for_token, statement};
+use super::relay::{Dialect, Session, relay};
 use crate::base::percent;
+use crate::hold::gate::Place;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
-    COM_CHANGE_USER, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK, error, header, packet,
+    COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK, PAYLOAD_MAX, error,
+    header, packet,
 };
 
 /// The login of one connection.
 #[derive(Default)]
-pub(super) struct Handshake {
+struct Handshake {
     /// The next sequence number on the client's side.
     sequence: u8,
     login: Option<LoginPacket>,
+    has_tls: bool,
 }
 
-impl Handshake {
-    /// Connects to the gate, and relays the login up to the gate's OK or error.
-    pub(super) async fn open(&mut self, client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
-        let url = &port.via.gate;
-        let mut gate = Endpoint::new(url.connect().await?);
-        if gate.peek(HEADER + 1).await?[HEADER] == ERR {
-            return Ok(gate);
-        }
-        let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
-        if url.has_tls() && !greeting.offers_tls() {
-            return Err(io::Error::other(NO_TLS).into());
-        }
-        let mut login = self.greet(client, &greeting).await?;
-        add_token(&mut login, port);
-        if url.has_tls() {
-            gate.send(&packet(1, &login.tls_request())).await?;
-            gate = Endpoint::new(url.start_tls(gate.stream).await?);
-        }
-        self.send_gate(&mut gate, &login.to_payload(url.has_tls()))
-            .await?;
-        self.login = Some(login);
-        port.warn_of_refusal(&self.relay_password_check(client, &mut gate).await?);
-        Ok(gate)
-    }
+/// Follows the gate's packets.
+#[derive(Default)]
+struct Answers {
+    /// The command that is being answered.
+    command: Option<Request<()>>,
+    /// The number of the next packet of the same answer, unless the last packet may have ended it.
+    next: Option<u8>,
+    /// The next packet continues a message, and can begin with any byte.
+    continues: bool,
+}
 
-    /// An error for the client, as the next packet of its login.
-    pub(super) fn error(&self, text: &str) -> Vec<u8> {
-        error(self.sequence, text)
+pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+    let mut handshake = Handshake::default();
+    match handshake.open(&mut client, port).await {
+        Ok(gate) => relay(&handshake, Session::new(port), client, gate).await,
+        Err(why) => {
+            client
+                .refuse(why, port, |_, text| error(handshake.sequence, text))
+                .await
+        }
     }
+}
 
-    /// Forwards the commands that follow the login.
-    pub(super) async fn forward(&self, commands: &mut OneWay, port: &Port) -> Result<(), Broken> {
+impl Dialect for Handshake {
+    type Note = ();
+
+    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
         let mut wraps = false;
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
             // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
             let is_command = sequence == 0 && !wraps;
             wraps = sequence == u8::MAX && len > 0;
-            if is_command
-                && len <= LOGIN_MAX
-                && commands.fill(HEADER + len).await?
-                && let Some(payload) = self.change_user(&commands.received[HEADER..][..len], port)
-            {
-                commands.received.splice(..HEADER + len, packet(0, &payload));
-                len = payload.len();
+            let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
+            if is_command && commands.fill(start).await? {
+                let command = &commands.received[HEADER..start];
+                session.expect(request(command));
+                if let Some(payload) = self
+                    .change_user(command, session.port)
+                    .filter(|_| len <= LOGIN_MAX)
+                {
+                    commands.received.splice(..start, packet(0, &payload));
+                    len = payload.len();
+                }
             }
             commands.pass_next(HEADER + len).await?;
         }
         Ok(())
+    }
+
+    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        let mut answers = Answers::default();
+        let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
+        while let Some(len) = packets
+            .pass_until(len_of, |start| answers.is_refusal(start, session))
+            .await?
+        {
+            let why = refusal(&packets.received[HEADER..len.min(packets.received.len())]).unwrap_or_default();
+            // A `SIGNAL` can make the same error. But only the gate ends the session with it.
+            let is_of_gate = !is_for_token(&why)
+                || packets.received.len() <= len
+                    && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)));
+            if is_of_gate {
+                let what = answers
+                    .command
+                    .as_ref()
+                    .map_or("a statement", |command| &command.what);
+                session.port.refusals.note(Some(what), &why);
+            }
+            packets.pass_next(len).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Answers {
+    /// Notes the start of a packet. True if it looks like an error of the gate.
+    fn is_refusal(&mut self, start: &[u8], session: &Session<'_, ()>) -> bool {
+        let (len, sequence) = header(start).expect("the header has come whole");
+        let is_message = !std::mem::replace(&mut self.continues, len == PAYLOAD_MAX);
+        if self.next != Some(sequence) {
+            self.command = session.answered().or(self.command.take());
+        }
+        let may_end = is_message && matches!(start.get(HEADER), Some(&(ERR | 0xFE)));
+        self.next = Some(sequence.wrapping_add(1)).filter(|next| *next != 1 || !may_end);
+        is_message && refusal(&start[HEADER..]).is_some()
+    }
+}
+
+/// The reason and the detail, if this payload looks like an error of the gate.
+fn refusal(payload: &[u8]) -> Option<String> {
+    // Error 1644.
+    database_refusal(payload.strip_prefix(b"\xFF\x6C\x06#45000")?)
+}
+
+/// The request for the start of a command. `None` if the command gets no answer.
+fn request(command: &[u8]) -> Option<Request<()>> {
+    let (what, is_write) = match *command {
+        // QUIT, STMT_SEND_LONG_DATA and STMT_CLOSE
+        [] | [0x01 | 0x18 | 0x19, ..] => return None,
+        // Two bytes can say that a query has no attributes.
+        [COM_QUERY, 0, 1, ref sql @ ..] | [COM_QUERY | 0x16, ref sql @ ..] => (statement(sql), true),
+        [0x17, ..] => ("a prepared statement".into(), true),
+        [COM_CHANGE_USER, ..] => ("the login".into(), false),
+        _ => ("a command".into(), false),
+    };
+    Some(Request::new(what, is_write, ()))
+}
+
+impl Handshake {
+    /// Connects to the gate, and relays the login up to the gate's OK or error.
+    async fn open(&mut self, client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
+        let (mut gate, place) = connect(&port.gate.places).await?;
+        if gate.peek(HEADER + 1).await?[HEADER] == ERR {
+            return Ok(gate);
+        }
+        let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
+        self.has_tls = place.uses_tls(greeting.offers_tls())?;
+        let mut login = self.greet(client, &greeting).await?;
+        add_token(&mut login, port);
+        if self.has_tls {
+            gate.send(&packet(1, &login.tls_request())).await?;
+            gate = Endpoint::new(place.start_tls(gate.stream).await?);
+        }
+        self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
+        self.login = Some(login);
+        self.relay_password_check(client, &mut gate, port).await?;
+        Ok(gate)
     }
 
     /// The command with the token, if it is a `COM_CHANGE_USER`. The gate refuses a malformed one.
@@ -77,7 +165,7 @@ impl Handshake {
         }
         let mut login = self.login.as_ref()?.parse_change(command).ok()?;
         add_token(&mut login, port);
-        Some(login.to_payload(port.via.gate.has_tls()))
+        Some(login.to_payload(self.has_tls))
     }
 
     async fn greet(&mut self, client: &mut Endpoint, greeting: &Greeting) -> Result<LoginPacket, NotOpened> {
@@ -89,21 +177,25 @@ impl Handshake {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Returns the gate's OK or error, which the client has got too.
+    /// Returns when the client has got the gate's OK or error.
     async fn relay_password_check(
         &mut self,
         client: &mut Endpoint,
         gate: &mut Endpoint,
-    ) -> Result<Vec<u8>, NotOpened> {
+        port: &Port,
+    ) -> Result<(), NotOpened> {
         let mut has_early_command = false;
         loop {
             // Not every packet of the gate needs an answer. Neither branch loses a byte if the other one wins.
             tokio::select! {
                 payload = read(gate) => {
                     let payload = payload?;
+                    if let Some(why) = refusal(&payload) {
+                        port.refusals.note(Some("the login"), &why);
+                    }
                     self.send_client(client, &payload).await?;
                     if matches!(payload.first(), Some(&(OK | ERR))) {
-                        return Ok(payload);
+                        return Ok(());
                     }
                 }
                 header = client.peek(HEADER), if !has_early_command => {
@@ -138,9 +230,24 @@ impl Handshake {
     }
 }
 
+/// Connects to the first gate that greets. The last one may also send an error.
+async fn connect(places: &[Place]) -> io::Result<(Endpoint, &Place)> {
+    let (last, others) = places.split_last().expect("a URL has a host");
+    for place in others {
+        let greeted = async {
+            let mut gate = Endpoint::new(place.connect().await.ok()?);
+            (gate.peek(HEADER + 1).await.ok()?[HEADER] != ERR).then_some(gate)
+        };
+        if let Ok(Some(gate)) = timeout(HOST_MAX, greeted).await {
+            return Ok((gate, place));
+        }
+    }
+    Ok((Endpoint::new(last.connect().await?), last))
+}
+
 fn add_token(login: &mut LoginPacket, port: &Port) {
     // The login decides which resource the token is for, and `mysqldump` names its database only later.
-    let database = port.via.gate.resource().split(['?', '#']).next();
+    let database = port.gate.resource().split(['?', '#']).next();
     login.set_default_database(&database.and_then(percent::decoded).unwrap_or_default());
     login.set_attribute(port.token_name("fencing_token"), &port.token.to_string());
 }
@@ -150,3 +257,6 @@ async fn read(from: &mut Endpoint) -> io::Result<Vec<u8>> {
     let (len, _) = header(from.peek(HEADER).await?).expect("the header has come whole");
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
+
+/// The gate closes the connection right behind its error.
+const END_MAX: Duration = Duration::from_secs(2);

@@ -1,9 +1,12 @@
 //! The start of a connection, in which `hold` reads whole messages of both sides.
 
 use std::io;
+use std::time::Duration;
 
-use crate::base::Buf;
-use crate::net::{Duplex, Stream};
+use super::Port;
+use crate::base::{Buf, Reason};
+use crate::hold::say::say;
+use crate::net::{Alarm, Duplex, Stream, linger};
 use crate::wire::Malformed;
 
 /// The connection to the client or to the gate.
@@ -46,6 +49,33 @@ impl Endpoint {
         self.stream.write_all(bytes).await
     }
 
+    /// The start of what a client has sent before it has closed its connection.
+    pub(super) async fn remains(&mut self) -> &[u8] {
+        let _has_ended = self.peek(MESSAGE_MAX).await;
+        self.inbox.filled()
+    }
+
+    /// Tells the client why its connection is not forwarded. `answer` writes that in its protocol.
+    pub(super) async fn refuse(
+        mut self,
+        why: NotOpened,
+        port: &Port,
+        answer: impl FnOnce(Reason, &str) -> Vec<u8>,
+    ) {
+        let (reason, message) = match why {
+            NotOpened::ClientLeft => return,
+            NotOpened::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
+            NotOpened::Unreachable(error) => (Reason::UpstreamUnreachable, port.gate.unreachable(error)),
+        };
+        say!("{message}");
+        let answer = answer(reason, &format!("fencegate hold: {message}"));
+        // Without an answer, only a reset shows that something is wrong.
+        if !answer.is_empty() {
+            let _client_has_left = self.send(&answer).await;
+            close(self.stream).await;
+        }
+    }
+
     pub(super) fn into_duplex(self) -> Duplex {
         Duplex::new(self.stream, self.inbox)
     }
@@ -68,5 +98,17 @@ pub(super) fn client_left(_: io::Error) -> NotOpened {
     NotOpened::ClientLeft
 }
 
-pub(super) const NO_TLS: &str = "the URL asks for TLS, and the gate does not offer it";
+/// Connects to the gate of a URL that can have only one.
+pub(super) async fn connect(port: &Port) -> Result<Endpoint, NotOpened> {
+    Ok(Endpoint::new(port.gate.places[0].connect().await?))
+}
+
+/// Closes a connection so that the client gets everything that was sent to it.
+pub(super) async fn close(client: Stream) {
+    client.forgive();
+    linger::close(client, &mut Alarm::default()).await;
+}
+
+/// How long a gate may take for its first answer, if the URL has another host to try.
+pub(super) const HOST_MAX: Duration = Duration::from_secs(5);
 const MESSAGE_MAX: usize = 256 * 1024;

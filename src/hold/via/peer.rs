@@ -20,6 +20,19 @@ struct Socket {
     inode: u64,
 }
 
+/// Why a client may not use a local port.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Denied {
+    #[error("the client can't be checked: {0}")]
+    Unchecked(String),
+    #[error("the client had closed it before it was checked")]
+    Closed,
+    #[error("the client is a process of another user")]
+    OtherUser,
+    #[error("process {0} has the number of another lock")]
+    OtherLock(i32),
+}
+
 /// Decides which clients may use the local ports. A check takes microseconds.
 #[derive(Debug)]
 pub(super) struct Guard {
@@ -50,17 +63,15 @@ impl Guard {
     ///
     /// # Errors
     /// Why the client is refused.
-    pub(super) fn admit(&self, peer: SocketAddr, port: u16) -> Result<(), String> {
-        let socket = find(peer, port).map_err(|error| format!("the client can't be checked: {error}"))?;
-        let Some(socket) = socket else {
-            return Err("the client had closed it before it was checked".into());
-        };
+    pub(super) fn admit(&self, peer: SocketAddr, port: u16) -> Result<(), Denied> {
+        let socket = find(peer, port).map_err(|error| Denied::Unchecked(error.to_string()))?;
+        let socket = socket.ok_or(Denied::Closed)?;
         // SAFETY: no memory is involved.
         if socket.user != unsafe { libc::geteuid() } {
-            return Err("the client is a process of another user".into());
+            return Err(Denied::OtherUser);
         }
         match self.find_stranger(socket.inode) {
-            Some(id) => Err(format!("process {id} has the number of another lock")),
+            Some(id) => Err(Denied::OtherLock(id)),
             None => Ok(()),
         }
     }

@@ -1,22 +1,136 @@
-//! PostgreSQL: puts the token into the options of the startup packet. The local side has no TLS.
+//! PostgreSQL: puts the token into the options of the startup packet, and finds the gate's errors among the
+//! answers. The local side has no TLS.
 
 use std::io;
 
+use tokio::time::timeout;
+
 use super::Port;
-use super::opening::{Endpoint, NO_TLS, NotOpened, client_left};
-use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, first_packet_len, header, message};
+use super::one_way::{Broken, OneWay};
+use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
+use super::refusals::{Request, database_refusal, statement};
+use super::relay::{Dialect, Session, relay};
+use crate::hold::gate::Place;
+use crate::hold::tls_options::Mode;
+use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
+
+/// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
+struct Postgres;
+
+pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+    match open(&mut client, port).await {
+        Ok(gate) => {
+            let session = Session::new(port);
+            session.expect(Some(Request::new("the login".into(), false, ())));
+            relay(&Postgres, session, client, gate).await;
+        }
+        Err(why) => client.refuse(why, port, fatal).await,
+    }
+}
+
+impl Dialect for Postgres {
+    type Note = ();
+
+    async fn requests(&self, messages: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        let mut is_in_request = false;
+        let note = |start: &[u8]| {
+            let what = statement_in(start);
+            match what {
+                Some(what) if !is_in_request => session.expect(Some(Request::new(what, true, ()))),
+                // Drivers send the start of a transaction together with its first statement.
+                Some(what) => session.change_last(|last| {
+                    if last.what == "BEGIN" && start[0] == b'P' {
+                        last.what = what;
+                    }
+                }),
+                None => {}
+            }
+            is_in_request = matches!(start[0], b'P' | b'B') || is_in_request && !b"SQF".contains(&start[0]);
+            false
+        };
+        messages.pass_until(len_of, note).await.map(drop)
+    }
+
+    async fn answers(&self, messages: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        let mut idle = "an idle session";
+        let note = |start: &[u8]| {
+            match start {
+                [b'Z', .., status] => {
+                    session.answered();
+                    idle = if *status == b'I' {
+                        "an idle session"
+                    } else {
+                        "an open transaction"
+                    };
+                }
+                // If the client leaves now, nobody has to wait for the rest of a long result.
+                [b'T' | b'H', ..] => session.change_first(|first| first.is_write = false),
+                [b'E', ..] => {
+                    if let Some(why) = refusal(&start[HEADER..]) {
+                        let what = session.take_first().map(|request| request.what);
+                        session
+                            .port
+                            .refusals
+                            .note(Some(what.as_deref().unwrap_or(idle)), &why);
+                    }
+                }
+                _ => {}
+            }
+            false
+        };
+        messages.pass_until(len_of, note).await.map(drop)
+    }
+}
+
+/// After a malformed header, nothing can be read any more.
+fn len_of(bytes: &[u8]) -> Option<usize> {
+    header(bytes).map_or(Some(usize::MAX), |header| Some(header?.1))
+}
+
+/// What the client's message runs.
+fn statement_in(start: &[u8]) -> Option<String> {
+    let body = &start[HEADER..];
+    match start[0] {
+        b'Q' => Some(statement(body)),
+        b'P' => body.splitn(2, |byte| *byte == 0).nth(1).map(statement),
+        b'B' => Some("a prepared statement".into()),
+        b'F' => Some("a function call".into()),
+        _ => None,
+    }
+}
+
+/// The reason and the detail, if the gate has sent this error. SQL can raise any code and text, but not as FATAL.
+fn refusal(fields: &[u8]) -> Option<String> {
+    let field = |kind: u8| {
+        fields
+            .split(|byte| *byte == 0)
+            .find_map(|field| field.strip_prefix(&[kind]))
+    };
+    database_refusal(field(b'M').filter(|_| field(b'V') == Some(b"FATAL"))?)
+}
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request.
-pub(super) async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
+async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
+    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
     loop {
         let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
         let packet = client.take(len).await.map_err(client_left)?;
         match FirstPacket::parse(&packet)? {
             FirstPacket::Ssl | FirstPacket::Gss => client.send(b"N").await.map_err(client_left)?,
-            FirstPacket::Cancel => return Ok(connect(port, &packet).await?),
+            FirstPacket::Cancel => {
+                // Only the gate with this session knows the key. Each one closes the connection.
+                for place in others {
+                    let cancel = async { connect(place, &packet).await?.take(1).await };
+                    let _closed = timeout(HOST_MAX, cancel).await;
+                }
+                return match connect(last, &packet).await {
+                    Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
+                    gate => Ok(gate?),
+                };
+            }
             FirstPacket::Startup(mut startup) => {
                 startup.set(port.token_name("fencegate.token"), &port.token.to_string());
-                let mut gate = connect(port, &startup.to_bytes()).await?;
+                let mut gate = first_that_serves(others, last, &startup.to_bytes()).await?;
                 hide_channel_binding(client, &mut gate).await?;
                 return Ok(gate);
             }
@@ -24,15 +138,36 @@ pub(super) async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint,
     }
 }
 
-async fn connect(port: &Port, first_packet: &[u8]) -> io::Result<Endpoint> {
-    let url = &port.via.gate;
-    let mut gate = Endpoint::new(url.connect().await?);
-    if url.has_tls() {
-        gate.send(&SSL_REQUEST).await?;
-        if gate.take(1).await? != b"S" {
-            return Err(io::Error::other(NO_TLS));
+/// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.
+async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io::Result<Endpoint> {
+    for place in others {
+        let served = async {
+            let mut gate = connect(place, startup).await.ok()?;
+            let (kind, len) = header(gate.peek(HEADER).await.ok()?).ok()??;
+            let mut fields = gate.peek(len).await.ok()?.split(|byte| *byte == 0);
+            let is_away = kind == b'E' && fields.any(|field| field == b"C57P03");
+            (!is_away).then_some(gate)
+        };
+        if let Ok(Some(gate)) = timeout(HOST_MAX, served).await {
+            return Ok(gate);
         }
-        gate = Endpoint::new(url.start_tls(gate.stream).await?);
+    }
+    connect(last, startup).await
+}
+
+async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Endpoint> {
+    let mut gate = Endpoint::new(place.connect().await?);
+    if place.tls_mode != Mode::Off {
+        gate.send(&SSL_REQUEST).await?;
+        let answer = gate.peek(1).await?[0];
+        // A gate that is full sends its error at once.
+        if !place.uses_tls(answer == b'S')? && answer == b'E' {
+            return Ok(gate);
+        }
+        gate.take(1).await?;
+        if answer == b'S' {
+            gate = Endpoint::new(place.start_tls(gate.stream).await?);
+        }
     }
     gate.send(first_packet).await?;
     Ok(gate)

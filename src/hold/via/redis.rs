@@ -1,54 +1,120 @@
 //! Redis: sends the token before the first command, and again after each `RESET`, because the gate forgets it
 //! then. `CLIENT REPLY SKIP` suppresses the answer to the token, so that the client gets no reply that it
 //! doesn't expect.
+//!
+//! `hold` carries out the client's own `CLIENT REPLY` itself. Otherwise the gate would keep its refusals back.
 
-use super::{BUF_BYTES, Broken, OneWay, send};
-use crate::locks::Number;
-use crate::wire::resp::{ProtocolError, Read, Requests};
+mod commands;
+mod replies;
 
-/// Forwards the commands of one connection.
-pub(super) async fn forward(commands: &mut OneWay, token: Number) -> Result<(), Broken> {
-    let fence = format!("CLIENT REPLY SKIP\r\nFENCE {token}\r\n");
-    send(&mut commands.to, fence.as_bytes()).await?;
-    let mut requests = Requests::default();
-    loop {
-        let mut len = 0;
-        let next = loop {
-            match next_bytes(&mut requests, &commands.received[len..]) {
-                Ok((more @ 1.., false)) => len += more,
-                next => break next,
-            }
-        };
-        match next {
-            Ok((0, _)) => {
-                commands.pass(len).await?;
-                if !commands.receive().await? {
-                    return Ok(());
-                }
-            }
-            Ok((reset, _)) => {
-                commands.pass(len + reset).await?;
-                send(&mut commands.to, fence.as_bytes()).await?;
-            }
-            // The command is malformed. The gate tells the client the error.
-            Err(_) => return commands.pass_all().await,
+use self::commands::{Commands, Note, describe};
+use self::replies::Reader;
+use super::Port;
+use super::one_way::{BUF_BYTES, Broken, OneWay};
+use super::opening::{Endpoint, connect};
+use super::relay::{Dialect, Session, relay};
+use crate::wire::resp::{Read, Requests};
+
+struct Redis;
+
+pub(super) async fn serve(client: Endpoint, port: &Port) {
+    match connect(port).await {
+        Ok(gate) => relay(&Redis, Session::new(port), client, gate).await,
+        Err(why) => {
+            client
+                .refuse(why, port, |_, text| format!("-ERR {text}\r\n").into())
+                .await
         }
     }
 }
 
-/// How many bytes can be forwarded from the start of `received`, and whether they are a `RESET`. Zero bytes:
-/// more have to come first.
-fn next_bytes(requests: &mut Requests, received: &[u8]) -> Result<(usize, bool), ProtocolError> {
-    Ok(match requests.read(received)? {
-        Read::Command(len) => {
-            let name = requests.word(received, 0);
-            (len, name.is_some_and(|name| name.eq_ignore_ascii_case(b"reset")))
+/// The first write among the commands of a client that has left.
+pub(super) async fn unread_write(client: &mut Endpoint) -> Option<String> {
+    let (mut bytes, mut requests) = (client.remains().await, Requests::default());
+    while !bytes.is_empty() {
+        let Ok(Read::Command(len) | Read::Nothing(len)) = requests.read(bytes) else {
+            return Some("a command".into());
+        };
+        let words: Vec<&[u8]> = requests.words(bytes).collect();
+        if let (what, true) = describe(&words) {
+            return Some(what);
         }
-        Read::Nothing(len) => (len, false),
+        bytes = &bytes[len..];
+    }
+    None
+}
+
+impl Dialect for Redis {
+    type Note = Note;
+
+    async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let (mut requests, mut commands) = (Requests::default(), Commands::new(session.port.token));
+        let mut out = commands.fence();
+        loop {
+            let mut at = 0;
+            let is_readable = loop {
+                match take(
+                    &mut requests,
+                    &mut commands,
+                    &client.received[at..],
+                    &mut out,
+                    session,
+                ) {
+                    Some(len @ 1..) => at += len,
+                    rest => break rest.is_some(),
+                }
+            };
+            client.received.drain(..at);
+            client.send(&std::mem::take(&mut out)).await?;
+            if !is_readable {
+                // The gate tells the client the error.
+                return client.pass_all().await;
+            }
+            if !client.receive().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn answers(&self, gate: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let mut reader = Reader::default();
+        while gate.receive().await? {
+            let mut out = Vec::new();
+            let at = reader.read(&gate.received, &mut out, session);
+            gate.received.drain(..at);
+            gate.send(&out).await?;
+            if reader.is_lost() {
+                return gate.pass_all().await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Moves a command, or a part of a large one, from `received` to `out`. Returns how many bytes it has taken, or
+/// `None` if the command is malformed.
+fn take(
+    requests: &mut Requests,
+    commands: &mut Commands,
+    received: &[u8],
+    out: &mut Vec<u8>,
+    session: &Session<'_, Note>,
+) -> Option<usize> {
+    let len = match requests.read(received).ok()? {
+        Read::Nothing(len) => return Some(len),
+        Read::Command(len) => len,
+        Read::More if requests.is_passing() => {
+            let len = requests.pass(received).ok()?.len;
+            out.extend_from_slice(&received[..len]);
+            return Some(len);
+        }
         // A large command is forwarded in parts, so that it needs no large buffer.
-        Read::More if requests.is_passing() || received.len() > BUF_BYTES && requests.known().is_some() => {
-            (requests.pass(received)?.len, false)
+        Read::More if received.len() > BUF_BYTES && requests.known().is_some() => {
+            requests.pass(received).ok()?.len
         }
-        Read::More => (0, false),
-    })
+        Read::More => return Some(0),
+    };
+    let words: Vec<&[u8]> = requests.words(received).collect();
+    session.expect(commands.forward(&words, !requests.is_passing(), &received[..len], out));
+    Some(len)
 }

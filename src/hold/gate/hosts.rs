@@ -1,0 +1,217 @@
+//! Finds the addresses in a URL. Many clients also take an address from an option, and would then connect past
+//! the local port. So each such option is used and removed, or refused.
+
+use std::env;
+use std::net::IpAddr;
+
+use super::options::Options;
+use super::{Protocol, Scheme};
+use crate::base::url::{Host, Parts};
+use crate::hold::say::say;
+use crate::hold::tls_options::unescaped;
+
+/// Where a gate is.
+#[derive(Clone)]
+pub(super) enum Address {
+    /// `ip` is used in place of the host's name, but the certificate must have the name.
+    Tcp {
+        host: Host,
+        ip: Option<IpAddr>,
+    },
+    Unix(String),
+}
+
+/// The addresses of the gates. Their options leave `options`.
+pub(super) fn take(
+    parts: &Parts<'_>,
+    scheme: &Scheme,
+    options: &mut Options,
+) -> Result<Vec<Address>, String> {
+    let hosts = parts.each_host().ok_or(WRONG_HOST)?;
+    let addresses = match scheme.protocol {
+        Protocol::Postgres => of_postgres(hosts, scheme, options)?,
+        Protocol::Mysql => of_mysql(hosts, options)?,
+        Protocol::Redis => of_redis(hosts, scheme, options)?,
+        Protocol::Http | Protocol::Tcp => only_one(hosts)?,
+    };
+    let is_whole = |address: &Address| match address {
+        Address::Tcp { host, .. } => !host.name.is_empty() && host.port.or(scheme.usual_port).is_some(),
+        Address::Unix(path) => !path.is_empty(),
+    };
+    if addresses.is_empty() || !addresses.iter().all(is_whole) {
+        return Err(WRONG_HOST.into());
+    }
+    if addresses
+        .iter()
+        .any(|address| matches!(address, Address::Unix(_)))
+    {
+        say!(
+            "warning: fencegate doesn't listen on Unix sockets. Unless the socket in --via is forwarded to the gate, \
+             the command's writes are not protected"
+        );
+    }
+    Ok(addresses)
+}
+
+fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
+    refuse(options, &["service", "socketfactory"])?;
+    let ips = list(options.take(&["hostaddr"]).pop());
+    let ips: Vec<IpAddr> = (ips.iter().map(|ip| ip.parse()).collect::<Result<_, _>>())
+        .map_err(|_| "hostaddr must be a list of IP addresses")?;
+    let mut named = options.take(&["host", "pghost"]);
+    // SQLAlchemy repeats the option for several hosts. For libpq, the last one counts.
+    if scheme.driver.is_empty() {
+        named = named.pop().into_iter().collect();
+    }
+    let mut hosts = with_names(hosts, &list(named))?;
+    if hosts.is_empty() {
+        hosts.resize(ips.len(), Host::read("").ok_or(WRONG_HOST)?);
+    }
+    if !ips.is_empty() && ips.len() != hosts.len() {
+        return Err("hostaddr must have one address for each host".into());
+    }
+    set_ports(&mut hosts, &list(options.take(&["port", "pgport"]).pop()))?;
+    if scheme.driver != "jdbc" {
+        check_variables(&hosts)?;
+    }
+    if let Some(path) = options.take(&["unixsock"]).pop() {
+        return Ok(vec![Address::Unix(path)]);
+    }
+    let addresses = hosts.into_iter().enumerate();
+    Ok(addresses
+        .map(|(at, host)| postgres_address(host, ips.get(at).copied()))
+        .collect())
+}
+
+/// A host that begins with a slash is the folder of a socket.
+fn postgres_address(mut host: Host, ip: Option<IpAddr>) -> Address {
+    let folder = unescaped(&host.name);
+    match ip {
+        None if folder.starts_with('/') => {
+            return Address::Unix(format!("{folder}/.s.PGSQL.{}", host.port.unwrap_or(5432)));
+        }
+        Some(ip) if folder.is_empty() || folder.starts_with('/') => host.name = ip.to_string(),
+        Some(_) | None => {}
+    }
+    Address::Tcp { host, ip }
+}
+
+/// libpq reads these variables, and `hold` doesn't.
+fn check_variables(hosts: &[Host]) -> Result<(), String> {
+    let is_other = |name, harmless| env::var(name).is_ok_and(|value| !value.is_empty() && value != harmless);
+    if is_other("PGHOSTADDR", "127.0.0.1") {
+        return Err(
+            "PGHOSTADDR would lead the command past the local port; unset it, and write \
+                    ?hostaddr=ADDRESS in the URL"
+                .into(),
+        );
+    }
+    if is_other("PGPORT", "5432") && hosts.iter().any(|host| host.port.is_none()) {
+        say!("warning: --via doesn't read PGPORT, and uses port 5432; write the gate's port in the URL");
+    }
+    Ok(())
+}
+
+fn of_mysql(hosts: Vec<Host>, options: &mut Options) -> Result<Vec<Address>, String> {
+    refuse(options, &["socketfactory", "pipe", "namedpipe", "dnssrv"])?;
+    if options.has(&["readdefaultfile", "readdefaultgroup", "optionfiles"]) {
+        say!(
+            "warning: --via names a file with options; a socket in that file would lead the command past the gate"
+        );
+    }
+    let mut hosts = with_names(hosts, &list(options.take(&["host"]).pop()))?;
+    set_ports(&mut hosts, &list(options.take(&["port"]).pop()))?;
+    if let Some(path) = options
+        .take(&["unixsocket", "socket", "socketpath", "localsocket"])
+        .pop()
+    {
+        // MySQL Shell has the path in parentheses.
+        return Ok(vec![Address::Unix(path.trim_matches(['(', ')']).to_owned())]);
+    }
+    let address = |host: Host| match unescaped(&host.name) {
+        path if path.starts_with('/') => Address::Unix(path),
+        _ => Address::Tcp { host, ip: None },
+    };
+    Ok(hosts.into_iter().map(address).collect())
+}
+
+fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
+    refuse(
+        options,
+        &[
+            "host",
+            "port",
+            "path",
+            "addr",
+            "sentinels",
+            "mastername",
+            "sentinelmasterid",
+        ],
+    )?;
+    if !scheme.is_for_socket() {
+        return match options.path.contains('@') {
+            true => Err("the path must be the number of a database".into()),
+            false => only_one(hosts),
+        };
+    }
+    if !hosts.is_empty() {
+        return Err("the URL of a socket has no host, as unix:///run/gate.sock".into());
+    }
+    let database = options.take(&["db", "virtualhost"]).pop();
+    let database = database.map(|number| format!("/{number}")).unwrap_or_default();
+    let path = std::mem::replace(&mut options.path, database);
+    Ok(vec![Address::Unix(unescaped(&path))])
+}
+
+fn only_one(hosts: Vec<Host>) -> Result<Vec<Address>, String> {
+    match <[Host; 1]>::try_from(hosts) {
+        Ok([host]) => Ok(vec![Address::Tcp { host, ip: None }]),
+        Err(_) => Err("the URL must have one host, that of the gate".into()),
+    }
+}
+
+fn refuse(options: &Options, names: &[&str]) -> Result<(), String> {
+    match names.iter().find(|name| options.has(&[name])) {
+        Some(name) => Err(format!(
+            "the option {name} could lead the command past the local port; remove it, and write the gate's host and \
+             port in the URL"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The hosts with other names. As in libpq, the ports stay.
+fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, String> {
+    if names.is_empty() {
+        return Ok(hosts);
+    }
+    let read = |(at, name): (usize, &String)| {
+        let mut host = Host::read(name).ok_or(WRONG_HOST)?;
+        host.port = host
+            .port
+            .or(hosts.get(at).or(hosts.first()).and_then(|host| host.port));
+        Ok(host)
+    };
+    names.iter().enumerate().map(read).collect()
+}
+
+fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), String> {
+    if ports.len() > 1 && ports.len() != hosts.len() {
+        return Err("the option port must have one port, or one for each host".into());
+    }
+    for (host, port) in hosts.iter_mut().zip(ports.iter().cycle()) {
+        host.port = match &**port {
+            "" => None,
+            port => Some(port.parse().map_err(|_| WRONG_HOST)?),
+        };
+    }
+    Ok(())
+}
+
+/// The elements of values that may be lists.
+fn list(values: impl IntoIterator<Item = String>) -> Vec<String> {
+    let elements = |value: String| value.split(',').map(str::to_owned).collect::<Vec<_>>();
+    values.into_iter().flat_map(elements).collect()
+}
+
+const WRONG_HOST: &str = "the gate's host or port is missing or wrong; write them as in http://gate:8080";

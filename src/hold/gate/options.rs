@@ -1,0 +1,62 @@
+//! The path and the options of a URL. `hold` takes some options out, and the job gets the others as they are
+//! written.
+
+use super::Protocol;
+use crate::base::url::Parts;
+use crate::hold::tls_options::Setting;
+
+#[derive(Clone)]
+pub(super) struct Options {
+    pub(super) path: String,
+    /// Each is `NAME=VALUE`.
+    written: Vec<String>,
+}
+
+impl Options {
+    pub(super) fn read(parts: &Parts<'_>, protocol: Protocol) -> Options {
+        // In HTTP and plain TCP, a query is a part of the resource's name.
+        let has_options = !matches!(protocol, Protocol::Http | Protocol::Tcp);
+        match parts.rest.split_once('?').filter(|_| has_options) {
+            Some((path, query)) => Options {
+                path: path.to_owned(),
+                written: query.split('&').map(str::to_owned).collect(),
+            },
+            None => Options {
+                path: parts.rest.to_owned(),
+                written: Vec::new(),
+            },
+        }
+    }
+
+    /// Whether there is an option with one of these [plain names](Setting::name).
+    pub(super) fn has(&self, names: &[&str]) -> bool {
+        let mut all = self.written.iter();
+        all.any(|option| names.contains(&&*Setting::read(option).name))
+    }
+
+    /// Removes the options with these plain names. Returns their values that are not empty.
+    pub(super) fn take(&mut self, names: &[&str]) -> Vec<String> {
+        let taken = self.take_all(|name| names.contains(&name)).into_iter();
+        let values = taken.map(|setting| setting.value);
+        values.filter(|value| !value.is_empty()).collect()
+    }
+
+    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<Setting> {
+        let taken = self
+            .written
+            .extract_if(.., |option| is_wanted(&Setting::read(option).name));
+        taken.map(|option| Setting::read(&option)).collect()
+    }
+
+    pub(super) fn extend(&mut self, option: Option<String>) {
+        self.written.extend(option);
+    }
+
+    /// The path with the options that are left.
+    pub(super) fn rest(&self) -> String {
+        match self.written.is_empty() {
+            true => self.path.clone(),
+            false => format!("{}?{}", self.path, self.written.join("&")),
+        }
+    }
+}

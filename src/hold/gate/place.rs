@@ -1,0 +1,155 @@
+//! One address of a gate, and a connection to it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+use super::hosts::Address;
+use super::tls::Connector;
+use super::{Protocol, Scheme};
+use crate::base::percent::encoded;
+use crate::hold::tls_options::{Mode, TlsOptions};
+use crate::net::{Stream, dial};
+
+#[derive(Clone)]
+pub(in crate::hold) struct Place {
+    /// The scheme without a driver's name.
+    pub(in crate::hold) scheme: String,
+    /// `HOST`, `HOST:PORT`, or the path of a socket.
+    pub(in crate::hold) host: String,
+    pub(in crate::hold) tls_mode: Mode,
+    protocol: Protocol,
+    address: Address,
+    port: u16,
+    /// A gate that doesn't offer TLS needs no files. So the error waits, unless TLS is required.
+    tls: Option<Result<Arc<Connector>, String>>,
+    /// The options for TLS, for an inner `hold`.
+    tls_query: Vec<String>,
+}
+
+impl Place {
+    pub(super) fn new(address: Address, scheme: &Scheme, options: &TlsOptions) -> Result<Place, String> {
+        let alpn = match scheme.protocol {
+            Protocol::Postgres => "postgresql",
+            Protocol::Mysql => "mysql",
+            Protocol::Redis => "redis",
+            Protocol::Http | Protocol::Tcp => "http/1.1",
+        };
+        let (host, port, tls) = match &address {
+            Address::Unix(path) => (path.clone(), None, None),
+            Address::Tcp { host, .. } => {
+                let with_port = host.address(0);
+                let written = with_port.strip_suffix(":0").unwrap_or(&with_port);
+                let load = || Connector::load(options, alpn, &host.name).map(Arc::new);
+                (
+                    written.to_owned(),
+                    host.port,
+                    (options.mode != Mode::Off).then(load),
+                )
+            }
+        };
+        if let (Mode::Required, Some(Err(error))) = (options.mode, &tls) {
+            return Err(error.clone());
+        }
+        Ok(Place {
+            scheme: scheme.family.clone(),
+            host,
+            tls_mode: if tls.is_some() { options.mode } else { Mode::Off },
+            protocol: scheme.protocol,
+            address,
+            port: port.or(scheme.usual_port).unwrap_or_default(),
+            tls,
+            tls_query: options.query.clone(),
+        })
+    }
+
+    pub(super) fn is_local_port(&self, port: &str) -> bool {
+        matches!(self.host.rsplit_once(':'), Some(("127.0.0.1" | "localhost", own)) if own == port)
+    }
+
+    /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
+    /// that has come in part. The connection to a database begins without TLS.
+    pub(in crate::hold) async fn connect(&self) -> io::Result<Stream> {
+        let socket = match &self.address {
+            Address::Unix(path) => return Ok(Stream::unix(UnixStream::connect(path).await?)),
+            Address::Tcp { ip: Some(ip), .. } => timeout(CONNECT_MAX, dial((*ip, self.port))).await??,
+            Address::Tcp { host, .. } => timeout(CONNECT_MAX, dial((&*host.name, self.port))).await??,
+        };
+        socket.set_nodelay(true)?;
+        let mut stream = Stream::tcp(socket);
+        stream.reset_on_drop();
+        match self.protocol {
+            Protocol::Postgres | Protocol::Mysql => Ok(stream),
+            Protocol::Http | Protocol::Redis | Protocol::Tcp => self.start_tls(stream).await,
+        }
+    }
+
+    /// Whether to use TLS with the gate of a database.
+    ///
+    /// # Errors
+    /// The URL requires TLS, and the gate doesn't offer it.
+    pub(in crate::hold) fn uses_tls(&self, is_offered: bool) -> io::Result<bool> {
+        match self.tls_mode {
+            Mode::Required if !is_offered => Err(io::Error::other(
+                "the URL asks for TLS, and the gate does not offer it",
+            )),
+            mode => Ok(is_offered && mode != Mode::Off),
+        }
+    }
+
+    /// Does the TLS handshake, unless the URL turns TLS off.
+    pub(in crate::hold) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
+        match &self.tls {
+            Some(Ok(tls)) => timeout(CONNECT_MAX, tls.upgrade(stream)).await?,
+            Some(Err(error)) => Err(io::Error::other(error.clone())),
+            None => Ok(stream),
+        }
+    }
+
+    /// The host as a URL has it.
+    fn written(&self) -> String {
+        match &self.address {
+            Address::Tcp { .. } => self.host.clone(),
+            Address::Unix(path) => match path.rsplit_once("/.s.PGSQL.") {
+                Some((folder, port)) => format!("{}:{port}", encoded(folder)),
+                None => encoded(path),
+            },
+        }
+    }
+}
+
+/// A URL without a path that leads to these places.
+pub(super) fn origin(places: &[Place], login: &str) -> String {
+    let first = &places[0];
+    let hosts: Vec<_> = places.iter().map(Place::written).collect();
+    let mut query = first.tls_query.clone();
+    let ips = places.iter().map(|place| match place.address {
+        Address::Tcp { ip, .. } => ip.map(|ip| ip.to_string()),
+        Address::Unix(_) => None,
+    });
+    query.extend(
+        ips.collect::<Option<Vec<_>>>()
+            .map(|ips| format!("hostaddr={}", ips.join(","))),
+    );
+    match (&first.address, first.protocol) {
+        (Address::Unix(path), Protocol::Redis) => {
+            return format!("unix://{login}/{}", encoded(path.trim_start_matches('/')));
+        }
+        (Address::Unix(path), Protocol::Postgres) if places.len() == 1 => {
+            query.push(format!("unix_sock={}", encoded(path)));
+        }
+        _ => {}
+    }
+    let mark = if query.is_empty() { "" } else { "?" };
+    format!(
+        "{}://{login}{}{mark}{}",
+        first.scheme,
+        hosts.join(","),
+        query.join("&")
+    )
+}
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,181 @@
+//! Forwards the gate's answers. URLs of the gate become those of the local port: a client that followed them
+//! would write without a token.
+
+use super::head::{Head, in_brackets};
+use super::names::Names;
+use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
+use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
+use crate::hold::via::refusals::Request;
+use crate::hold::via::relay::Session;
+use crate::wire::http1::{
+    BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
+};
+
+pub(super) async fn forward(
+    answers: &mut OneWay,
+    names: &Names,
+    session: &Session<'_, Note>,
+) -> Result<(), Broken> {
+    while let Some(len) = receive_head(answers).await? {
+        let is_head = session.look_at_first(|first| first.note.is_head) == Some(true);
+        let method = if is_head { "HEAD" } else { "GET" };
+        let parsed = parse_response(&answers.received[..len], method, &mut HeaderStorage::new())
+            .map(|head| (head.status, head.framing, head.is_interim()));
+        let Ok((status, framing, is_interim)) = parsed else {
+            break;
+        };
+        if is_interim {
+            answers.pass(len).await?;
+            continue;
+        }
+        let mut head = Head::read(answers.received.drain(..len).as_slice());
+        let is_proxied = judge(&head, status, session).is_some_and(|request| request.note.is_proxied);
+        if !is_proxied {
+            name_port(&mut head, names, session);
+        }
+        let has_hrefs = status == 207 || head.field("lock-token").is_some();
+        let is_whole = if has_hrefs && !is_proxied && head.field("content-encoding").is_none() {
+            pass_with_hrefs(answers, head, framing, names).await?
+        } else {
+            answers.send(&head.written()).await?;
+            pass_body(answers, framing).await?
+        };
+        if !is_whole || status == 101 {
+            break;
+        }
+    }
+    answers.pass_all().await
+}
+
+/// Takes the request of this answer, and notes a refusal. The gate removes its field from the store's answers.
+fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Request<Note>> {
+    let port = session.port;
+    let reason = head.field("fencegate-reason");
+    let mut request = match reason {
+        Some(_) => session.take_first(),
+        None => session.answered(),
+    };
+    if let Some(reason) = reason {
+        let why = match head.field("fencing-token-highest") {
+            Some(highest) => format!("{reason}: token {} is lower than {highest}", port.token),
+            None => reason.to_owned(),
+        };
+        let write = request.as_ref().filter(|request| request.is_write);
+        port.refusals.note(write.map(|write| &*write.what), &why);
+    }
+    let note = &mut request.as_mut()?.note;
+    if let Some(kind) = note.signature {
+        kind.explain(head, status, port);
+    }
+    if let Some(tell) = note.upgrade.take() {
+        let _client_has_left = tell.send(status == 101);
+    }
+    if status == 101 {
+        session.become_opaque();
+    }
+    request
+}
+
+fn name_port(head: &mut Head, names: &Names, session: &Session<'_, Note>) {
+    let to_local = |url: &str| {
+        names
+            .to_local(url)
+            .inspect(|_| session.port.signed.note_translated(url, names))
+    };
+    head.change(|name, value| match name {
+        "location" | "content-location" | "destination" => to_local(value),
+        "link" => in_brackets(value, to_local),
+        "set-cookie" => for_local_port(value),
+        _ => None,
+    });
+}
+
+/// A cookie without the attributes that would keep it from the local port.
+fn for_local_port(cookie: &str) -> Option<String> {
+    let (pair, attributes) = cookie.split_once(';')?;
+    let is_kept = |attribute: &&str| {
+        let name = attribute.split('=').next().unwrap_or_default().trim();
+        !name.eq_ignore_ascii_case("domain") && !name.eq_ignore_ascii_case("secure")
+    };
+    let kept: Vec<_> = [pair]
+        .into_iter()
+        .chain(attributes.split(';').filter(is_kept))
+        .collect();
+    Some(kept.join(";")).filter(|changed| changed != cookie)
+}
+
+/// Forwards an answer of WebDAV, and changes the URLs in its body. False if the body is not whole.
+async fn pass_with_hrefs(
+    answers: &mut OneWay,
+    mut head: Head,
+    framing: Framing,
+    names: &Names,
+) -> Result<bool, Broken> {
+    if let Framing::Length(len @ ..=LISTING_BYTES_MAX) = framing
+        && answers.fill(len as usize).await?
+    {
+        let body = with_local_hrefs(answers.received.drain(..len as usize).as_slice(), names);
+        head.change(|name, _| (name == "content-length").then(|| body.len().to_string()));
+        answers.send(&[head.written(), body].concat()).await?;
+        return Ok(true);
+    }
+    answers.send(&head.written()).await?;
+    match framing {
+        Framing::Chunked | Framing::UntilClose => stream_with_hrefs(answers, framing, names).await,
+        Framing::None | Framing::Length(_) => pass_body(answers, framing).await,
+    }
+}
+
+async fn stream_with_hrefs(answers: &mut OneWay, framing: Framing, names: &Names) -> Result<bool, Broken> {
+    let (mut body, mut text) = (BodyReader::new(framing, HEAD_BYTES_MAX), Vec::new());
+    loop {
+        let (mut last, mut is_cut) = (Vec::new(), false);
+        match body.next(&answers.received) {
+            Ok(Piece::Data { skip, len }) => text.extend(answers.received.drain(..skip + len).skip(skip)),
+            Ok(Piece::NeedMore { skip }) => {
+                answers.received.drain(..skip);
+                is_cut = !answers.receive().await?;
+            }
+            Ok(Piece::End { consumed, trailers }) => {
+                write_last_chunk(&mut last, &answers.received[trailers]);
+                answers.received.drain(..consumed);
+            }
+            Err(_) => is_cut = true,
+        }
+        // The last element may lack the end of its URL.
+        let waits = !is_cut && !body.is_done() && text.len() < BUF_BYTES;
+        let ready = if waits {
+            memchr::memrchr(b'<', &text).unwrap_or(0)
+        } else {
+            text.len()
+        };
+        let (piece, mut out) = (
+            with_local_hrefs(text.drain(..ready).as_slice(), names),
+            Vec::new(),
+        );
+        match framing {
+            Framing::Chunked if !piece.is_empty() => write_chunk(&mut out, &piece),
+            _ => out = piece,
+        }
+        answers.send(&[out, last].concat()).await?;
+        if is_cut || body.is_done() {
+            return Ok(!is_cut);
+        }
+    }
+}
+
+/// Changes the text of each element `href`.
+fn with_local_hrefs(xml: &[u8], names: &Names) -> Vec<u8> {
+    let changed = |element: &[u8]| {
+        let (tag, text) = str::from_utf8(element).ok()?.split_once('>')?;
+        let name = tag.split_whitespace().next()?.rsplit(':').next()?;
+        let url = names.to_local(text.trim_start()).filter(|_| name == "href")?;
+        Some(format!("{tag}>{url}").into_bytes())
+    };
+    let elements = xml.split(|byte| *byte == b'<');
+    let elements = elements.map(|element| changed(element).unwrap_or_else(|| element.to_vec()));
+    elements.collect::<Vec<_>>().join(&b'<')
+}
+
+/// A body with a length has to come whole before its new length is known.
+const LISTING_BYTES_MAX: u64 = 64 << 20;

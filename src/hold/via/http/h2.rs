@@ -1,0 +1,52 @@
+//! Clients that speak HTTP/2 from their first byte on. Each request goes to the same local port again, in HTTP/1.1.
+
+use std::error::Error;
+use std::net::Ipv4Addr;
+
+use hyper::body::Incoming;
+use hyper::client::conn::http1::handshake;
+use hyper::header::{COOKIE, HOST};
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper::{Request, Response, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpStream;
+
+use crate::hold::via::opening::Endpoint;
+
+pub(super) async fn serve(client: Endpoint, port: u16) {
+    client.stream.forgive();
+    let service = service_fn(move |request| forward(request, port));
+    let builder = Builder::new(TokioExecutor::new());
+    let _client_has_left = builder
+        .serve_connection(TokioIo::new(client.into_duplex()), service)
+        .await;
+}
+
+async fn forward(
+    request: Request<Incoming>,
+    port: u16,
+) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
+    let (mut head, body) = request.into_parts();
+    if let Some(authority) = head.uri.authority() {
+        head.headers.insert(HOST, authority.as_str().parse()?);
+    }
+    let cookies: Vec<&[u8]> = head.headers.get_all(COOKIE).iter().map(AsRef::as_ref).collect();
+    if cookies.len() > 1 {
+        let joined = cookies.join(&b"; "[..]);
+        head.headers.insert(COOKIE, joined.try_into()?);
+    }
+    head.uri = head
+        .uri
+        .path_and_query()
+        .ok_or("the request has no path")?
+        .clone()
+        .into();
+    head.version = Version::HTTP_11;
+    let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+    socket.set_nodelay(true)?;
+    let (mut sender, connection) = handshake(TokioIo::new(socket)).await?;
+    // The task ends with the answer's body, or when the port is closed.
+    tokio::spawn(connection);
+    Ok(sender.send_request(Request::from_parts(head, body)).await?)
+}

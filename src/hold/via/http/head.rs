@@ -1,0 +1,143 @@
+//! The head of a request or of an answer, as lines. A line that is not changed is forwarded as it came, also a
+//! malformed one, so that the gate judges what the client has sent.
+
+use super::names::Names;
+use crate::locks::Number;
+
+pub(super) struct Head {
+    /// The first line, with the empty lines before it.
+    start: Vec<u8>,
+    /// Each line with its end, and with the lines that continue it. The last one is the empty line.
+    lines: Vec<Vec<u8>>,
+}
+
+impl Head {
+    pub(super) fn read(bytes: &[u8]) -> Head {
+        let (mut start, mut lines) = (Vec::new(), Vec::<Vec<u8>>::new());
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            match lines.last_mut() {
+                None if start.trim_ascii().is_empty() => start.extend_from_slice(line),
+                Some(last) if matches!(line[0], b' ' | b'\t') => last.extend_from_slice(line),
+                Some(_) | None => lines.push(line.to_vec()),
+            }
+        }
+        Head { start, lines }
+    }
+
+    pub(super) fn written(&self) -> Vec<u8> {
+        [self.start.clone(), self.lines.concat()].concat()
+    }
+
+    /// The value of the first field with this name, if it is text.
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        let mut fields = self.lines.iter().filter_map(|line| split(line));
+        let (_, value) = fields.find(|(other, _)| other.eq_ignore_ascii_case(name))?;
+        str::from_utf8(value).ok()
+    }
+
+    /// Gives a new value to each field for which `change` has one. It gets the name in small letters.
+    pub(super) fn change(&mut self, mut change: impl FnMut(&str, &str) -> Option<String>) {
+        for line in &mut self.lines {
+            if let Some((name, value)) = split(line)
+                && let Ok(value) = str::from_utf8(value)
+                && let Some(value) = change(&name.to_ascii_lowercase(), value)
+            {
+                *line = format!("{name}: {value}\r\n").into_bytes();
+            }
+        }
+    }
+
+    fn remove(&mut self, name: &str) {
+        let is_it = |line: &[u8]| split(line).is_some_and(|(other, _)| other.eq_ignore_ascii_case(name));
+        self.lines.retain(|line| !is_it(line));
+    }
+
+    // ---- requests
+
+    pub(super) fn method(&self) -> &str {
+        self.word(0)
+    }
+
+    pub(super) fn target(&self) -> &str {
+        self.word(1)
+    }
+
+    pub(super) fn is_absolute(&self) -> bool {
+        !self.target().starts_with(['/', '*'])
+    }
+
+    /// The path, without a login before it and without the query. Both may be secret.
+    pub(super) fn path(&self) -> &str {
+        let target = self.target().split(['?', '#']).next().unwrap_or_default();
+        match target.split_once("://").filter(|_| self.is_absolute()) {
+            Some((_, rest)) => rest.find('/').map_or("/", |at| &rest[at..]),
+            None => target,
+        }
+    }
+
+    /// The method and the path, and whether the request is a write or claims to be one.
+    pub(super) fn describe(&self) -> (String, bool) {
+        let claimed = self.field("fencegate-claim").filter(|_| self.method() == "HEAD");
+        let (method, path) = (claimed.unwrap_or(self.method()), self.path());
+        let before = if claimed.is_some() { "the claim for " } else { "" };
+        (format!("{before}{method} {path}"), !READS.contains(&method))
+    }
+
+    /// Puts the token's field in place of all fields of that name.
+    pub(super) fn set_token(&mut self, name: &str, token: Number) {
+        self.remove(name);
+        // A field that Connection names would end at the next hop.
+        let is_it = |option: &str| option.trim().eq_ignore_ascii_case(name);
+        self.change(|field, value| {
+            let others: Vec<_> = value.split(',').filter(|option| !is_it(option)).collect();
+            (field == "connection" && value.split(',').any(is_it)).then(|| others.join(",").trim().to_owned())
+        });
+        if !self.lines.is_empty() {
+            self.lines.insert(0, format!("{name}: {token}\r\n").into_bytes());
+        }
+    }
+
+    /// Puts the gate's name in place of the local port, wherever the gate or the store compare it with `Host`.
+    pub(super) fn name_gate(&mut self, names: &Names) {
+        if let Some(target) = names.to_gate(self.target()).filter(|_| self.is_absolute()) {
+            let start = String::from_utf8_lossy(&self.start).replacen(self.target(), &target, 1);
+            self.start = start.into_bytes();
+        }
+        // A rule can take the second place from any field.
+        let has_two_places = matches!(self.method(), "MOVE" | "COPY");
+        self.change(|name, value| match name {
+            "host" => Some(names.gate_host().to_owned()),
+            "if" => in_brackets(value, |url| names.to_gate(url)),
+            "origin" | "referer" | "content-location" => names.to_gate(value),
+            _ if has_two_places || name.contains("destination") => names.to_gate(value),
+            _ => None,
+        });
+        if self.method() == "PROPFIND" {
+            // The URLs in a compressed answer could not be changed.
+            self.remove("accept-encoding");
+        }
+    }
+
+    fn word(&self, at: usize) -> &str {
+        let word = self.start.trim_ascii().split(|byte| *byte == b' ').nth(at);
+        word.and_then(|word| str::from_utf8(word).ok())
+            .unwrap_or_default()
+    }
+}
+
+/// Changes the URLs that stand in `<` and `>`. `None` if none has changed.
+pub(super) fn in_brackets(value: &str, change: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let pieces = value
+        .split('<')
+        .map(|piece| change(piece).unwrap_or_else(|| piece.to_owned()));
+    Some(pieces.collect::<Vec<_>>().join("<")).filter(|changed| changed != value)
+}
+
+/// The name and the value of a field.
+fn split(line: &[u8]) -> Option<(&str, &[u8])> {
+    let (name, value) = line.split_at(memchr::memchr(b':', line)?);
+    Some((str::from_utf8(name.trim_ascii()).ok()?, value[1..].trim_ascii()))
+}
+
+/// The default of a listener's `safe_methods`.
+const READS: [&str; 6] = ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPORT", "SEARCH"];

@@ -1,0 +1,79 @@
+//! Translates URLs between the local port and the gate.
+
+use std::net::SocketAddr;
+
+use crate::base::url::Host;
+use crate::hold::via::Port;
+
+pub(super) struct Names {
+    local_port: u16,
+    /// `http` or `https`.
+    scheme: String,
+    /// The gate's `HOST` or `HOST:PORT`.
+    host: String,
+    /// A store may also name the gate by its address.
+    address: Option<SocketAddr>,
+}
+
+impl Names {
+    pub(super) fn new(port: &Port, address: Option<SocketAddr>) -> Names {
+        let place = &port.gate.places[0];
+        Names {
+            local_port: port.number,
+            scheme: place.scheme.clone(),
+            host: place.host.clone(),
+            address,
+        }
+    }
+
+    pub(super) fn gate_host(&self) -> &str {
+        &self.host
+    }
+
+    pub(super) fn is_local(&self, host: &str) -> bool {
+        let name = host.strip_suffix(&format!(":{}", self.local_port));
+        name.is_some_and(|name| name == "127.0.0.1" || name.eq_ignore_ascii_case("localhost"))
+    }
+
+    /// The text with the gate in place of the local port, if it begins with a URL of the local port.
+    pub(super) fn to_gate(&self, text: &str) -> Option<String> {
+        let (_, host, rest) = split(text)?;
+        self.is_local(host)
+            .then(|| format!("{}://{}{rest}", self.scheme, self.host))
+    }
+
+    /// The text with the local port in place of the gate, if it begins with a URL of the gate.
+    ///
+    /// The scheme only gives the usual port: a store behind a gate with TLS may write either one. So may a store
+    /// that has seen the local port in a signed request.
+    pub(super) fn to_local(&self, text: &str) -> Option<String> {
+        let (scheme, host, rest) = split(text)?;
+        let scheme = scheme.unwrap_or(&self.scheme);
+        let named = address(host, scheme)?;
+        let is_gate = address(&self.host, &self.scheme).is_some_and(|gate| gate == named)
+            || self.scheme == "https" && host.eq_ignore_ascii_case(&self.host)
+            || self.address.is_some_and(|address| address.to_string() == named)
+            || self.is_local(host) && scheme == "https";
+        is_gate.then(|| format!("http://127.0.0.1:{}{rest}", self.local_port))
+    }
+}
+
+/// The scheme, the host and all that follows, if the text begins with `http://`, `https://` or `//`.
+fn split(text: &str) -> Option<(Option<&'static str>, &str, &str)> {
+    let (scheme, after) = text.split_once("//")?;
+    let scheme = match &*scheme.to_ascii_lowercase() {
+        "" => None,
+        "http:" => Some("http"),
+        "https:" => Some("https"),
+        _ => return None,
+    };
+    let ends = |sign: char| "/?#>".contains(sign) || sign.is_whitespace();
+    let (host, rest) = after.split_at(after.find(ends).unwrap_or(after.len()));
+    Some((scheme, host, rest))
+}
+
+/// `NAME:PORT` in small letters.
+fn address(host: &str, scheme: &str) -> Option<String> {
+    let usual = if scheme == "https" { 443 } else { 80 };
+    Some(Host::read(host)?.address(usual).to_ascii_lowercase())
+}

@@ -1,0 +1,160 @@
+//! Requests whose signature covers `Host`, as those of S3. If the client has signed for the local port, `Host` has
+//! to stay. Whatever routes by that name then fails, and the job's user has to be told why.
+
+use std::collections::HashSet;
+use std::env;
+use std::time::Duration;
+
+use chrono::{NaiveDateTime, Utc};
+use http_body_util::Full;
+use hyper::Request;
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+
+use super::head::Head;
+use super::names::Names;
+use super::own_answer;
+use crate::hold::via::Port;
+use crate::net::ask;
+
+/// What is known about the signatures at one local port.
+pub(in crate::hold::via) struct Signed {
+    /// In seconds since 1970. Nothing older was signed for this port.
+    opened_at: i64,
+    /// The signatures of URLs that named the gate before `hold` has changed them.
+    for_gate: Mutex<HashSet<String>>,
+    routes_by_name: OnceCell<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    InField,
+    /// A presigned URL. Somebody else may have made it, for another name.
+    InQuery,
+}
+
+impl Signed {
+    pub(in crate::hold::via) fn new() -> Signed {
+        Signed {
+            opened_at: Utc::now().timestamp(),
+            for_gate: Mutex::default(),
+            routes_by_name: OnceCell::new(),
+        }
+    }
+
+    /// `None` if the request has no signature that could be for the local port. Version 2 of S3's signatures and
+    /// the policy of a form don't cover `Host`.
+    pub(super) fn kind(&self, head: &Head) -> Option<Kind> {
+        let authorization = head.field("authorization").unwrap_or_default();
+        if authorization.starts_with("AWS4-") || authorization.contains("SignedHeaders=") {
+            return Some(Kind::InField);
+        }
+        let signature =
+            parameter(head.target(), "signedheaders").and(parameter(head.target(), "signature"))?;
+        let date = parameter(head.target(), "date")
+            .map(|date| NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ"));
+        let is_older = matches!(date, Some(Ok(date)) if date.and_utc().timestamp() < self.opened_at);
+        let is_for_gate = is_older || is_inherited(signature) || self.for_gate.lock().contains(signature);
+        (!is_for_gate).then_some(Kind::InQuery)
+    }
+
+    /// The client gets this URL with the local port in place of its host.
+    pub(super) fn note_translated(&self, url: &str, names: &Names) {
+        if let Some(signature) = parameter(url, "signature").filter(|_| names.to_gate(url).is_none()) {
+            let mut for_gate = self.for_gate.lock();
+            if for_gate.len() == KEPT_MAX {
+                for_gate.clear();
+            }
+            for_gate.insert(signature.to_owned());
+        }
+    }
+
+    /// The answer to a signed request that would not reach the gate.
+    pub(super) async fn refusal(&self, head: &Head, port: &Port) -> Option<Vec<u8>> {
+        let routes_by_name = self
+            .routes_by_name
+            .get_or_init(|| routes_by_name(head.path(), port));
+        if !*routes_by_name.await {
+            return None;
+        }
+        let what = "a proxy before the gate routes by name, and a signed request has to keep the name of the local port";
+        port.refusals.warn_once(what, WAYS_OUT);
+        let body = format!(
+            "<Error><Code>InvalidRequest</Code><Message>fencegate hold: {what}{WAYS_OUT}</Message></Error>"
+        );
+        Some(own_answer("400 Bad Request", "application/xml", &body))
+    }
+}
+
+impl Kind {
+    /// Explains an answer that the name of the local port may have caused.
+    pub(super) fn explain(self, answer: &Head, status: u16, port: &Port) {
+        let reason = answer.field("fencegate-reason");
+        // A store of S3 explains its errors in XML.
+        let is_of_web_server = answer
+            .field("content-type")
+            .is_some_and(|kind| kind.starts_with("text/html"));
+        if reason == Some("unmatched-write")
+            || status == 421
+            || matches!(status, 400..=405) && is_of_web_server
+        {
+            let what = "a signed request has failed. It has to keep the name of the local port, so no virtual host \
+                        and no rule with `host` matches it";
+            port.refusals.warn_once(what, WAYS_OUT);
+        } else if status == 403 && reason.is_none() && self == Kind::InQuery {
+            port.refusals.warn_once(
+                "the store has refused a presigned URL",
+                ". If it was signed for the gate's own name, leave that name in it, and use the local port as an HTTP \
+                 proxy (curl -x). Or sign it inside the job, for the address in the variable",
+            );
+        }
+    }
+}
+
+/// Whether `hold` has got this signature in an argument or in a variable. A date has only whole seconds.
+fn is_inherited(signature: &str) -> bool {
+    let mut texts = env::args_os().chain(env::vars_os().map(|(_, value)| value));
+    texts.any(|text| text.to_string_lossy().contains(signature))
+}
+
+/// Whether the gate answers only under its own name.
+async fn routes_by_name(path: &str, port: &Port) -> bool {
+    let local = format!("127.0.0.1:{}", port.number);
+    let first = status_for(&local, path, port).await;
+    if first == Some(FROM_GATE) {
+        return false;
+    }
+    let by_name = status_for(&port.gate.places[0].host, path, port).await;
+    // A gate that was away for a moment fails only the first question.
+    by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
+}
+
+/// Sends a claim for a read, without a token. The gate answers it itself, and it changes nothing.
+async fn status_for(host: &str, path: &str, port: &Port) -> Option<u16> {
+    let request = Request::head(path)
+        .header("Host", host)
+        .header("Fencegate-Claim", "GET");
+    let request = request.body(Full::default()).ok()?;
+    let asking = async { ask(port.gate.places[0].connect().await?, request, 0).await };
+    let answer = timeout(ANSWER_MAX, asking).await.ok()?.ok()?;
+    match answer.headers().contains_key("fencegate-reason") {
+        true => Some(FROM_GATE),
+        false => Some(answer.status().as_u16()),
+    }
+}
+
+/// The value of `X-Amz-NAME` in a URL's query. Other stores have another word than `Amz`.
+fn parameter<'u>(url: &'u str, name: &str) -> Option<&'u str> {
+    let (_, query) = url.split('>').next()?.split_once('?')?;
+    let mut parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));
+    let is_it = |key: &str| matches!(key.to_ascii_lowercase().split('-').collect::<Vec<_>>()[..], ["x", _, last] if last == name);
+    parameters.find(|(key, _)| is_it(key)).map(|(_, value)| value)
+}
+
+const WAYS_OUT: &str = ". Give --via an address that takes every name. Or keep the gate's name in the client, and use the \
+    local port as its HTTP proxy: --via http_proxy=URL";
+/// The gate's answer to a claim.
+const FROM_GATE: u16 = 204;
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+const KEPT_MAX: usize = 100_000;

@@ -1,0 +1,179 @@
+//! One direction of a forwarded connection.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
+
+use super::opening::Endpoint;
+use crate::net::{Duplex, Stream};
+
+pub(super) struct OneWay {
+    /// Bytes that were not passed on yet.
+    pub(super) received: Vec<u8>,
+    from: ReadHalf<Duplex>,
+    to: WriteHalf<Duplex>,
+    sender: Arc<Health>,
+    receiver: Arc<Health>,
+    /// If the receiver has left, the bytes are thrown away. Answers are still read for refusals then.
+    outlives_receiver: bool,
+}
+
+/// What both directions know of one side. The kernel reports an error only once, to a read or to a write.
+#[derive(Default)]
+pub(super) struct Health {
+    is_broken: AtomicBool,
+    is_reset: AtomicBool,
+}
+
+/// The side whose connection broke.
+pub(super) enum Broken {
+    Sender,
+    Receiver,
+}
+
+impl OneWay {
+    /// The directions of the requests and of the answers.
+    pub(super) fn pair(client: Endpoint, gate: Endpoint) -> (OneWay, OneWay) {
+        let (from_client, to_client) = split(client.into_duplex());
+        let (from_gate, to_gate) = split(gate.into_duplex());
+        let (client, gate) = (Arc::default(), Arc::default());
+        let new = |from, to, sender: &Arc<Health>, receiver: &Arc<Health>, outlives_receiver| OneWay {
+            received: Vec::new(),
+            from,
+            to,
+            sender: Arc::clone(sender),
+            receiver: Arc::clone(receiver),
+            outlives_receiver,
+        };
+        (
+            new(from_client, to_gate, &client, &gate, false),
+            new(from_gate, to_client, &gate, &client, true),
+        )
+    }
+
+    /// The connections to the client and to the gate.
+    pub(super) fn unpair(requests: OneWay, answers: OneWay) -> (Stream, Stream) {
+        (
+            requests.from.unsplit(answers.to).into_stream(),
+            answers.from.unsplit(requests.to).into_stream(),
+        )
+    }
+
+    pub(super) fn sender(&self) -> Arc<Health> {
+        Arc::clone(&self.sender)
+    }
+
+    /// Waits for more bytes. False if the sender has ended its side.
+    pub(super) async fn receive(&mut self) -> Result<bool, Broken> {
+        self.received.reserve(BUF_BYTES);
+        let len = self.from.read_buf(&mut self.received).await;
+        let len = len.inspect_err(|error| self.sender.note(error));
+        len.map(|len| len > 0).map_err(|_| Broken::Sender)
+    }
+
+    /// Waits until `len` bytes are there. False if the sender ends its side before.
+    pub(super) async fn fill(&mut self, len: usize) -> Result<bool, Broken> {
+        while self.received.len() < len && self.receive().await? {}
+        Ok(self.received.len() >= len)
+    }
+
+    /// Passes on the next `left` bytes as they come, or fewer if the sender ends its side.
+    pub(super) async fn pass_next(&mut self, mut left: usize) -> Result<(), Broken> {
+        while left > 0 && self.fill(1).await? {
+            let len = left.min(self.received.len());
+            self.pass(len).await?;
+            left -= len;
+        }
+        Ok(())
+    }
+
+    /// Passes on the first `len` received bytes.
+    pub(super) async fn pass(&mut self, len: usize) -> Result<(), Broken> {
+        let mut received = std::mem::take(&mut self.received);
+        let sent = self.send(&received[..len]).await;
+        received.drain(..len);
+        self.received = received;
+        sent
+    }
+
+    /// Passes on everything, until the sender ends its side.
+    pub(super) async fn pass_all(&mut self) -> Result<(), Broken> {
+        loop {
+            self.pass(self.received.len()).await?;
+            if !self.receive().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Passes on messages, whose length `len_of` reads from their first bytes. `is_wanted` sees the start of each
+    /// one. If it is true, the message stays at the front, and its length is returned. `None` if the sender ends
+    /// its side.
+    pub(super) async fn pass_until(
+        &mut self,
+        len_of: impl Fn(&[u8]) -> Option<usize>,
+        mut is_wanted: impl FnMut(&[u8]) -> bool,
+    ) -> Result<Option<usize>, Broken> {
+        loop {
+            let mut end: usize = 0;
+            while let Some(bytes) = self.received.get(end..)
+                && let Some(len) = len_of(bytes)
+                && let Some(start) = bytes.get(..len.min(START_BYTES))
+            {
+                if is_wanted(start) {
+                    return self.pass(end).await.map(|()| Some(len));
+                }
+                end = end.saturating_add(len);
+            }
+            if end > 0 {
+                self.pass_next(end).await?;
+            } else if !self.receive().await? {
+                return self.pass(self.received.len()).await.map(|()| None);
+            }
+        }
+    }
+
+    /// Sends bytes of `hold` itself.
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), Broken> {
+        if bytes.is_empty() || self.outlives_receiver && self.receiver.is_broken() {
+            return Ok(());
+        }
+        let sent = async {
+            self.to.write_all(bytes).await?;
+            self.to.flush().await
+        };
+        match sent.await.inspect_err(|error| self.receiver.note(error)) {
+            Err(_) if !self.outlives_receiver => Err(Broken::Receiver),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Tells the receiver that nothing more comes.
+    pub(super) async fn end(&mut self) {
+        let _has_left = self.to.shutdown().await;
+    }
+}
+
+impl Health {
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken.load(Relaxed)
+    }
+
+    /// Whether it has reset the connection without ending it first.
+    pub(super) fn is_reset(&self) -> bool {
+        self.is_reset.load(Relaxed)
+    }
+
+    fn note(&self, error: &io::Error) {
+        self.is_broken.store(true, Relaxed);
+        self.is_reset
+            .fetch_or(error.kind() == io::ErrorKind::ConnectionReset, Relaxed);
+    }
+}
+
+pub(super) const BUF_BYTES: usize = 64 * 1024;
+/// The start of a message is so long.
+const START_BYTES: usize = 1024;

@@ -1,0 +1,188 @@
+//! Follows the client's commands: what each one is, and which replies it gets.
+
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
+use crate::hold::via::refusals::Request;
+use crate::locks::Number;
+
+/// The state of a connection, as its commands show it.
+pub(super) struct Commands {
+    token: Number,
+    /// `CLIENT REPLY OFF`
+    replies_off: bool,
+    /// `CLIENT REPLY SKIP`
+    skips_next: bool,
+    is_in_transaction: bool,
+    /// The first write of the transaction.
+    queued_write: Option<String>,
+}
+
+/// What is known of a command's reply.
+#[derive(Clone, Copy)]
+pub(super) struct Note {
+    pub(super) kind: Kind,
+    /// The client wants no reply.
+    pub(super) is_muted: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    /// Its code can return any error.
+    Script,
+    Multi,
+    Exec,
+    Reset,
+    Monitor,
+    /// No replies follow, but the server's data.
+    Sync,
+    /// It gets an error, or so many confirmations that begin with its name.
+    Subscription(&'static str, usize),
+}
+
+impl Commands {
+    pub(super) fn new(token: Number) -> Commands {
+        Commands {
+            token,
+            replies_off: false,
+            skips_next: false,
+            is_in_transaction: false,
+            queued_write: None,
+        }
+    }
+
+    /// The commands that present the token. If the gate refuses it without a reply, it refuses all later writes.
+    pub(super) fn fence(&self) -> Vec<u8> {
+        format!("{SKIP}FENCE {}\r\n", self.token).into_bytes()
+    }
+
+    /// Appends what the gate gets for a command, or for the start of one. Returns the request if a reply will
+    /// come.
+    pub(super) fn forward(
+        &mut self,
+        words: &[&[u8]],
+        is_whole: bool,
+        mut bytes: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Option<Request<Note>> {
+        let (name, second) = (upper(words, 0), upper(words, 1));
+        if (&*name, &*second, words.len(), is_whole) == ("CLIENT", "REPLY", 3, true) {
+            match &*upper(words, 2) {
+                // In a transaction, each form gets the same error.
+                _ if self.is_in_transaction => bytes = b"CLIENT REPLY ON\r\n",
+                "ON" => (self.replies_off, self.skips_next) = (false, false),
+                how @ ("OFF" | "SKIP") => {
+                    self.replies_off |= how == "OFF";
+                    self.skips_next = !self.replies_off;
+                    return None;
+                }
+                _ => {}
+            }
+        }
+        if (&*name, &*second) == ("REPLCONF", "ACK") {
+            out.extend_from_slice(bytes);
+            return None;
+        }
+        let request = self.request(&name, words);
+        // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
+        let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
+        let is_silent = has_token && request.note.is_muted && !self.is_in_transaction;
+        if is_silent {
+            out.extend_from_slice(SKIP.as_bytes());
+        }
+        out.extend_from_slice(bytes);
+        if request.note.kind == Kind::Reset && is_whole {
+            out.extend(self.fence());
+        }
+        (!is_silent).then_some(request)
+    }
+
+    fn request(&mut self, name: &str, words: &[&[u8]]) -> Request<Note> {
+        let kind = kind(name, words.len());
+        let (mut what, mut is_write) = describe(words);
+        let is_skipped = std::mem::take(&mut self.skips_next);
+        if kind == Kind::Reset {
+            self.replies_off = false;
+        }
+        if matches!(name, "EXEC" | "DISCARD" | "RESET") {
+            self.is_in_transaction = false;
+            if let (Some(write), Kind::Exec) = (self.queued_write.take(), kind) {
+                (what, is_write) = (format!("EXEC of {write}"), true);
+            }
+        } else if kind == Kind::Multi {
+            self.is_in_transaction = true;
+        } else if self.is_in_transaction && is_write {
+            self.queued_write.get_or_insert_with(|| what.clone());
+        }
+        let is_muted = (is_skipped || self.replies_off) && !matches!(kind, Kind::Subscription(..));
+        Request::new(what, is_write, Note { kind, is_muted })
+    }
+}
+
+fn kind(name: &str, words: usize) -> Kind {
+    if let Some(name) = SUBSCRIPTIONS
+        .iter()
+        .find(|known| known.eq_ignore_ascii_case(name))
+    {
+        return Kind::Subscription(name, words.max(2) - 1);
+    }
+    match name {
+        "MULTI" => Kind::Multi,
+        "EXEC" => Kind::Exec,
+        "RESET" => Kind::Reset,
+        "MONITOR" => Kind::Monitor,
+        "SYNC" | "PSYNC" => Kind::Sync,
+        _ if name.starts_with("EVAL") || name.starts_with("FCALL") => Kind::Script,
+        _ => Kind::Plain,
+    }
+}
+
+/// The command's name with its first key, and whether it may be a write. No value is shown.
+pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
+    let name = upper(words, 0);
+    let key_at = match &*name {
+        "EVAL" | "EVALSHA" | "FCALL" => words.get(2).filter(|keys| **keys != b"0").map(|_| 3),
+        "MIGRATE" | "BLMPOP" | "BZMPOP" => Some(3),
+        "BITOP" | "LMPOP" | "ZMPOP" | "XGROUP" | "MSETEX" => Some(2),
+        "XREADGROUP" => (0..words.len())
+            .find(|at| upper(words, *at) == "STREAMS")
+            .map(|at| at + 1),
+        _ => Some(1),
+    };
+    let is_write = !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name);
+    let what = match key_at.and_then(|at| words.get(at)).filter(|_| is_write) {
+        Some(key) => format!("{name} {}", String::from_utf8_lossy(&key[..key.len().min(400)])),
+        None => name,
+    };
+    (what, is_write)
+}
+
+/// The start of a word in capitals; empty if there is no such word.
+fn upper(words: &[&[u8]], at: usize) -> String {
+    let word = words.get(at).copied().unwrap_or_default();
+    String::from_utf8_lossy(&word[..word.len().min(32)]).to_ascii_uppercase()
+}
+
+pub(super) const SUBSCRIPTIONS: [&str; 6] = [
+    "subscribe",
+    "unsubscribe",
+    "psubscribe",
+    "punsubscribe",
+    "ssubscribe",
+    "sunsubscribe",
+];
+const SKIP: &str = "CLIENT REPLY SKIP\r\n";
+/// The commands that change no key. All others count as writes.
+static READS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+    "AUTH HELLO CLIENT COMMAND SELECT PING ECHO QUIT RESET MONITOR MULTI EXEC DISCARD WATCH UNWATCH WAIT WAITAOF INFO \
+     TIME ROLE DBSIZE KEYS SCAN RANDOMKEY SYNC PSYNC REPLCONF PUBLISH SPUBLISH PUBSUB SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE \
+     PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE EXISTS TYPE TTL PTTL EXPIRETIME PEXPIRETIME DUMP TOUCH OBJECT MEMORY GET MGET \
+     GETRANGE SUBSTR STRLEN LCS GETBIT BITCOUNT BITPOS HGET HMGET HGETALL HKEYS HVALS HLEN HEXISTS HSTRLEN HRANDFIELD \
+     HSCAN HTTL HPTTL HEXPIRETIME HPEXPIRETIME LINDEX LLEN LPOS LRANGE SCARD SDIFF SINTER SINTERCARD SUNION SISMEMBER \
+     SMISMEMBER SMEMBERS SRANDMEMBER SSCAN ZCARD ZCOUNT ZDIFF ZINTER ZINTERCARD ZUNION ZLEXCOUNT ZMSCORE ZSCORE \
+     ZRANDMEMBER ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZRANK ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZREVRANK ZSCAN \
+     PFCOUNT GEODIST GEOHASH GEOPOS GEOSEARCH XLEN XRANGE XREVRANGE XREAD XPENDING XINFO JSON.GET JSON.MGET"
+        .split(' ')
+        .collect()
+});

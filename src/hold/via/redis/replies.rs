@@ -1,0 +1,137 @@
+//! Finds the command of each reply, and the gate's refusals. A refusal is always a whole reply, never a part of
+//! one.
+
+use super::commands::{Kind, Note, SUBSCRIPTIONS};
+use crate::hold::via::refusals::is_for_token;
+use crate::hold::via::relay::Session;
+use crate::wire::resp::{Frame, Replies};
+
+#[derive(Default)]
+pub(super) struct Reader {
+    replies: Replies,
+    /// The first bytes of the present reply. They wait here until it is known what the reply is.
+    start: Vec<u8>,
+    /// Set when that is known.
+    fate: Option<Fate>,
+    /// The subscriptions in RESP2, where a message looks like a reply: channels and patterns, and shard channels.
+    subscribed: [i64; 2],
+    is_monitor: bool,
+    /// The refusal of a read that has made the open transaction fail.
+    aborted_by: Option<String>,
+    is_lost: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Passes,
+    Muted,
+    /// It passes, and ends with the number of subscriptions of this kind.
+    Confirms(usize),
+}
+
+impl Reader {
+    /// Appends the replies that the client wants to `out`. Returns how many bytes it has taken.
+    pub(super) fn read(&mut self, bytes: &[u8], out: &mut Vec<u8>, session: &Session<'_, Note>) -> usize {
+        let mut at = 0;
+        while at < bytes.len() {
+            let is_data = self.replies.is_between()
+                && bytes[at] != b'-'
+                && session.look_at_first(|first| first.note.kind) == Some(Kind::Sync);
+            let (Ok((len, ends)), false) = (self.replies.read(&bytes[at..]), is_data) else {
+                self.is_lost = true;
+                out.append(&mut self.start);
+                break;
+            };
+            self.start.extend_from_slice(&bytes[at..at + len]);
+            at += len;
+            if self.fate.is_none() && (ends || self.start.len() > START_BYTES) {
+                self.fate = Some(self.judge(session));
+            }
+            match self.fate {
+                Some(Fate::Muted) => self.start.clear(),
+                Some(Fate::Passes | Fate::Confirms(_)) => out.append(&mut self.start),
+                None => {}
+            }
+            if ends && let Some(Fate::Confirms(kind)) = self.fate.take() {
+                self.subscribed[kind] = self.replies.frame().integer().unwrap_or_default();
+            }
+        }
+        at
+    }
+
+    /// Whether the rest of the connection is not made of replies.
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// Decides about a reply whose start has come.
+    fn judge(&mut self, session: &Session<'_, Note>) -> Fate {
+        let frame = self.replies.frame();
+        if let Some(fate) = self.unasked(frame, session) {
+            return fate;
+        }
+        let is_fine = !frame.is_error();
+        let note = session.look_at_first(|first| first.note);
+        match note.map(|note| note.kind) {
+            Some(Kind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
+            Some(Kind::Monitor) => self.is_monitor |= is_fine,
+            Some(Kind::Multi) if is_fine => self.aborted_by = None,
+            _ => {}
+        }
+        match self.refusal(note.map(|note| note.kind)) {
+            Some(why) => self.note_refusal(why, session),
+            None => drop(session.answered()),
+        }
+        match note {
+            Some(Note { is_muted: true, .. }) => Fate::Muted,
+            Some(_) | None => Fate::Passes,
+        }
+    }
+
+    /// `Some` for a message, a confirmation or another push.
+    fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Fate> {
+        let word = frame.word().unwrap_or_default();
+        let awaited = session.look_at_first(|first| first.note.kind);
+        let is_awaited = matches!(awaited, Some(Kind::Subscription(name, _)) if name.as_bytes() == word);
+        match awaited {
+            Some(Kind::Subscription(name, left @ 2..)) if is_awaited => {
+                session.change_first(|first| first.note.kind = Kind::Subscription(name, left - 1));
+            }
+            _ if is_awaited => drop(session.take_first()),
+            _ => {}
+        }
+        let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
+        if is_subscribed && let Some(at) = SUBSCRIPTIONS.iter().position(|name| name.as_bytes() == word) {
+            // The last two are for shard channels.
+            return Some(Fate::Confirms(at / 4));
+        }
+        let is_message = is_subscribed && matches!(word, b"message" | b"pmessage" | b"smessage");
+        let is_monitored = self.is_monitor && matches!(self.start[..], [b'+', b'0'..=b'9', ..]);
+        (frame.is_push() || is_message || is_monitored).then_some(Fate::Passes)
+    }
+
+    /// The reason and the detail, if the gate has refused the command.
+    fn refusal(&mut self, kind: Option<Kind>) -> Option<String> {
+        if kind == Some(Kind::Exec) && self.start.starts_with(b"-EXECABORT") {
+            return self.aborted_by.take();
+        }
+        let why = String::from_utf8_lossy(self.start.strip_prefix(b"-FENCED ")?.trim_ascii_end());
+        // A script may check tokens by itself, but it knows nothing of rules.
+        let is_own = kind == Some(Kind::Script) && is_for_token(&why) && !why.contains(" rule=");
+        (!is_own).then(|| why.into_owned())
+    }
+
+    fn note_refusal(&mut self, why: String, session: &Session<'_, Note>) {
+        let (what, is_write) = match session.take_first() {
+            Some(request) => (request.what, request.is_write),
+            None => ("a command".into(), true),
+        };
+        session.port.refusals.note(is_write.then_some(&what), &why);
+        if is_for_token(&why) {
+            self.aborted_by = (!is_write).then_some(why);
+        }
+    }
+}
+
+/// This is enough for the reason, the resource and the rule in a refusal.
+const START_BYTES: usize = 2048;

@@ -1,0 +1,203 @@
+//! Collects the writes that the gate has refused for their token. A command may not show them, and even report
+//! success.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::base::Reason;
+use crate::hold::say::say;
+
+/// A request that waits for its answer.
+pub(super) struct Request<N> {
+    /// For messages, as `PUT /a/b`. It has nothing secret.
+    pub(super) what: String,
+    pub(super) is_write: bool,
+    pub(super) note: N,
+    sent_at: Instant,
+}
+
+/// The refusals at one local port.
+pub(super) struct Refusals {
+    variable: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// When the first write was refused, and the message about it.
+    first: Option<(Instant, String)>,
+    count: usize,
+    /// The writes that got a reset as their answer, and were not repeated with success.
+    reset: HashMap<String, Instant>,
+    warnings: HashSet<String>,
+}
+
+impl<N> Request<N> {
+    pub(super) fn new(what: String, is_write: bool, note: N) -> Request<N> {
+        let sent_at = Instant::now();
+        Request {
+            what,
+            is_write,
+            note,
+            sent_at,
+        }
+    }
+}
+
+impl Refusals {
+    pub(super) fn of(variable: &str) -> Refusals {
+        Refusals {
+            variable: variable.to_owned(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// The gate has refused a request. `write` names it, unless it is a read. `why` begins with the reason.
+    pub(super) fn note(&self, write: Option<&str>, why: &str) {
+        let why = printable(why);
+        let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
+        let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
+        let reason = reason.trim_end_matches(" resource").trim_end_matches(" rule");
+        self.warn_once(
+            &format!("the gate refuses a request: {reason}"),
+            &why[reason.len()..],
+        );
+        if let Some(what) = write.filter(|_| is_for_token(&why)) {
+            self.count(format!(
+                "the gate refused {} at ${}: {why}",
+                printable(what),
+                self.variable
+            ));
+        }
+    }
+
+    /// `hold` itself has dropped a write, because it could not tell whose it was.
+    pub(super) fn note_unchecked(&self, what: &str) {
+        self.count(format!(
+            "{} at ${} was not forwarded: its client left before hold could check it; let it wait for the answer",
+            printable(what),
+            self.variable
+        ));
+    }
+
+    /// The gate has reset the connection of a write. That can have other reasons than the token. They are
+    /// ruled out if the same write is sent again and gets an answer.
+    pub(super) fn note_reset<N>(&self, write: Request<N>) {
+        let reset = &mut self.state.lock().reset;
+        if reset.len() < KEPT_MAX || reset.contains_key(&write.what) {
+            reset.insert(write.what, Instant::now());
+        }
+    }
+
+    pub(super) fn note_answer<N>(&self, request: &Request<N>) {
+        let reset = &mut self.state.lock().reset;
+        if reset.get(&request.what).is_some_and(|at| *at < request.sent_at) {
+            reset.remove(&request.what);
+        }
+    }
+
+    /// Shows a message, unless one with this start was shown.
+    pub(super) fn warn_once(&self, start: &str, rest: &str) {
+        let warnings = &mut self.state.lock().warnings;
+        if warnings.len() < WARNINGS_MAX && warnings.insert(start.to_owned()) {
+            say!("${}: {start}{rest}", self.variable);
+        }
+    }
+
+    fn count(&self, message: String) {
+        let mut state = self.state.lock();
+        state.count += 1;
+        state.first.get_or_insert((Instant::now(), message));
+    }
+}
+
+/// The first refused write at these ports, and how many more there are. A refusal says more than a reset.
+pub(super) fn summary<'r>(ports: impl Iterator<Item = &'r Refusals>) -> Option<String> {
+    let (mut refused, mut reset, mut count) = (Vec::new(), Vec::new(), 0);
+    for Refusals { variable, state } in ports {
+        let state = state.lock();
+        count += state.count + state.reset.len();
+        refused.extend(state.first.clone());
+        reset.extend(state.reset.iter().map(|(what, at)| {
+            let what = printable(what);
+            let message = format!(
+                "the gate reset the connection of {what} at ${variable}, as it does for a stale token; its log has the reason"
+            );
+            (*at, message)
+        }));
+    }
+    let (_, first) = refused.into_iter().min().or(reset.into_iter().min())?;
+    Some(match count {
+        1 => first,
+        2 => format!("{first} (and 1 more write)"),
+        _ => format!("{first} (and {} more writes)", count - 1),
+    })
+}
+
+/// Whether the text begins with a reason that is about the token. Redis has a space in place of each `-`.
+pub(super) fn is_for_token(why: &str) -> bool {
+    FOR_TOKEN.iter().any(|reason| {
+        let reason = reason.as_str();
+        why.starts_with(reason) || why.starts_with(&reason.replace('-', " "))
+    })
+}
+
+/// The reason and the detail in the text of a database's error, if that is a text of the gate.
+pub(super) fn database_refusal(text: &[u8]) -> Option<String> {
+    let why = String::from_utf8_lossy(text.strip_prefix(b"fencegate: ")?);
+    // The gate names the cause last if it could not deliver all answers.
+    Some(match why.split_once("; the session ended with ") {
+        Some((lost, cause)) if lost.starts_with("upstream-failed") => format!("{cause}; {lost}"),
+        Some(_) | None => why.into_owned(),
+    })
+}
+
+/// The kind of an SQL statement, as `INSERT`. The rest may be secret.
+pub(super) fn statement(sql: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&sql[..sql.len().min(1024)]);
+    let mut rest = &*text;
+    loop {
+        rest = rest.trim_start_matches(|sign: char| sign.is_whitespace() || sign == '(');
+        let end = match rest.get(..2) {
+            Some("/*") => "*/",
+            Some("--") => "\n",
+            _ => break,
+        };
+        rest = rest.split_once(end).map_or("", |(_, rest)| rest);
+    }
+    match rest.split(|sign: char| !sign.is_ascii_alphabetic()).next() {
+        Some(word) if (2..=12).contains(&word.len()) => word.to_ascii_uppercase(),
+        Some(_) | None => "a statement".into(),
+    }
+}
+
+/// The start of a text, without characters that a terminal would obey.
+fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for sign in text.chars().take(SHOWN_MAX) {
+        match sign {
+            '\\' | '\'' | '"' => shown.push(sign),
+            _ => shown.extend(sign.escape_debug()),
+        }
+    }
+    shown
+        + if text.chars().nth(SHOWN_MAX).is_some() {
+            "…"
+        } else {
+            ""
+        }
+}
+
+/// After a refusal for another reason, the client may try again, or may only have asked what it is allowed to do.
+const FOR_TOKEN: [Reason; 5] = [
+    Reason::StaleToken,
+    Reason::MissingToken,
+    Reason::MalformedToken,
+    Reason::StepTooLarge,
+    Reason::UnknownToken,
+];
+const SHOWN_MAX: usize = 300;
+const KEPT_MAX: usize = 100_000;
+const WARNINGS_MAX: usize = 20;

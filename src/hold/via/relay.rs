@@ -1,0 +1,159 @@
+//! Runs both directions of one connection, and keeps the requests that wait for their answers.
+
+use std::collections::VecDeque;
+use std::future::{pending, poll_fn};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+
+use parking_lot::Mutex;
+
+use super::Port;
+use super::one_way::{Broken, Health, OneWay};
+use super::opening::{Endpoint, close};
+use super::refusals::Request;
+
+/// How one protocol is forwarded. Each function returns when its sender has ended its side.
+pub(super) trait Dialect: Sync {
+    /// What the reader of an answer has to know about its request.
+    type Note: Send;
+
+    /// Forwards the client's requests, with the token.
+    fn requests(
+        &self,
+        requests: &mut OneWay,
+        session: &Session<'_, Self::Note>,
+    ) -> impl Future<Output = Result<(), Broken>> + Send;
+
+    /// Forwards the gate's answers, and notes its refusals.
+    fn answers(
+        &self,
+        answers: &mut OneWay,
+        session: &Session<'_, Self::Note>,
+    ) -> impl Future<Output = Result<(), Broken>> + Send;
+}
+
+/// What both directions of a connection share.
+pub(super) struct Session<'p, N> {
+    pub(super) port: &'p Port,
+    /// The requests without an answer, the oldest first.
+    waiting: Mutex<VecDeque<Request<N>>>,
+    /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
+    is_opaque: AtomicBool,
+    all_is_sent: AtomicBool,
+}
+
+/// Forwards until either side ends the connection.
+pub(super) async fn relay<D: Dialect>(
+    dialect: &D,
+    session: Session<'_, D::Note>,
+    client: Endpoint,
+    gate: Endpoint,
+) {
+    let (mut requests, mut answers) = OneWay::pair(client, gate);
+    let (client, gate) = (requests.sender(), answers.sender());
+    // Only the other two branches change what this one looks at, so it needs no waker.
+    let abandoned = poll_fn(|_| match session.is_abandoned(&client) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    });
+    tokio::select! {
+        biased;
+        () = forward_requests(dialect, &session, &mut requests) => return,
+        _ended = dialect.answers(&mut answers, &session) => {}
+        () = abandoned => return,
+    }
+    session.note_end(&gate);
+    let (client, gate) = OneWay::unpair(requests, answers);
+    // The client gets everything that the gate has sent, even if the client is still sending.
+    close(client).await;
+    gate.forgive();
+}
+
+/// Returns only if the gate's connection has to be reset.
+async fn forward_requests<D: Dialect>(dialect: &D, session: &Session<'_, D::Note>, requests: &mut OneWay) {
+    match dialect.requests(requests, session).await {
+        Err(Broken::Sender) if session.is_opaque.load(Relaxed) => return,
+        // Also if the client has left, its writes reach the gate, and their answers are read. The gate doesn't
+        // finish a write that has come in part.
+        Ok(()) | Err(Broken::Sender) => {
+            requests.end().await;
+            session.all_is_sent.store(true, Relaxed);
+        }
+        // The gate may have sent an answer before it ended the connection.
+        Err(Broken::Receiver) => {}
+    }
+    pending().await
+}
+
+impl<'p, N> Session<'p, N> {
+    pub(super) fn new(port: &'p Port) -> Self {
+        Session {
+            port,
+            waiting: Mutex::default(),
+            is_opaque: AtomicBool::new(false),
+            all_is_sent: AtomicBool::new(false),
+        }
+    }
+
+    /// Notes a request, before it is sent.
+    pub(super) fn expect(&self, request: Option<Request<N>>) {
+        self.waiting.lock().extend(request);
+    }
+
+    /// Takes the oldest request, which the gate has not refused for its token.
+    pub(super) fn answered(&self) -> Option<Request<N>> {
+        self.take_first()
+            .inspect(|request| self.port.refusals.note_answer(request))
+    }
+
+    pub(super) fn take_first(&self) -> Option<Request<N>> {
+        self.waiting.lock().pop_front()
+    }
+
+    pub(super) fn look_at_first<T>(&self, look: impl FnOnce(&Request<N>) -> T) -> Option<T> {
+        self.waiting.lock().front().map(look)
+    }
+
+    pub(super) fn change_first(&self, change: impl FnOnce(&mut Request<N>)) {
+        self.waiting.lock().front_mut().map(change);
+    }
+
+    pub(super) fn change_last(&self, change: impl FnOnce(&mut Request<N>)) {
+        self.waiting.lock().back_mut().map(change);
+    }
+
+    pub(super) fn become_opaque(&self) {
+        self.is_opaque.store(true, Relaxed);
+    }
+
+    /// Whether the client has left, and the rest of the answers is of no use.
+    fn is_abandoned(&self, client: &Health) -> bool {
+        let all_is_sent = self.all_is_sent.load(Relaxed);
+        client.is_broken()
+            && match self.is_opaque.load(Relaxed) {
+                true => !all_is_sent,
+                false => all_is_sent && !self.waiting.lock().iter().any(|request| request.is_write),
+            }
+    }
+
+    /// The gate has ended the connection.
+    fn note_end(&self, gate: &Health) {
+        let (refusals, is_opaque) = (&self.port.refusals, self.is_opaque.load(Relaxed));
+        if gate.is_broken() {
+            refusals.warn_once(
+                "the gate broke a connection",
+                "; it may have refused a write, or received only a part of it",
+            );
+        }
+        // The gate also resets a client that has left while its command waits.
+        let is_cut = gate.is_reset() && (is_opaque || !self.all_is_sent.load(Relaxed));
+        for request in self.waiting.lock().drain(..).filter(|request| request.is_write) {
+            if is_cut {
+                refusals.note_reset(request);
+            } else if is_opaque {
+                refusals.note_answer(&request);
+            }
+        }
+    }
+}
