@@ -228,7 +228,10 @@ async fn run_under_lock(
             if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
                 keep_until(began.plus(at_least), keeping, signals).await;
             }
-            return outcome;
+            return match (outcome, ports.refusal()) {
+                (Ok(0), Some(refusal)) => Err(Stop::new(LOST, format!("the command has reported success, but {refusal}"))),
+                (outcome, _) => outcome,
+            };
         }
     };
     ports.close().await;
