@@ -52,13 +52,13 @@ impl Dialect for Postgres {
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        let mut idle = "an idle session";
+        let mut idle = "the rest of an idle session";
         let note = |start: &[u8]| {
             match start {
                 [b'Z', .., status] => {
                     session.answered();
                     idle = if *status == b'I' {
-                        "an idle session"
+                        "the rest of an idle session"
                     } else {
                         "an open transaction"
                     };

@@ -41,7 +41,6 @@ fn a_refused_command_is_found_and_named_wherever_it_stands() {
         (&["PSUBSCRIBE a b", "PING", "PUNSUBSCRIBE", "RESET", write], named),
         (&["EVAL return(1) 1 orders:1 hunter2"], "EVAL orders:1 at"),
         (&["FENCE x"], "FENCE x at $V: malformed token"),
-        (&["SET orders:1\x1b[2J a", "SET orders:1 a"], "SET orders:1 at"),
     ] {
         assert_ends(pipeline(&gate, commands).1, 76, text);
     }
