@@ -10,6 +10,7 @@ mod documentation;
 mod elections;
 mod hold;
 mod random_leases;
+mod redis;
 mod services;
 mod signals;
 mod urls;

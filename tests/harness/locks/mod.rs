@@ -2,6 +2,7 @@
 
 mod consul;
 mod consul_stub;
+mod redis;
 
 use std::fs;
 use std::net::TcpStream;
@@ -14,6 +15,7 @@ use std::sync::OnceLock;
 use tempfile::TempDir;
 
 pub use self::consul::Consul;
+pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::wait_until;
 use crate::harness::processes::try_signal;

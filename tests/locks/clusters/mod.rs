@@ -4,6 +4,7 @@
 //!
 //! Each service has a short test, and a long one with all accidents: `cargo test --test locks -- --ignored`.
 
+mod redis;
 mod rivals;
 
 use std::time::{Duration, Instant};

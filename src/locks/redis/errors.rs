@@ -1,0 +1,109 @@
+//! What the errors of a server mean: a refusal with its cure, or a state that passes.
+
+use ::redis::Value;
+
+use crate::locks::Trouble;
+
+/// The code and the text of a reply that is an error.
+pub(super) fn error_in(reply: &Value) -> Option<(&str, &str)> {
+    match reply {
+        Value::ServerError(error) => Some((error.code(), error.details().unwrap_or_default())),
+        _ => None,
+    }
+}
+
+pub(super) fn has_code(reply: &Value, wanted: &str) -> bool {
+    error_in(reply).is_some_and(|(code, _)| code == wanted)
+}
+
+/// Fails if the reply is an error.
+pub(super) fn check(address: &str, reply: &Value) -> Result<(), Trouble> {
+    error_in(reply).map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
+}
+
+pub(super) fn meaning(address: &str, code: &str, text: &str) -> Trouble {
+    let text = short(text);
+    let code = code_inside(code, text);
+    let refused = |cure: &str| Trouble::Refused(format!("{address}: Redis refuses ({code}): {cure}"));
+    match code {
+        "NOAUTH" => refused(
+            "it needs a password; put it into REDISCLI_AUTH, or into the URL as USER:PASSWORD@ or :PASSWORD@",
+        ),
+        "WRONGPASS" => refused(
+            "the user or the password is wrong, or the user is turned off; check the URL and REDISCLI_AUTH",
+        ),
+        "NOPERM" => refused(&format!("{text}; {RIGHTS}")),
+        "DENIED" => refused("it runs in protected mode; give it a password, or set protected-mode no"),
+        "BADNUMBER" => refused(&format!(
+            "the key {text} must have the lock's last number; set it to that, or use another lock"
+        )),
+        "WRONGTYPE" => refused("the key of the lock's number has other data; delete it, or use another lock"),
+        "ERR" if text.starts_with("unknown command") => refused(&format!(
+            "{text}; the lock needs a server on which this command is not renamed or turned off"
+        )),
+        _ => Trouble::Away(match STATES.iter().find(|(known, _)| *known == code) {
+            Some((_, state)) => format!("{address}: Redis {state} ({code})"),
+            None => format!("{address}: Redis answers {code} {text}"),
+        }),
+    }
+}
+
+/// The text without the command's arguments, and without the place in a script.
+fn short(text: &str) -> &str {
+    match text.rsplit_once(" script: ") {
+        Some((before, place)) if place.contains(", on @user_script") => before,
+        _ => text.split(", with args beginning").next().unwrap_or(text),
+    }
+}
+
+/// An error in a script can come with the code `ERR`, and with its true cause only in the text.
+fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
+    let is_denied = ["user executing the script", "ACL failure"]
+        .iter()
+        .any(|words| text.contains(words));
+    let mut states = STATES.iter().map(|(code, _)| *code);
+    match code {
+        "ERR" if is_denied => "NOPERM",
+        "ERR" => states
+            .find(|code| text.contains(&format!("-{code} ")))
+            .unwrap_or(code),
+        _ => code,
+    }
+}
+
+const RIGHTS: &str = "with ACL SETUSER, give the user the keys NAME and {NAME}:fencing-token, and for hold +eval +get \
+    +set +pexpire +del +time +mget +exists +info +select +wait, for the gate +mget +exists +info +select";
+
+const STATES: [(&str, &str); 9] = [
+    ("LOADING", "is still loading its data"),
+    (
+        "READONLY",
+        "is a read-only replica; the URL must lead to the primary",
+    ),
+    ("MASTERDOWN", "is a replica that has lost its primary"),
+    ("BUSY", "is blocked by a long script; SCRIPT KILL ends it"),
+    ("CLUSTERDOWN", "says that its cluster is down"),
+    ("TRYAGAIN", "is moving the lock's slot to another node"),
+    ("OOM", "is out of memory; raise maxmemory, or delete keys"),
+    ("MISCONF", "takes no writes, because it can't save to its disk"),
+    (
+        "NOREPLICAS",
+        "takes no writes, because it has fewer replicas than min-replicas-to-write",
+    ),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::meaning;
+    use crate::locks::Trouble;
+
+    #[test]
+    fn the_cause_of_an_error_in_a_script_is_found() {
+        let wrapped =
+            "Error running script (call to f_1): @user_script:9: @user_script: 9: -READONLY You can't";
+        assert!(matches!(meaning("h", "ERR", wrapped), Trouble::Away(said) if said.contains("replica")));
+        let denied = "ACL failure in script: No permissions to access a key script: 1a, on @user_script:9.";
+        let said = meaning("h", "ERR", denied);
+        assert!(matches!(said, Trouble::Refused(said) if said.contains("access a key; with ACL SETUSER")));
+    }
+}

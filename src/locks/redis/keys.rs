@@ -1,0 +1,201 @@
+//! The keys of a lock, the value of its holder, and the scripts that change them.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use ::redis::{Cmd, Value, cmd};
+
+use super::link::texts;
+use crate::locks::random_id;
+
+/// One client's claim to a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
+#[derive(Clone)]
+pub(super) struct Claim {
+    pub(super) lock: String,
+    pub(super) ttl: Duration,
+    id: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Script {
+    Take,
+    Keep(u64),
+    /// Redlock: renews the lock, writes its number, and sets the key where it is missing.
+    Spread(u64),
+    Release,
+}
+
+/// What a script answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    /// The lock has this number.
+    Yes(u64),
+    /// The same, from a Redlock server that may have forgotten another's lock when it was restarted.
+    Forgetful(u64),
+    /// The key was missing, and [`Script::Spread`] has set it.
+    Joined,
+    No,
+}
+
+impl Claim {
+    pub(super) fn new(lock: &str, ttl: Duration) -> Claim {
+        Claim {
+            lock: lock.to_owned(),
+            ttl,
+            id: new_id(),
+        }
+    }
+
+    /// A release that a server gets late must not end the next turn of this client.
+    pub(super) fn change_id(&mut self) {
+        self.id = new_id();
+    }
+
+    /// Keep and Release name only one key, so they also work while the key's slot moves to another node.
+    pub(super) fn command(&self, script: Script, is_cluster: bool, is_redlock: bool) -> Cmd {
+        let (text, keys, argument) = match script {
+            Script::Take => (TAKE, 2, u64::from(is_redlock)),
+            Script::Keep(number) => (KEEP, 1, number),
+            Script::Spread(number) => (SPREAD, 2, number),
+            Script::Release => (RELEASE, 1, 0),
+        };
+        let mut command = cmd("EVAL");
+        command.arg(format!("{PRELUDE}{text}")).arg(keys).arg(&self.lock);
+        if keys == 2 {
+            command.arg(number_key(&self.lock, is_cluster));
+        }
+        command.arg((&self.id, self.ttl.as_millis().to_string(), argument));
+        command
+    }
+}
+
+impl Verdict {
+    pub(super) fn read(answer: &Value) -> Option<Verdict> {
+        let words = texts(answer);
+        let number = || words.get(1)?.parse().ok();
+        match &**words.first()? {
+            "yes" => number().map(Verdict::Yes),
+            "forgetful" => number().map(Verdict::Forgetful),
+            "joined" => Some(Verdict::Joined),
+            "no" => Some(Verdict::No),
+            _ => None,
+        }
+    }
+}
+
+fn new_id() -> String {
+    format!("{MARK}{}:", random_id())
+}
+
+/// The number in the value of a lock's key, if a [`Claim`] has written it.
+pub(super) fn number_in(value: &[u8]) -> Option<u64> {
+    let after_mark = str::from_utf8(value).ok()?.strip_prefix(MARK)?;
+    after_mark.split_once(':')?.1.parse().ok()
+}
+
+/// The key of the highest number so far. Its braces put it into the lock's slot of a cluster, unless the
+/// lock's name has a closing brace itself.
+pub(super) fn number_key(lock: &str, is_cluster: bool) -> String {
+    let usual = format!("{{{lock}}}:fencing-token");
+    if !is_cluster || slot(&usual) == slot(lock) {
+        return usual;
+    }
+    // The end differs, because the lock `{a}` must not share its number with the lock `a`.
+    match hash_tag(lock) {
+        Some(_) => format!("{lock}:fencing-number"),
+        None => format!("{{{}}}:fencing-number:{lock}", TAGS[usize::from(slot(lock))]),
+    }
+}
+
+/// The slot of a cluster in which the key lies: CRC-16/XMODEM of its hash tag, or else of all of it.
+pub(super) fn slot(key: &str) -> u16 {
+    let shift = |crc: u16, _| (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
+    let bytes = hash_tag(key).unwrap_or(key).bytes();
+    bytes.fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(byte) << 8), shift)) % SLOTS
+}
+
+fn hash_tag(key: &str) -> Option<&str> {
+    let (tag, _) = key.split_once('{')?.1.split_once('}')?;
+    Some(tag).filter(|tag| !tag.is_empty())
+}
+
+/// For each slot, the lowest number that lies in it.
+static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let mut tags = vec![0; usize::from(SLOTS)];
+    // These numbers reach all slots.
+    for tag in (0..110_000).rev() {
+        tags[usize::from(slot(&tag.to_string()))] = tag;
+    }
+    tags
+});
+const SLOTS: u16 = 16384;
+const MARK: &str = "fencegate:";
+
+/// All scripts begin so. A key of another type, such as Redisson's hash, is another holder's lock.
+const PRELUDE: &str = "
+local value = redis.pcall('GET', KEYS[1])
+if type(value) == 'table' then
+    if string.find(value.err, 'WRONGTYPE') then return {'no'} end
+    return value
+end
+if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no'} end";
+
+/// A second call gives the same number, since the first answer may have been lost. `PEXPIRE` also shows
+/// before the job begins that this user may renew. Lua counts exactly up to 2^53.
+const TAKE: &str = "
+local answer = 'yes'
+if ARGV[3] == '1' then
+    local uptime = tonumber(string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)'))
+    if uptime * 1000 <= math.max(tonumber(ARGV[2]), 60000) then answer = 'forgetful' end
+end
+if not value then
+    local time = redis.call('TIME')
+    local last = tonumber(redis.call('GET', KEYS[2]) or 0)
+    if not (last and last < 2^53) then return redis.error_reply('BADNUMBER ' .. KEYS[2]) end
+    local number = string.format('%.0f', math.max(last + 1, time[1] * 1000000 + time[2]))
+    value = ARGV[1] .. number
+    redis.call('SET', KEYS[2], number)
+    redis.call('SET', KEYS[1], value, 'PX', ARGV[2])
+end
+redis.call('PEXPIRE', KEYS[1], ARGV[2])
+return {answer, string.sub(value, #ARGV[1] + 1)}";
+
+const KEEP: &str = "
+if value ~= ARGV[1] .. ARGV[3] then return {'no'} end
+redis.call('PEXPIRE', KEYS[1], ARGV[2])
+return {'yes', ARGV[3]}";
+
+const SPREAD: &str = "
+redis.call('PEXPIRE', KEYS[1], ARGV[2])
+if value ~= ARGV[1] .. ARGV[3] then redis.call('SET', KEYS[1], ARGV[1] .. ARGV[3], 'PX', ARGV[2]) end
+if tonumber(ARGV[3]) > tonumber(redis.call('GET', KEYS[2]) or 0) then redis.call('SET', KEYS[2], ARGV[3]) end
+return {value and 'yes' or 'joined', ARGV[3]}";
+
+const RELEASE: &str = "
+if value then redis.call('DEL', KEYS[1]) end
+return {'no'}";
+
+#[cfg(test)]
+mod tests {
+    use super::{SLOTS, TAGS, number_key, slot};
+
+    #[test]
+    fn slots_are_those_of_redis() {
+        assert_eq!(slot("123456789"), 0x31C3);
+        assert_eq!(slot("a{123456789}b{c}"), 0x31C3);
+        assert!((0..SLOTS).all(|at| slot(&TAGS[usize::from(at)].to_string()) == at));
+    }
+
+    #[test]
+    fn each_lock_has_a_number_key_of_its_own_in_its_slot() {
+        let locks = ["a", "{a}", "{a}b", "a{b", "a}b", "{}a", "}{", "{{a}}"];
+        let mut keys = locks.map(|lock| number_key(lock, true)).to_vec();
+        for (lock, key) in locks.iter().zip(&keys) {
+            assert_eq!(slot(lock), slot(key), "{lock}");
+            assert_eq!(number_key(lock, false), format!("{{{lock}}}:fencing-token"));
+        }
+        keys.sort();
+        keys.dedup();
+        assert_eq!(keys.len(), locks.len());
+    }
+}

@@ -1,0 +1,160 @@
+//! A lock in Redis: a key that expires, and a second key with the highest number so far. It lives on one
+//! primary (a single server, behind Sentinel, or in a Cluster), or on most of several (Redlock).
+//!
+//! One script takes the lock and gives its number: the last number plus one, or the server's time in
+//! microseconds if that is larger. So a server that lost the last numbers in a failover doesn't go back, as
+//! far as the servers' clocks agree.
+
+mod errors;
+mod keys;
+mod link;
+mod node;
+mod observer;
+mod primary;
+mod redlock;
+mod settings;
+mod target;
+mod together;
+mod views;
+mod witnesses;
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use self::keys::{Claim, Script, Verdict};
+use self::observer::RedisObserver;
+use self::primary::Primary;
+use self::redlock::Redlock;
+use self::settings::Risks;
+use self::target::{Kind, Target};
+use super::url::{Form, Url};
+use super::{LockClient, Number, Service, Taken, Trouble};
+use crate::base::{Moment, TokenFormat};
+
+pub(super) const SERVICE: Service = Service {
+    schemes: &[
+        "redis",
+        "rediss",
+        "redis-sentinel",
+        "rediss-sentinel",
+        "sentinel",
+        "redis-cluster",
+        "rediss-cluster",
+        "valkey",
+        "valkeys",
+    ],
+    port: 6379,
+    form: Form::Name,
+    example: "redis://HOST:PORT/NAME",
+    password: "REDISCLI_AUTH",
+    open: |url, ttl, _| Ok(Box::new(RedisLock::new(url, ttl)?)),
+    observe: |url| Ok(Box::new(RedisObserver::new(url)?)),
+    format: TokenFormat::Integer,
+    open_barrier: None,
+};
+
+struct RedisLock {
+    servers: Servers,
+    claim: Claim,
+    /// 0 until the lock is taken.
+    number: u64,
+}
+
+/// Where the locks of a URL live.
+enum Servers {
+    One(Box<Primary>),
+    Most(Redlock),
+}
+
+impl Servers {
+    fn new(url: &Url, ttl: Duration) -> Result<Servers, String> {
+        // A renewal has less than a third of the ttl, and must fit a second try into that.
+        let hurry = (ttl / 20).clamp(HURRY_MIN, HURRY_MAX);
+        let target = Target::read(url, hurry)?;
+        Ok(match target.kind {
+            Kind::Redlock => Servers::Most(Redlock::new(&target)),
+            _ => Servers::One(Box::new(Primary::new(&target, &target.hosts))),
+        })
+    }
+}
+
+impl RedisLock {
+    fn new(url: &Url, ttl: Duration) -> Result<RedisLock, String> {
+        Ok(RedisLock {
+            servers: Servers::new(url, ttl)?,
+            claim: Claim::new(&url.name, ttl),
+            number: 0,
+        })
+    }
+
+    /// `None` if another holder has the lock.
+    async fn try_it(&mut self) -> Result<Option<(u64, Moment)>, Trouble> {
+        match &mut self.servers {
+            Servers::Most(redlock) => redlock.take(&mut self.claim).await,
+            Servers::One(primary) => Ok(match primary.run(Script::Take, &self.claim).await? {
+                (Verdict::Yes(number) | Verdict::Forgetful(number), sent_at) => Some((number, sent_at)),
+                (Verdict::No | Verdict::Joined, _) => None,
+            }),
+        }
+    }
+
+    fn warn_of(&self, risks: Risks) {
+        if let Servers::One(primary) = &self.servers {
+            primary.warn_of(risks);
+        }
+    }
+}
+
+impl LockClient for RedisLock {
+    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+        loop {
+            let taken = self.try_it().await;
+            // Cron mails each line of a job that it starts with `--try`, and Redis forgets by default. So
+            // such a job hears of restarts only if it lasts until its first renewal.
+            self.warn_of(if wait { Risks::All } else { Risks::WhileUp });
+            if let Some((number, sent_at)) = taken? {
+                self.number = number;
+                return Ok(Some(Taken::of(number, sent_at)));
+            }
+            if !wait {
+                return Ok(None);
+            }
+            // Clients that all pause for the same time would get in each other's way again and again.
+            let random = RandomState::new().hash_one(0) % 100;
+            sleep(PAUSE + Duration::from_millis(random)).await;
+        }
+    }
+
+    async fn keep(&mut self) -> Result<Moment, Trouble> {
+        self.warn_of(Risks::All);
+        let renewed = match &mut self.servers {
+            Servers::Most(redlock) => redlock.keep(&self.claim, self.number).await?,
+            Servers::One(primary) => match primary.run(Script::Keep(self.number), &self.claim).await? {
+                (Verdict::Yes(_), sent_at) => Some(sent_at),
+                _ => None,
+            },
+        };
+        renewed.ok_or_else(|| Trouble::Lost("the lock's key has run out, or another holder has it".into()))
+    }
+
+    async fn release(&mut self) -> Result<(), Trouble> {
+        match &mut self.servers {
+            Servers::Most(redlock) => redlock.release(&self.claim).await?,
+            Servers::One(primary) => primary.run(Script::Release, &self.claim).await.map(drop)?,
+        }
+        self.claim.change_id();
+        Ok(())
+    }
+
+    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+        let seen = observer::look(&mut self.servers, std::slice::from_ref(&self.claim.lock)).await?;
+        Ok(seen.into_iter().flatten().find_map(|seen| seen.proven_number()))
+    }
+}
+
+/// The pause between two tries, while another client has the lock.
+const PAUSE: Duration = Duration::from_millis(200);
+const HURRY_MIN: Duration = Duration::from_millis(100);
+const HURRY_MAX: Duration = Duration::from_millis(500);

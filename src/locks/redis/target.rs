@@ -1,0 +1,420 @@
+//! What a URL of Redis means, in the spellings of redis-py, go-redis, ioredis and Lettuce.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::redis::Value;
+
+use super::errors::error_in;
+use crate::base::url::{Host, is_secret};
+use crate::locks::url::{Url, name_and_port};
+use crate::locks::variable;
+use crate::locks::warnings::warn;
+use crate::net::{ClientFiles, ClientTls};
+
+pub(super) struct Target {
+    pub(super) kind: Kind,
+    pub(super) hosts: Vec<String>,
+    /// For the servers that keep the locks.
+    pub(super) access: Arc<Access>,
+}
+
+/// What the hosts of a URL are.
+pub(super) enum Kind {
+    /// One server, which may turn out to be a node of a cluster.
+    Single,
+    Redlock,
+    Cluster,
+    /// Sentinels: the name by which they know the primary, and the way to them.
+    Sentinel(String, Arc<Access>),
+}
+
+/// How the client talks to a server.
+#[derive(Clone)]
+pub(super) struct Access {
+    pub(super) login: Option<Login>,
+    /// The login for a server that asks for one although `login` is `None`.
+    spare: Option<Login>,
+    pub(super) database: u32,
+    pub(super) tls: Option<ClientFiles>,
+    pub(super) is_sentinel: bool,
+    /// After so long a wait, the client tries another way as well.
+    pub(super) hurry: Duration,
+}
+
+#[derive(Clone)]
+pub(super) struct Login {
+    pub(super) user: Option<String>,
+    pub(super) password: String,
+}
+
+/// The options that have not been read yet.
+struct Options(Vec<(String, String)>);
+
+impl Target {
+    pub(super) fn read(url: &Url, hurry: Duration) -> Result<Target, String> {
+        let scheme = Scheme::read(&url.scheme)?;
+        let (mut options, mut path) = (Options(url.options.clone()), url.database.clone());
+        let master = master_name(&scheme, &mut path, &mut options)?;
+        let hosts = hosts(url, master.is_some(), &mut options)?;
+        let mut access = Access {
+            login: None,
+            spare: None,
+            database: database(&path, &mut options)?,
+            tls: tls_files(scheme.has_tls, &mut options)?,
+            is_sentinel: false,
+            hurry,
+        };
+        access.tls_for(&hosts[0])?;
+        let own_login = login_in_options(&mut options, ["username", "user"], "password")?;
+        let kind = match master {
+            Some(master) => {
+                let sentinels = access.share_logins(url, &scheme, own_login, &mut options)?;
+                Kind::Sentinel(master, Arc::new(sentinels))
+            }
+            None => {
+                access.login = login(
+                    url.user.clone().or(own_login.0),
+                    url.password().or(own_login.1),
+                    PASSWORD,
+                );
+                kind_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
+            }
+        };
+        options.refuse_rest(url)?;
+        let access = Arc::new(access);
+        Ok(Target { kind, hosts, access })
+    }
+}
+
+#[derive(Default)]
+struct Scheme {
+    has_tls: bool,
+    is_sentinel: bool,
+    is_cluster: bool,
+}
+
+impl Scheme {
+    fn read(text: &str) -> Result<Scheme, String> {
+        let mut scheme = Scheme::default();
+        for word in text.split(['+', '-']) {
+            match word {
+                "redis" | "valkey" => {}
+                "rediss" | "valkeys" | "ssl" | "tls" => scheme.has_tls = true,
+                "sentinel" if !scheme.is_cluster => scheme.is_sentinel = true,
+                "cluster" if !scheme.is_sentinel => scheme.is_cluster = true,
+                _ => {
+                    return Err(format!(
+                        "{text}:// is not known; write redis://, redis+sentinel:// or redis+cluster://, and rediss for TLS"
+                    ));
+                }
+            }
+        }
+        Ok(scheme)
+    }
+}
+
+/// Takes the name by which sentinels know the primary out of the path, the options, or the part after `#`.
+fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Result<Option<String>, String> {
+    let mut names = Vec::new();
+    if scheme.is_sentinel {
+        let last = options.0.last_mut().filter(|(name, _)| !is_secret(name));
+        let end = last.map_or(&mut *path, |(_, value)| value);
+        if let Some((before, name)) = end.clone().split_once('#') {
+            names.push(name.to_owned());
+            before.clone_into(end);
+        }
+        let segments = path
+            .split('/')
+            .filter(|segment| !segment.is_empty())
+            .map(str::to_owned);
+        let (numbers, words): (Vec<_>, Vec<_>) = segments.partition(|segment| segment.parse::<u32>().is_ok());
+        names.extend(words);
+        *path = numbers.join("/");
+    }
+    names.extend(options.all(&["sentinelmasterid", "mastername", "servicename", "master"]));
+    names.dedup();
+    match &names[..] {
+        [] if !scheme.is_sentinel => Ok(None),
+        [name] if !scheme.is_cluster && !name.is_empty() && !name.contains(';') => Ok(names.pop()),
+        _ => Err("the URL must name the sentinels' master once, as redis+sentinel://HOST:PORT,HOST:PORT/MASTER_NAME/0".into()),
+    }
+}
+
+/// go-redis names further hosts with `addr`.
+fn hosts(url: &Url, are_sentinels: bool, options: &mut Options) -> Result<Vec<String>, String> {
+    let mut hosts = url.written.clone();
+    for more in options.all(&["addr"]) {
+        let host = Host::read(&more).filter(|host| !host.name.is_empty());
+        hosts.push(host.ok_or("the option addr must be HOST:PORT")?);
+    }
+    let is_odd = |host: &Host| {
+        host.name
+            .contains(|letter: char| letter.is_whitespace() || "<>\\^|[]".contains(letter))
+    };
+    if hosts.iter().any(is_odd) {
+        return Err("a host of the URL is not the address of a Redis server".into());
+    }
+    let port = if are_sentinels { 26379 } else { 6379 };
+    Ok(hosts.iter().map(|host| host.address(port)).collect())
+}
+
+fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, String> {
+    match hosts.len() {
+        _ if is_cluster => Ok(Kind::Cluster),
+        1 => Ok(Kind::Single),
+        2 => Err(
+            "redis:// must name one server, or three or more; a majority of them must agree. Sentinels \
+                  need redis+sentinel://, and the nodes of a Cluster redis+cluster://"
+                .into(),
+        ),
+        count if (1..count).any(|at| hosts[..at].contains(&hosts[at])) => {
+            Err("redis:// names a server twice: each has one vote".into())
+        }
+        _ => Ok(Kind::Redlock),
+    }
+}
+
+/// Clients disagree on whether the path or the option counts, so both must say the same.
+fn database(path: &str, options: &mut Options) -> Result<u32, String> {
+    let mut all = options.all(&["db", "database"]);
+    all.extend(Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty()));
+    let mut numbers = all.iter().map(|text| text.parse()).collect::<Result<Vec<u32>, _>>().map_err(|_| {
+        "this URL must not name a lock, and after its host only the number of a database can stand, as in \
+         redis://HOST/2; --name or the key `lock` names the lock"
+    })?;
+    numbers.dedup();
+    match numbers[..] {
+        [] => Ok(0),
+        [number] => Ok(number),
+        _ => Err("the URL names two databases; leave one out".into()),
+    }
+}
+
+fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>, String> {
+    let is_off = |value: &str| {
+        ["false", "0", "no", "off", "none", "cert_none"].contains(&&*value.to_ascii_lowercase())
+    };
+    let has_tls = match options.one(&["ssl", "tls"])? {
+        Some(value) if is_off(&value) && has_tls => {
+            return Err("the URL turns TLS on and off; leave one out".into());
+        }
+        Some(value) => !is_off(&value),
+        None => has_tls,
+    };
+    let checks = options.all(&["sslcertreqs", "sslcheckhostname", "verifypeer"]);
+    let skips = options.all(&["skipverify"]);
+    if has_tls && (checks.iter().any(|check| is_off(check)) || skips.iter().any(|skip| !is_off(skip))) {
+        warn(
+            "the certificate of Redis is checked although the URL turns that off; name its authority with ssl_ca_certs=FILE",
+        );
+    }
+    let mut file = |name| options.one(&[name]).map(|path| path.map(PathBuf::from));
+    let (ca, cert, key) = (file("sslcacerts")?, file("sslcertfile")?, file("sslkeyfile")?);
+    if !has_tls && (ca.is_some() || cert.is_some() || key.is_some()) {
+        return Err("the URL has files for TLS, but no TLS; begin it with rediss".into());
+    }
+    if cert.is_none() && key.is_some() {
+        return Err("ssl_keyfile needs ssl_certfile".into());
+    }
+    // One file can have both the certificate and its key.
+    let pair = cert.map(|cert| (cert.clone(), key.unwrap_or(cert)));
+    Ok(has_tls.then_some(ClientFiles { ca, pair, alpn: None }))
+}
+
+/// A user and a password.
+type Given = (Option<String>, Option<String>);
+
+fn login_in_options(options: &mut Options, user: [&str; 2], password: &str) -> Result<Given, String> {
+    Ok((options.one(&user)?, options.one(&[password])?))
+}
+
+fn login(user: Option<String>, password: Option<String>, in_variable: &str) -> Option<Login> {
+    let password = password.or_else(|| variable(in_variable));
+    (user.is_some() || password.is_some()).then(|| Login {
+        user,
+        password: password.unwrap_or_default(),
+    })
+}
+
+impl Access {
+    /// Sets the primary's login, and returns the way to the sentinels. The login before the hosts is the
+    /// primary's, but in the URLs of go-redis the sentinels'. A server without a login of its own gets the
+    /// other one if it asks.
+    fn share_logins(
+        &mut self,
+        url: &Url,
+        scheme: &Scheme,
+        own: Given,
+        options: &mut Options,
+    ) -> Result<Access, String> {
+        let in_url = (url.user.clone(), url.password());
+        let of_sentinels =
+            login_in_options(options, ["sentinelusername", "sentineluser"], "sentinelpassword")?;
+        let either = |(user, password): Given, other: Given| (user.or(other.0), password.or(other.1));
+        let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
+            true => (either(in_url, own), of_sentinels),
+            false => (own, either(of_sentinels, in_url)),
+        };
+        let of_primary = login(of_primary.0, of_primary.1, PASSWORD);
+        match scheme.is_sentinel {
+            true => self.login.clone_from(&of_primary),
+            false => self.spare.clone_from(&of_primary),
+        }
+        Ok(Access {
+            login: login(of_sentinels.0, of_sentinels.1, "REDIS_SENTINEL_PASSWORD"),
+            spare: of_primary,
+            database: 0,
+            is_sentinel: true,
+            ..self.clone()
+        })
+    }
+
+    /// The login to try after this first reply to the greeting.
+    pub(super) fn other_login(&self, reply: &Value) -> Option<Login> {
+        match (&self.login, error_in(reply)?) {
+            (None, ("NOAUTH", _)) => self.spare.clone(),
+            // Redis 5 has no users.
+            (Some(login), ("ERR", text)) if text.starts_with("wrong number of arguments") => Some(Login {
+                user: None,
+                password: login.password.clone(),
+            }),
+            _ => None,
+        }
+    }
+
+    pub(super) fn tls_for(&self, address: &str) -> Result<Option<ClientTls>, String> {
+        let Some(files) = self.tls.clone() else {
+            return Ok(None);
+        };
+        let tls = ClientTls::load(files, name_and_port(address)?.0);
+        tls.map(Some)
+            .map_err(|unfit| format!("TLS to Redis can't be set up: {unfit}"))
+    }
+}
+
+impl Options {
+    /// Takes the values of the options that have one of these plain names.
+    fn all(&mut self, names: &[&str]) -> Vec<String> {
+        let found = self.0.extract_if(.., |(name, _)| names.contains(&&*plain(name)));
+        found
+            .map(|(_, value)| value)
+            .filter(|value| !value.is_empty())
+            .collect()
+    }
+
+    fn one(&mut self, names: &[&str]) -> Result<Option<String>, String> {
+        let mut values = self.all(names);
+        values.dedup();
+        match values.len() {
+            0 | 1 => Ok(values.pop()),
+            _ => Err(format!(
+                "the URL has the option {} twice; leave one out",
+                names[0]
+            )),
+        }
+    }
+
+    fn refuse_rest(&self, url: &Url) -> Result<(), String> {
+        let is_harmless = |name: &str| {
+            let name = plain(name);
+            HARMLESS
+                .split(' ')
+                .any(|known| known == name.strip_prefix("sentinel").unwrap_or(&name))
+        };
+        let Some((name, _)) = self.0.iter().find(|(name, _)| !is_harmless(name)) else {
+            return Ok(());
+        };
+        // What follows a plain `&` in a password looks like an option.
+        let mut before = url.options.iter().take_while(|(other, _)| other != name);
+        let shown = match before.any(|(other, _)| is_secret(other)) {
+            true => "after its password, in which & must be written %26".to_owned(),
+            false => format!("{name:?}"),
+        };
+        Err(format!(
+            "the URL has an unknown option {shown}; leave it out if it doesn't change the lock. The options are \
+             db, username, password, ssl_ca_certs, ssl_certfile, ssl_keyfile, sentinel_username and sentinel_password"
+        ))
+    }
+}
+
+/// Clients spell one option in several ways: `client_name`, `clientName`.
+fn plain(name: &str) -> String {
+    name.replace(['_', '-'], "").to_ascii_lowercase()
+}
+
+const PASSWORD: &str = "REDISCLI_AUTH";
+/// Options about an application's own pools, timeouts, retries, encodings and reads from replicas. None changes
+/// the key of a lock, or its server.
+const HARMLESS: &str = "timeout sockettimeout socketconnecttimeout socketkeepalive socketreadsize connecttimeout \
+    commandtimeout dialtimeout readtimeout writetimeout contexttimeoutenabled keepalive nodelay family \
+    healthcheckinterval retryontimeout retryonerror maxretries maxretriesperrequest minretrybackoff \
+    maxretrybackoff dialerretries dialerretrytimeout maxredirects maxconnections poolsize poolfifo pooltimeout \
+    minidleconns maxidleconns maxactiveconns maxconcurrentdials connmaxidletime connmaxlifetime \
+    connmaxlifetimejitter idletimeout idlecheckfrequency maxconnage readbuffersize writebuffersize protocol \
+    legacyresponses decoderesponses encoding encodingerrors charset clientname connectionname libname \
+    libversion libraryname libraryversion disableidentity identitysuffix lazyconnect enablereadycheck \
+    enableofflinequeue enableautopipelining autoresubscribe autoresendunfulfilledcommands showfriendlyerrorstack \
+    stringnumbers readonly readfromreplicas routebylatency routerandomly";
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Kind, Target, Url};
+    use crate::locks::url::Form;
+
+    /// The hosts, the database, and what the hosts are.
+    fn read(text: &str) -> Result<String, String> {
+        let url = Url::of_lock(text, Some("job"), (6379, Form::Name), &mut Vec::new())?;
+        let target = Target::read(&url, Duration::ZERO)?;
+        let kind = match &target.kind {
+            Kind::Single => "single",
+            Kind::Redlock => "redlock",
+            Kind::Cluster => "cluster",
+            Kind::Sentinel(master, _) => master,
+        };
+        Ok(format!(
+            "{} {} {kind}",
+            target.hosts.join(","),
+            target.access.database
+        ))
+    }
+
+    #[test]
+    fn urls_of_several_clients_are_understood() {
+        for (text, meaning) in [
+            ("redis://h", "h:6379 0 single"),
+            ("redis://h/2/?db=2&clientName=x&pool_size=3", "h:6379 2 single"),
+            ("valkey://a:1,b:1,c:1?database=3", "a:1,b:1,c:1 3 redlock"),
+            ("redis+cluster://a:1,b:1", "a:1,b:1 0 cluster"),
+            ("redis://a:1?addr=b:1", "a:1,b:1 0 cluster"),
+            ("redis+sentinel://a,b:1/main/2", "a:26379,b:1 2 main"),
+            ("sentinel://a:1/main?sentinel_socket_timeout=1", "a:1 0 main"),
+            ("redis-sentinel://a:1/2#main", "a:1 2 main"),
+            ("redis-sentinel://a:1#main", "a:1 0 main"),
+            ("redis-sentinel://a:1?database=2#main", "a:1 2 main"),
+            ("redis-sentinel://a:1/2?sentinelMasterId=main", "a:1 2 main"),
+            ("redis://a:1/2?master_name=main&addr=b:1", "a:1,b:1 2 main"),
+        ] {
+            assert_eq!(read(text).as_deref(), Ok(meaning), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_url_that_could_mean_another_lock_is_refused() {
+        for (text, words) in [
+            ("redis://h/job", "number of a database"),
+            ("redis://h/1?db=2", "two databases"),
+            ("redis://h?keyPrefix=a", "keyPrefix"),
+            ("redis://h?password=a&hidden", "%26"),
+            ("redis://h?ssl_ca_certs=a", "rediss"),
+            ("redis+socket://h", "not known"),
+            ("redis+sentinel://h/0", "MASTER_NAME"),
+            ("redis+sentinel://h/a#b", "MASTER_NAME"),
+            ("sentinel://a:1/0;sentinel://b:1/0", "MASTER_NAME"),
+        ] {
+            let said = read(text).unwrap_err();
+            assert!(said.contains(words) && !said.contains("hidden"), "{text}: {said}");
+        }
+    }
+}
