@@ -20,7 +20,7 @@ pub(super) struct Node {
     pub(super) address: String,
     access: Arc<Access>,
     tls: OnceLock<ClientTls>,
-    idle: Mutex<Option<Link>>,
+    idle: Arc<Mutex<Option<Link>>>,
     /// From the last new connection.
     facts: Mutex<Arc<Facts>>,
     /// What `INFO` doesn't tell. It costs a round trip, so only the first connection asks for it.
@@ -39,7 +39,7 @@ impl Node {
             address: address.to_owned(),
             access: Arc::clone(access),
             tls: OnceLock::new(),
-            idle: Mutex::default(),
+            idle: Arc::default(),
             facts: Mutex::default(),
             more_facts: OnceLock::new(),
         })
@@ -72,10 +72,15 @@ impl Node {
             Some(link) => link,
             None => self.connect().await?,
         };
-        let sent_at = boot_now();
-        let replies = link.ask(commands).await?;
-        *self.idle.lock() = Some(link);
-        Ok(Answer { replies, sent_at })
+        let (idle, commands) = (Arc::clone(&self.idle), commands.to_vec());
+        // The connection outlives a caller that gives up: a new one to a far server takes seconds.
+        let asking = tokio::spawn(async move {
+            let sent_at = boot_now();
+            let replies = link.ask(&commands).await?;
+            *idle.lock() = Some(link);
+            Ok(Answer { replies, sent_at })
+        });
+        asking.await.map_err(std::io::Error::other)?
     }
 
     async fn connect(&self) -> Result<Link, Trouble> {

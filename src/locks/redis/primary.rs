@@ -320,10 +320,9 @@ impl Primary {
     fn meet(&mut self, node: &Node, slot: u16, facts: &Facts) {
         self.note_replicas(facts);
         let nodes = facts.get(NODES).filter(|_| !self.is_voter);
-        if let Some(mut view) = nodes.and_then(|nodes| View::of_cluster(&node.address, nodes, slot)) {
+        if let Some(view) = nodes.and_then(|nodes| View::of_cluster(&node.address, nodes, slot)) {
             self.replicas = self.replicas.max(view.replicas);
-            view.others.push(node.address.clone());
-            self.witnesses.learn(&view.others);
+            self.witnesses.learn(&view.witnesses);
         }
     }
 

@@ -11,8 +11,8 @@ pub(super) struct View {
     pub(super) witness: String,
     /// How many servers elect a new primary.
     pub(super) voters: usize,
-    /// The addresses of the other witnesses.
-    pub(super) others: Vec<String>,
+    /// The addresses of all witnesses that it knows, with its own.
+    pub(super) witnesses: Vec<String>,
     pub(super) primary: String,
     /// The primary's id in a cluster, else its address.
     pub(super) primary_id: String,
@@ -41,17 +41,23 @@ impl View {
                 .and_then(|number| number.parse().ok())
                 .unwrap_or(0)
         };
-        let other = |other: Facts| joined(other.get("ip")?, other.get("port")?);
+        let address_in = |facts: &Facts| joined(facts.get("ip")?, facts.get("port")?);
+        let others = items(others)
+            .iter()
+            .map(pairs)
+            .filter_map(|other| address_in(&other));
         let is_down = about.get("flags").is_some_and(|flags| flags.contains("_down"));
+        // Until its failover has ended, a sentinel names the new primary, and describes the old one.
+        let has_promoted = address_in(&about).is_some_and(|described| described != primary);
         Some(View {
             witness: text(id).unwrap_or_else(|| address.to_owned()),
             voters: number("num-other-sentinels") + 1,
-            others: items(others).iter().map(pairs).filter_map(other).collect(),
+            witnesses: others.chain([address.to_owned()]).collect(),
             primary_id: primary.clone(),
             primary,
             epoch: number("config-epoch") as u64,
             replicas: number("num-slaves"),
-            vouches: !is_down && number("last-ping-sent") as u64 <= UNANSWERED_MAX_MS,
+            vouches: has_promoted || !is_down && number("last-ping-sent") as u64 <= UNANSWERED_MAX_MS,
         })
     }
 
@@ -70,11 +76,7 @@ impl View {
         Some(View {
             witness: own.id.to_owned(),
             voters: lines.iter().filter(|line| !line.slots.is_empty()).count(),
-            others: lines
-                .iter()
-                .filter(|line| line.id != own.id)
-                .filter_map(address_of)
-                .collect(),
+            witnesses: lines.iter().filter_map(address_of).collect(),
             primary: address_of(primary)?,
             primary_id: primary.id.to_owned(),
             epoch: primary.epoch,
@@ -170,7 +172,7 @@ mod tests {
     fn a_node_does_not_vouch_for_a_primary_that_leaves_its_ping_unanswered() {
         let own = View::of_cluster("seed:1", NODES, 7).unwrap();
         assert_eq!((&*own.primary, own.replicas, own.vouches), ("seed:1", 0, true));
-        assert_eq!(own.others, ["[::1]:2", "c.example:3"]);
+        assert_eq!(own.witnesses, ["seed:1", "[::1]:2", "c.example:3"]);
         let silent = View::of_cluster("seed:1", NODES, 100).unwrap();
         assert_eq!(
             (&*silent.primary, silent.replicas, silent.vouches),

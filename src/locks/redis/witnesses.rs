@@ -81,7 +81,12 @@ impl Witnesses {
         }
         let silence = || Trouble::Away("no server says which one is the primary".into());
         let finding = together(&views).ok_or_else(|| trouble.unwrap_or_else(silence))?;
-        self.learn(&views.into_iter().flat_map(|view| view.others).collect::<Vec<_>>());
+        self.learn(
+            &views
+                .into_iter()
+                .flat_map(|view| view.witnesses)
+                .collect::<Vec<_>>(),
+        );
         Ok(finding)
     }
 }
