@@ -332,7 +332,13 @@ impl ServiceUrl {
     /// What is probably not meant as the URL has it.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let _right_since_parse = service_of(&self.text).and_then(|service| self.read(service, &mut warnings));
+        if let Ok(service) = service_of(&self.text)
+            && let Ok(url) = self.read(service, &mut warnings)
+            && service.form == Form::Database
+        {
+            // Only the client of a database knows which variables it doesn't obey. It connects to nothing yet.
+            let _right_since_parse = (service.open)(&url, OBSERVER_TTL, &mut warnings);
+        }
         warnings
     }
 
