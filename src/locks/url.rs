@@ -106,8 +106,12 @@ impl Url {
             return Err(format!("the lock's URL has an @ after its host; {ENCODE}"));
         }
         url.database = decoded(parts.path().strip_prefix('/').unwrap_or(parts.path()))?;
+        // These drivers read their options like a web form.
+        let is_form = ["jdbc:postgresql", "jdbc:mysql"].contains(&&*url.scheme);
         for (name, value) in parts.options() {
-            url.options.push((decoded(name)?, decoded(value)?));
+            let plus = if is_form && name != "lock" { " " } else { "+" };
+            url.options
+                .push((decoded(name)?, decoded(&value.replace('+', plus))?));
         }
         let mut options = url.options.iter();
         if let Some(at) = options.position(|(key, name)| key == "lock" && !name.is_empty()) {
