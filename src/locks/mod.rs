@@ -17,6 +17,7 @@ mod password;
 mod postgres;
 mod redis;
 mod servers;
+mod sql;
 mod store_url;
 mod url;
 pub(crate) mod warnings;

@@ -1,8 +1,39 @@
 //! Passwords from the files of the databases' own clients: `~/.pgpass` and `~/.my.cnf`. No message ever shows
 //! a password.
 
+use std::ffi::CStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+use super::sql::options::Variables;
+
+/// The account of this process. cron and systemd may not set `USER` or `HOME`.
+pub(super) struct Account {
+    pub(super) name: String,
+    home: String,
+}
+
+impl Account {
+    pub(super) fn own() -> Option<Account> {
+        let (mut room, mut found) = (vec![0; 16 * 1024], std::ptr::null_mut());
+        let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
+        // SAFETY: the call writes only to these three. If it sets `found`, that points to `entry`, whose texts
+        // end with a zero and lie in `room`.
+        unsafe {
+            libc::getpwuid_r(
+                libc::geteuid(),
+                entry.as_mut_ptr(),
+                room.as_mut_ptr(),
+                room.len(),
+                &raw mut found,
+            );
+            let entry = found.as_ref()?;
+            let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
+            let (name, home) = (text(entry.pw_name), text(entry.pw_dir));
+            Some(Account { name, home })
+        }
+    }
+}
 
 /// The text of a file that only its owner may read. `None` if there is no such file, or if other users can
 /// read it: the databases' own clients don't use such a file either. A warning says so.
@@ -15,14 +46,16 @@ pub(super) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String>
         ));
         return None;
     }
-    std::fs::read_to_string(path)
-        .inspect_err(|error| warnings.push(format!("{}: {error}", path.display())))
-        .ok()
+    let bytes =
+        std::fs::read(path).inspect_err(|error| warnings.push(format!("{}: {error}", path.display())));
+    // A comment in another encoding must not hide the other lines.
+    Some(String::from_utf8_lossy(&bytes.ok()?).into_owned())
 }
 
 /// A file in the user's home directory.
-pub(super) fn at_home(name: &str) -> PathBuf {
-    PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(name)
+pub(super) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
+    let home = variables("HOME").or_else(|| Some(Account::own()?.home));
+    PathBuf::from(home.unwrap_or_default()).join(name)
 }
 
 /// The password in a `.pgpass` for `wanted`: host, port, database and user. The lines are
@@ -54,25 +87,57 @@ fn pgpass_fields(line: &str) -> Option<[String; 5]> {
     (at == 4).then_some(fields)
 }
 
-/// The value of an option in the section `[client]` of a `.my.cnf`.
+/// The value of an option in the sections of a `.my.cnf` that all clients read.
 pub(super) fn in_my_cnf(text: &str, wanted: &str) -> Option<String> {
     let mut in_client = false;
     let mut found = None;
-    for line in text.lines().map(str::trim) {
-        if line.starts_with('[') {
-            in_client = line == "[client]";
+    for line in text.lines().map(str::trim_ascii) {
+        if let Some(header) = line.strip_prefix('[') {
+            let section = header
+                .split(']')
+                .next()
+                .unwrap_or_default()
+                .trim()
+                .to_ascii_lowercase();
+            in_client = ["client", "client-server", "client-mariadb"].contains(&&*section);
         } else if let Some((key, value)) = line.split_once('=')
             && in_client
-            && key.trim() == wanted
+            && key.trim().replace('_', "-") == wanted
         {
-            let value = value.trim();
-            let quoted = ['"', '\'']
-                .iter()
-                .find_map(|&quote| value.strip_prefix(quote)?.strip_suffix(quote));
-            found = Some(quoted.unwrap_or(value).to_owned());
+            found = Some(unescaped(unquoted(value.trim_ascii())));
         }
     }
     found
+}
+
+/// A value without its quotes, and without a comment after it.
+fn unquoted(value: &str) -> &str {
+    let is_end = |rest: &str| rest.is_empty() || rest.trim_start().starts_with('#');
+    let quoted = ['"', '\''].into_iter().find_map(|quote| {
+        let inside = value.strip_prefix(quote)?;
+        let mut ends = inside.match_indices(quote).map(|(at, _)| at);
+        ends.find(|&at| is_end(&inside[at + 1..])).map(|at| &inside[..at])
+    });
+    let comment = || value.find(" #").into_iter().chain(value.find("\t#")).min();
+    quoted.unwrap_or_else(|| value[..comment().unwrap_or(value.len())].trim_ascii_end())
+}
+
+fn unescaped(value: &str) -> String {
+    let mut plain = String::new();
+    let mut characters = value.chars();
+    while let Some(character) = characters.next() {
+        match (character == '\\').then(|| characters.next()).flatten() {
+            None => plain.push(character),
+            Some('s') => plain.push(' '),
+            Some('t') => plain.push('\t'),
+            Some('n') => plain.push('\n'),
+            Some('r') => plain.push('\r'),
+            Some('b') => plain.push('\u{8}'),
+            Some(same @ ('\\' | '"' | '\'')) => plain.push(same),
+            Some(other) => plain.extend(['\\', other]),
+        }
+    }
+    plain
 }
 
 #[cfg(test)]
@@ -100,5 +165,20 @@ mod tests {
         assert_eq!(in_my_cnf(text, "password").as_deref(), Some("p #=q"));
         assert_eq!(in_my_cnf(text, "user").as_deref(), Some("me"));
         assert_eq!(in_my_cnf(text, "host"), None);
+    }
+
+    #[test]
+    fn a_password_may_have_spaces_accents_and_a_comment_after_it() {
+        for (written, password) in [
+            ("sé same # old", "sé same"),
+            ("' sé same ' # it's old", " sé same "),
+            (r#""a\"b\\c\sd\e""#, r#"a"b\c d\e"#),
+            ("a#b", "a#b"),
+        ] {
+            let text = format!("[client] # all\r\npassword = {written}\r\n");
+            assert_eq!(in_my_cnf(&text, "password").as_deref(), Some(password));
+        }
+        let found = in_pgpass("*:*:*:*: sé same \r\n", ["h", "1", "d", "u"]);
+        assert_eq!(found.as_deref(), Some(" sé same "));
     }
 }

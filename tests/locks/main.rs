@@ -15,4 +15,5 @@ mod services;
 mod signals;
 mod urls;
 mod via;
+mod sql;
 mod watch_and_confirm;

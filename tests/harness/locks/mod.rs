@@ -3,6 +3,7 @@
 mod consul;
 mod consul_stub;
 mod redis;
+mod database;
 
 use std::fs;
 use std::net::TcpStream;
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 
 pub use self::consul::Consul;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
+pub use self::database::{Database, Kind};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::wait_until;
 use crate::harness::processes::try_signal;

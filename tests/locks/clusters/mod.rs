@@ -6,6 +6,7 @@
 
 mod redis;
 mod rivals;
+mod sql;
 
 use std::time::{Duration, Instant};
 

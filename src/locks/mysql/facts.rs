@@ -1,0 +1,164 @@
+//! What a server's variables and status say about locks on it. Pure.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use crate::locks::sql::{Role, loses_numbers};
+
+/// The answers to [`VARIABLES`] and [`STATUS`]. Each server knows only some of the names.
+pub(super) struct Facts(HashMap<String, String>);
+
+impl Facts {
+    pub(super) fn new(all: impl Iterator<Item = (String, String)>) -> Facts {
+        Facts(
+            all.map(|(name, value)| (name.to_ascii_lowercase(), value))
+                .collect(),
+        )
+    }
+
+    pub(super) fn identity(&self) -> String {
+        let names = [
+            "hostname",
+            "port",
+            "datadir",
+            "server_id",
+            "server_uuid",
+            "server_uid",
+        ];
+        names.map(|name| self.text(name)).join(" ")
+    }
+
+    /// `has_choice`: a replica that takes writes can be passed over for another host.
+    pub(super) fn role(&self, has_choice: bool) -> Role {
+        if self.is_on("read_only") || self.is_on("innodb_read_only") {
+            Role::Replica("read_only is on")
+        } else if has_choice && self.is_on("slave_running") {
+            Role::Replica("it replicates from another server")
+        } else {
+            Role::Primary
+        }
+    }
+
+    /// How long the server lets the session be silent.
+    pub(super) fn lease(&self) -> Option<Duration> {
+        self.number("wait_timeout").map(Duration::from_secs)
+    }
+
+    /// When the server has started at the earliest, in microseconds. 0 if that is unknown.
+    pub(super) fn started(&self) -> u64 {
+        let seconds = self.number("timestamp").zip(self.number("uptime"));
+        let seconds = seconds.and_then(|(now, uptime)| now.checked_sub(uptime));
+        seconds.unwrap_or_default().saturating_mul(1_000_000)
+    }
+
+    /// What follows a string of bytes in `CONVERT(CONVERT(…`, so that it means what a client's own text would.
+    pub(super) fn conversion(&self) -> String {
+        let word = |name, usual| {
+            let is_word = |text: &&str| {
+                !text.is_empty()
+                    && text
+                        .bytes()
+                        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            };
+            Some(self.text(name)).filter(is_word).unwrap_or(usual)
+        };
+        format!(
+            "USING {}) USING {}) COLLATE `{}`",
+            word("character_set_client", "utf8mb4"),
+            word("character_set_connection", "utf8mb4"),
+            word("collation_connection", "utf8mb4_general_ci")
+        )
+    }
+
+    pub(super) fn warnings(&self, ttl: Duration) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let local = |what: &str| {
+            format!(
+                "{what}, but a lock excludes only holders on this very server; give all of them the same single server"
+            )
+        };
+        if self.is_on("wsrep_on") {
+            warnings.push(local("the server is part of a Galera cluster (wsrep_on=ON)"));
+        }
+        let is_in_group = !self.text("group_replication_group_name").is_empty();
+        if is_in_group && !self.is_on("group_replication_single_primary_mode") {
+            warnings.push(local(
+                "the group has several primaries (group_replication_single_primary_mode=OFF)",
+            ));
+        }
+        if self.is_on("slave_running") {
+            warnings.push(local("the server is a replica that takes writes (read_only=OFF)"));
+        }
+        if let Some(flush @ (0 | 2)) = self.number("innodb_flush_log_at_trx_commit") {
+            let setting = format!("the server has innodb_flush_log_at_trx_commit={flush}");
+            warnings.push(loses_numbers(&setting, "set it to 1"));
+        }
+        warnings.extend(self.short_keepalive(ttl));
+        warnings
+    }
+
+    /// A session can't change these settings of MariaDB. 0 stands for the system's value.
+    fn short_keepalive(&self, ttl: Duration) -> Option<String> {
+        let set = |name| self.number(name).filter(|value| *value > 0);
+        let time = set("tcp_keepalive_time")?;
+        let probing = set("tcp_keepalive_interval")
+            .unwrap_or(75)
+            .saturating_mul(set("tcp_keepalive_probes").unwrap_or(9));
+        let all = time.saturating_add(probing);
+        (Duration::from_secs(all) < ttl).then(|| {
+            format!(
+                "the server has tcp_keepalive_time={time}: it gives the lock of a holder that is cut off to the \
+                next one after {all}s, while the job still runs; raise it, or use --ttl {all}s at most"
+            )
+        })
+    }
+
+    fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        !["", "OFF", "0"].contains(&self.text(name))
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.text(name).split('.').next()?.parse().ok()
+    }
+}
+
+pub(super) const VARIABLES: &str = "SHOW VARIABLES WHERE Variable_name IN ('hostname', 'port', 'datadir', \
+    'server_id', 'server_uuid', 'server_uid', 'read_only', 'innodb_read_only', 'wait_timeout', 'timestamp', \
+    'character_set_client', 'character_set_connection', 'collation_connection', 'wsrep_on', \
+    'group_replication_group_name', 'group_replication_single_primary_mode', 'innodb_flush_log_at_trx_commit', \
+    'tcp_keepalive_time', 'tcp_keepalive_interval', 'tcp_keepalive_probes')";
+pub(super) const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Slave_running')";
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Facts;
+
+    #[test]
+    fn settings_that_can_lose_a_lock_get_a_warning() {
+        let warnings = |all: &str| {
+            let pairs = all.split(' ').filter_map(|pair| pair.split_once('='));
+            let facts = Facts::new(pairs.map(|(name, value)| (name.into(), value.into())));
+            facts.warnings(Duration::from_secs(60)).join("\n")
+        };
+        let group = "group_replication_group_name=g group_replication_single_primary_mode";
+        for (facts, word) in [
+            ("wsrep_on=ON", "Galera"),
+            (&format!("{group}=OFF"), "several primaries"),
+            ("Slave_running=ON", "read_only=OFF"),
+            (
+                "tcp_keepalive_time=5 tcp_keepalive_interval=2 tcp_keepalive_probes=3",
+                "--ttl 11s",
+            ),
+        ] {
+            assert!(warnings(facts).contains(word), "{facts}");
+        }
+        let usual = "wsrep_on=OFF innodb_flush_log_at_trx_commit=1 tcp_keepalive_time=5";
+        assert_eq!(warnings(&format!("{usual} {group}=ON")), "");
+    }
+}

@@ -1,0 +1,56 @@
+//! A lock in MySQL or MariaDB: `GET_LOCK` of a connection. `wait_timeout` gives it a lease. `sql/mod.rs`
+//! describes the rest.
+
+mod facts;
+mod login;
+mod session;
+mod settings;
+mod trouble;
+
+use std::time::Duration;
+
+use mysql_async::Opts;
+
+use self::login::Login;
+use self::session::Host;
+use self::settings::Settings;
+use super::sql::tls::Mode;
+use super::sql::{Members, SqlLock};
+use super::url::{Form, Url};
+use super::{OBSERVER_TTL, Service, variable};
+use crate::base::TokenFormat;
+
+pub(super) const SERVICE: Service = Service {
+    schemes: &["mysql", "mariadb"],
+    port: 3306,
+    form: Form::Database,
+    example: "mysql://USER@HOST/DATABASE?lock=NAME",
+    password: "MYSQL_PWD or ~/.my.cnf",
+    open: |url, ttl, warnings| Ok(Box::new(lock(url, ttl, warnings)?)),
+    observe: |url| Ok(Box::new(lock(url, OBSERVER_TTL, &mut Vec::new())?)),
+    format: TokenFormat::Integer,
+    open_barrier: None,
+};
+
+fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, String> {
+    let settings = Settings::read(url, &variable, warnings)?;
+    warnings.extend(settings.doubt.clone());
+    let hosts = settings
+        .places
+        .iter()
+        .map(|place| Host::new(&settings, place, ttl));
+    let members = Members {
+        all: hosts.collect(),
+        ttl,
+        takes_first: settings.is_original,
+    };
+    Ok(SqlLock::new(members, &url.name))
+}
+
+/// The first server of a URL, for `fencegate bypass`. Nothing but the URL says where it is.
+pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Opts, String> {
+    url.options(settings::ORIGINAL)?;
+    let settings = Settings::read(url, &variable, warnings)?;
+    let login = Login::new(&settings, &settings.places[0], OBSERVER_TTL);
+    Ok(login.options(settings.tls.mode >= Mode::Require, None))
+}

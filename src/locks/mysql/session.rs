@@ -1,0 +1,297 @@
+//! The statements with which a connection takes, renews and reads locks, and counts their holders. None is
+//! prepared: that would need a second round trip, and the server may allow no more prepared statements.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mysql_async::prelude::{FromRow, Queryable};
+use mysql_async::{Conn, DriverError, Error, Row};
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::facts::{Facts, STATUS, VARIABLES};
+use super::login::Login;
+use super::settings::{Place, Settings};
+use super::trouble::{self, lacks_table};
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+use crate::locks::observer::{LockState, replica};
+use crate::locks::servers::within;
+use crate::locks::sql::{self, About, LOGIN_MAX, Member, loses_numbers, lost};
+use crate::locks::warnings::warn;
+use crate::locks::{Number, Taken, Trouble};
+
+/// One host of a lock's URL.
+pub(super) struct Host {
+    login: Login,
+    ttl: Duration,
+    /// The URL has no other host.
+    is_alone: bool,
+    is_original: bool,
+}
+
+pub(super) struct Session {
+    link: Link,
+    about: About,
+    facts: Facts,
+    name: String,
+    ttl: Duration,
+    is_alone: bool,
+}
+
+/// A connection whose statements run in a task, because the library can't go on after a call that was dropped.
+/// If the link is dropped while it waits for a lock, the server takes it out of the queue.
+struct Link {
+    connection: Arc<Mutex<Conn>>,
+    tasks: JoinSet<()>,
+}
+
+impl Host {
+    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Host {
+        Host {
+            login: Login::new(settings, place, ttl),
+            ttl,
+            is_alone: settings.places.len() == 1,
+            is_original: settings.is_original,
+        }
+    }
+
+    async fn prepare(&self, mut connection: Conn, name: &str) -> Result<Session, Error> {
+        let (began, seconds) = (Instant::now(), self.ttl.as_millis().div_ceil(1000));
+        connection
+            .query_drop(format!("SET SESSION wait_timeout = {seconds}, {SETTINGS}"))
+            .await?;
+        let round_trip = began.elapsed();
+        connection.query_drop(TRANSACTIONS).await?;
+        let mut link = Link {
+            connection: Arc::new(Mutex::new(connection)),
+            tasks: JoinSet::new(),
+        };
+        let mut all: Vec<(String, Option<String>)> = Vec::new();
+        for question in [VARIABLES, STATUS] {
+            match link.rows(question.into()).await {
+                Err(Error::Server(_forbidden)) => {}
+                rows => all.extend(rows?),
+            }
+        }
+        let facts = Facts::new(
+            all.into_iter()
+                .map(|(name, value)| (name, value.unwrap_or_default())),
+        );
+        let about = About {
+            identity: facts.identity(),
+            role: facts.role(!self.is_alone && !self.is_original),
+            round_trip,
+            warnings: facts.warnings(self.ttl),
+        };
+        Ok(Session {
+            link,
+            about,
+            facts,
+            name: name.to_owned(),
+            ttl: self.ttl,
+            is_alone: self.is_alone,
+        })
+    }
+}
+
+impl Member for Host {
+    type Session = Session;
+
+    const BATCH_MAX: usize = 200;
+
+    fn shown(&self) -> String {
+        match &self.login.place {
+            Place::Tcp(name, port) if name.contains(':') => format!("[{name}]:{port}"),
+            Place::Tcp(name, port) => format!("{name}:{port}"),
+            Place::Socket(path) => path.clone(),
+        }
+    }
+
+    async fn open(&self, name: &str) -> Result<Session, Trouble> {
+        let connection = self.login.log_in().await?;
+        within(LOGIN_MAX, self.prepare(connection, name)).await
+    }
+}
+
+impl sql::Session for Session {
+    fn about(&self) -> &About {
+        &self.about
+    }
+
+    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+        if let Some(lease) = self.facts.lease().filter(|lease| *lease < self.ttl) {
+            return Err(Trouble::Refused(format!(
+                "the server limits wait_timeout to {lease:?}, so the lock could end before its ttl; use --ttl \
+                {lease:?} at most, or raise maximum-wait-timeout"
+            )));
+        }
+        if !self.get_lock(wait).await? {
+            return Ok(None);
+        }
+        let mut counted = self.link.rows::<Row>(self.about_lock(COUNT)).await;
+        if lacks_table(&counted) {
+            self.make_table().await?;
+            counted = self.link.rows(self.about_lock(COUNT)).await;
+        }
+        counted?;
+        let asked_at = boot_now();
+        let own: Option<(u64, u64, Option<String>)> = self.link.rows(self.about_lock(OWN)).await?.pop();
+        let (number, clock, engine) = own.ok_or_else(|| lost(OTHER_CONNECTION))?;
+        sql::warn_if_ahead(number, clock);
+        if let Some(engine) = engine.filter(|engine| FORGETFUL.contains(&&*engine.to_ascii_uppercase())) {
+            let setting = format!("the table fencegate_locks has the engine {engine}");
+            warn(&loses_numbers(
+                &setting,
+                "run: ALTER TABLE fencegate_locks ENGINE=InnoDB",
+            ));
+        }
+        Ok(Some(Taken::of(number, asked_at)))
+    }
+
+    async fn keep(&mut self) -> Result<Moment, Trouble> {
+        let asked_at = boot_now();
+        let kept = self.link.rows(self.about_lock(KEEP)).await;
+        match kept.map_err(trouble::at_renewal)?.pop() {
+            Some((true, true)) => Ok(asked_at),
+            Some((true, false)) if self.is_alone => {
+                warn(
+                    "the lock's server has become read-only; if another one replaces it, the lock is free there",
+                );
+                Ok(asked_at)
+            }
+            Some((true, false)) => Err(Trouble::Lost(
+                "the lock's server has become read-only, and the lock is free on the next primary".into(),
+            )),
+            Some((false, _)) | None => Err(lost(OTHER_CONNECTION)),
+        }
+    }
+
+    async fn release(&mut self) -> Result<(), Trouble> {
+        self.link.rows::<Row>(self.about_lock(RELEASE)).await?;
+        Ok(())
+    }
+
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+        // The row without a lock's place is there only on a primary.
+        let primary = format!("SELECT NULL, 0, 0 FROM DUAL WHERE {IS_WRITABLE}");
+        let each = locks
+            .iter()
+            .enumerate()
+            .map(|(at, lock)| format!(" UNION ALL SELECT {at}, {}", self.with(STATE, lock)));
+        let statement = format!("{primary}{}", each.collect::<String>());
+        let mut rows = self.link.rows::<(Option<usize>, u64, bool)>(statement).await;
+        if lacks_table(&rows) {
+            rows = self.link.rows(primary).await;
+        }
+        let rows = rows?;
+        if !rows.iter().any(|(at, ..)| at.is_none()) {
+            return Err(replica());
+        }
+        let mut states = vec![LockState::Free(None); locks.len()];
+        for (at, last, is_held) in rows {
+            if let Some(state) = at.and_then(|at| states.get_mut(at)) {
+                // After a restart, other connections get the same ids.
+                *state = LockState::of(Some(Number::of(last)), is_held && last >= self.facts.started());
+            }
+        }
+        Ok(states)
+    }
+}
+
+impl Session {
+    /// False if another connection has the lock.
+    async fn get_lock(&mut self, wait: bool) -> Result<bool, Trouble> {
+        let seconds = if wait { WAIT_SECONDS } else { "0" };
+        loop {
+            let got = self
+                .link
+                .rows(self.about_lock(&TAKE.replace("{seconds}", seconds)))
+                .await?;
+            match got.first().copied().unwrap_or((None::<u8>, true)) {
+                (_, false) => return Err(Trouble::Away("the server has become read-only".into())),
+                (Some(0), _) if wait => {}
+                (Some(got @ (0 | 1)), _) => return Ok(got == 1),
+                (Some(_), _) => return Err(Trouble::Refused(SHARED.into())),
+                (None, _) => return Err(Trouble::Away("the server gave up waiting for the lock".into())),
+            }
+        }
+    }
+
+    async fn make_table(&mut self) -> Result<(), Trouble> {
+        match self.link.rows::<Row>(TABLE.into()).await.map_err(Trouble::from) {
+            Err(Trouble::Refused(what)) => Err(Trouble::Refused(format!(
+                "{what}; to count the locks' holders a table is needed; as an administrator, run: {TABLE}"
+            ))),
+            made => made.map(drop),
+        }
+    }
+
+    fn about_lock(&self, statement: &str) -> String {
+        self.with(statement, &self.name)
+    }
+
+    /// Fills in the name of a lock. In hex digits it needs no escapes, whatever the character set is.
+    fn with(&self, statement: &str, lock: &str) -> String {
+        let digits: String = lock.bytes().map(|byte| format!("{byte:02X}")).collect();
+        let name = format!("CONVERT(CONVERT(X'{digits}' {}", self.facts.conversion());
+        let statement = statement.replace("{row}", ROW).replace("{clock}", CLOCK);
+        statement
+            .replace("{is_writable}", IS_WRITABLE)
+            .replace("{name}", &name)
+    }
+}
+
+impl Link {
+    async fn rows<T: FromRow>(&mut self, statement: String) -> Result<Vec<T>, Error> {
+        while self.tasks.try_join_next().is_some() {}
+        let mut connection = Arc::clone(&self.connection).lock_owned().await;
+        let (answer, answered) = oneshot::channel();
+        self.tasks
+            .spawn(async move { drop(answer.send(connection.query::<Row, _>(statement).await)) });
+        let rows = answered.await.map_err(|_| DriverError::ConnectionClosed)??;
+        let read = |row| T::from_row_opt(row).map_err(|error| DriverError::FromRow { row: error.0 }.into());
+        rows.into_iter().map(read).collect()
+    }
+}
+
+/// These replace what the server, the account or `init_connect` has set. In a time zone with summer time, the
+/// clock would be wrong for an hour. Only MySQL runs `/*!50708 … */`, and only MariaDB `/*M! … */`.
+const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql_safe_updates = 0, \
+    sql_big_selects = 1, sql_select_limit = 1000000, lock_wait_timeout = 86400, innodb_lock_wait_timeout = 50 \
+    /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */";
+const TRANSACTIONS: &str =
+    "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
+/// MariaDB has no wait without an end.
+const WAIT_SECONDS: &str = "86400";
+
+/// MySQL ignores the letter case in the names of locks, and MariaDB doesn't.
+const ROW: &str = "CAST(/*!50700 LOWER */({name}) AS BINARY)";
+const CLOCK: &str = "FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000)";
+const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
+
+/// 1 if this connection has the lock now, 0 if another one has it, 2 if this connection had it before.
+const TAKE: &str =
+    "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, GET_LOCK({name}, {seconds})), {is_writable}";
+const KEEP: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
+const RELEASE: &str = "DO RELEASE_LOCK({name})";
+
+const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
+    (name VARBINARY(255) PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, connection BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
+const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({row}, {clock}, CONNECTION_ID()) \
+    ON DUPLICATE KEY UPDATE epoch = GREATEST(epoch + 1, {clock}), connection = CONNECTION_ID()";
+/// The number that this connection has counted, the clock, and the table's engine. A connection that has lost
+/// the lock gets no row, so it never reads its successor's number. `read_only` doesn't stop an administrator's
+/// account from counting.
+const OWN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) FROM information_schema.tables \
+    WHERE table_schema = DATABASE() AND table_name = 'fencegate_locks') FROM fencegate_locks \
+    WHERE name = {row} AND connection = CONNECTION_ID() AND IS_USED_LOCK({name}) = CONNECTION_ID() AND {is_writable}";
+/// The last number, and whether the connection that it was given to still holds the lock.
+const STATE: &str = "epoch, connection <=> IS_USED_LOCK({name}) FROM fencegate_locks WHERE name = {row}";
+
+const FORGETFUL: [&str; 2] = ["MEMORY", "MYISAM"];
+const OTHER_CONNECTION: &str =
+    "a different connection answered, or the server has become read-only; is there a proxy in front of it?";
+const SHARED: &str =
+    "this new connection holds the lock already: a proxy shares it with others; connect to the server itself";

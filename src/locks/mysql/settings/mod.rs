@@ -1,0 +1,275 @@
+//! What a URL of MySQL or MariaDB means: that of a driver such as Connector/J, PyMySQL, mysql2 or Prisma.
+//! `~/.my.cnf` and the variables of the `mysql` program complete it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::SERVICE;
+use crate::base::url::Host;
+use crate::locks::password::{self, Account};
+use crate::locks::sql::LOGIN_MAX;
+use crate::locks::sql::options::{self, Known, Options, Variables, not_obeyed, plain};
+use crate::locks::sql::tls::{Mode, Tls};
+use crate::locks::url::Url;
+
+/// It has no `Debug`, because that would show the password.
+pub(super) struct Settings {
+    pub(super) places: Vec<Place>,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
+    pub(super) database: String,
+    pub(super) tls: Tls,
+    pub(super) login_max: Duration,
+    pub(super) is_original: bool,
+    /// A warning that the lock may be elsewhere than the user thinks.
+    pub(super) doubt: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Place {
+    Tcp(String, u16),
+    Socket(String),
+}
+
+/// Where the settings come from.
+struct Sources<'a> {
+    url: &'a Url,
+    options: Options,
+    variables: Variables<'a>,
+    my_cnf: String,
+    is_original: bool,
+}
+
+impl Settings {
+    pub(super) fn read(
+        url: &Url,
+        variables: Variables<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Settings, String> {
+        let sources = Sources {
+            url,
+            options: Options::read(&url.options, &KNOWN)?,
+            variables,
+            my_cnf: password::private(&password::at_home(".my.cnf", variables), warnings).unwrap_or_default(),
+            is_original: options::is_original(url, SERVICE.schemes, ORIGINAL),
+        };
+        let option = |names| sources.options.get(names).map(str::to_owned);
+        let database = option("database db").or(Some(url.database.clone()).filter(|name| !name.is_empty()));
+        let user = option("user username")
+            .or(url.user.clone())
+            .or_else(|| sources.filed("user"));
+        let password = url.password().or_else(|| option("password passwd"));
+        Ok(Settings {
+            database: database
+                .ok_or("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly")?,
+            places: sources.places()?,
+            user: user
+                .or_else(|| variables("USER"))
+                .or_else(|| Some(Account::own()?.name)),
+            password: password
+                .or_else(|| variables("MYSQL_PWD"))
+                .or_else(|| sources.filed("password")),
+            tls: sources.tls()?,
+            login_max: sources.login_max()?,
+            is_original: sources.is_original,
+            doubt: sources.doubt(),
+        })
+    }
+}
+
+impl Sources<'_> {
+    fn filed(&self, key: &str) -> Option<String> {
+        password::in_my_cnf(&self.my_cnf, key)
+    }
+
+    /// As for the `mysql` program, the file goes before the variable.
+    fn filed_or(&self, key: &str, variable: &str) -> Option<String> {
+        self.filed(key).or_else(|| (self.variables)(variable))
+    }
+
+    fn places(&self) -> Result<Vec<Place>, String> {
+        if let Some(path) = self.options.get(SOCKET) {
+            return Ok(vec![Place::Socket(path.trim_matches(['(', ')']).to_owned())]);
+        }
+        let usual = self
+            .filed_or("port", "MYSQL_TCP_PORT")
+            .filter(|_| !options::is_fixed(self.url));
+        let usual = self.options.get("port").or(usual.as_deref());
+        let place = |host: &Host| {
+            let path = Some(host.name.clone()).filter(|name| name.starts_with('/'));
+            if let Some(path) = path.or_else(|| options::socket_in(&host.name)) {
+                return Ok(Place::Socket(path));
+            }
+            let port = host.port.map(Ok).or_else(|| usual.map(options::port));
+            let name = if host.name.is_empty() {
+                "localhost"
+            } else {
+                &host.name
+            };
+            Ok(Place::Tcp(name.to_owned(), port.unwrap_or(Ok(SERVICE.port))?))
+        };
+        let named = |name: &str, port| Host {
+            name: name.to_owned(),
+            port,
+        };
+        match (self.options.get("host"), &self.url.written[..]) {
+            (Some(name), written) => Ok(vec![place(&named(
+                name,
+                written.first().and_then(|host| host.port),
+            ))?]),
+            (None, []) => match self
+                .filed_or("host", "MYSQL_HOST")
+                .filter(|name| name != "localhost")
+            {
+                Some(name) => Ok(vec![place(&named(&name, None))?]),
+                None if self.options.get("port").is_some() => Ok(vec![place(&named("", None))?]),
+                None => Ok(vec![self.usual_socket()]),
+            },
+            (None, written) => written.iter().map(place).collect(),
+        }
+    }
+
+    fn usual_socket(&self) -> Place {
+        let in_folder = |path: &&str| Path::new(path).parent().is_some_and(Path::is_dir);
+        let usual = || {
+            SOCKETS
+                .into_iter()
+                .find(in_folder)
+                .unwrap_or("/tmp/mysql.sock")
+                .to_owned()
+        };
+        Place::Socket(self.filed_or("socket", "MYSQL_UNIX_PORT").unwrap_or_else(usual))
+    }
+
+    fn doubt(&self) -> Option<String> {
+        let lacks_port = self.url.written.iter().any(|host| host.port.is_none())
+            && self.options.get("port").or(self.options.get(SOCKET)).is_none();
+        let port = self.filed_or("port", "MYSQL_TCP_PORT");
+        let port = port.filter(|port| options::is_fixed(self.url) && lacks_port && port != "3306")?;
+        let source = match self.filed("port") {
+            Some(_) => format!("port={port} in ~/.my.cnf"),
+            None => format!("MYSQL_TCP_PORT={port}"),
+        };
+        Some(not_obeyed(
+            &source,
+            "at port 3306",
+            &format!("HOST:{port} or HOST:3306 for each host"),
+        ))
+    }
+
+    fn login_max(&self) -> Result<Duration, String> {
+        // Drivers for Java and JavaScript write `connectTimeout`, and count in milliseconds.
+        let in_milliseconds = self.url.options.iter().any(|(name, _)| name == "connectTimeout");
+        let unit = Duration::from_millis(if in_milliseconds { 1 } else { 1000 });
+        Ok(self.options.limit("connecttimeout", unit)?.unwrap_or(LOGIN_MAX))
+    }
+
+    /// An option for TLS, from the URL or from the file.
+    fn for_tls(&self, names: &str, key: &str) -> Option<String> {
+        let filed = || self.filed(key).filter(|_| !self.is_original);
+        self.options.get(names).map(str::to_owned).or_else(filed)
+    }
+
+    fn tls(&self) -> Result<Tls, String> {
+        let file = |names, key| self.for_tls(names, key).map(PathBuf::from);
+        let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
+        let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
+            (Some(certificate), Some(key)) => (authorities, Some((certificate, key))),
+            (None, None) => (authorities, None),
+            // Prisma's name for the authority.
+            (certificate @ Some(_), None) if authorities.is_none() => (certificate, None),
+            _ => return Err("a client's certificate needs both ssl-cert and ssl-key".into()),
+        };
+        let mode = match self.mode(authorities.is_some())? {
+            Some(mode) if mode >= Mode::Require && self.is_original => Mode::VerifyFull,
+            Some(mode) => mode,
+            None if self.is_original => Mode::Allow,
+            None if authorities.is_some() => Mode::VerifyCa,
+            None => Mode::Prefer,
+        };
+        let used = authorities.iter().filter(|_| mode >= Mode::VerifyCa);
+        for path in used.chain(pair.iter().flat_map(|(certificate, key)| [certificate, key])) {
+            std::fs::File::open(path)
+                .map_err(|error| format!("a file for TLS: {}: {error}", path.display()))?;
+        }
+        Ok(Tls::new(mode, authorities, pair))
+    }
+
+    fn mode(&self, has_authorities: bool) -> Result<Option<Mode>, String> {
+        let is = |names, value| Ok::<_, String>(self.options.flag(names)? == Some(value));
+        self.options.demand(
+            "sslaccept",
+            "strict acceptinvalidcerts",
+            "sslaccept must be strict or accept_invalid_certs",
+        )?;
+        let accept = self.options.get("sslaccept");
+        let said = self.options.get("sslmode").or(self.options.get("ssl tls"));
+        let said = said
+            .map(str::to_owned)
+            .or_else(|| self.for_tls("sslmode", "ssl-mode"));
+        let is_unchecked = is("trustservercertificate", true)? || accept == Some("accept_invalid_certs");
+        let mode = match said {
+            Some(word) => Some(mode_of(&word)?),
+            None if is("usessl", false)? || is("ssldisabled", true)? => return Ok(Some(Mode::Disable)),
+            // MariaDB's driver checks all by default, and MySQL's nothing.
+            None if is("usessl", true)? && self.url.scheme == "jdbc:mariadb" => Some(Mode::VerifyFull),
+            None if is("usessl", true)? || is("requiressl", true)? || is_unchecked => Some(Mode::Require),
+            None => None,
+        };
+        Ok(match mode {
+            Some(Mode::Disable) => mode,
+            Some(mode) if mode >= Mode::Require && is_unchecked => Some(Mode::Require),
+            _ if is(CHECKS_NAME, true)? || accept == Some("strict") => Some(Mode::VerifyFull),
+            Some(Mode::VerifyFull) if is(CHECKS_NAME, false)? && has_authorities => Some(Mode::VerifyCa),
+            _ if is("sslverifycert verifyservercertificate", true)? => mode.max(Some(Mode::VerifyCa)),
+            Some(Mode::Require) if has_authorities => Some(Mode::VerifyCa),
+            _ => mode,
+        })
+    }
+}
+
+fn mode_of(word: &str) -> Result<Mode, String> {
+    // mysql2 takes JSON.
+    let as_flag = match &*word.replace([' ', '"'], "") {
+        "{rejectUnauthorized:false}" => return Ok(Mode::Require),
+        "{rejectUnauthorized:true}" | "{}" => Some(true),
+        word => options::flag(word),
+    };
+    let mode = as_flag.map(|is_on| if is_on { Mode::VerifyFull } else { Mode::Disable });
+    let mode = mode.or_else(|| Mode::read(&plain(word)));
+    // The JSON may have a key in it.
+    let shown = if word.starts_with('{') { "{…}" } else { word };
+    mode.ok_or_else(|| {
+        format!("ssl-mode={shown} is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")
+    })
+}
+
+/// The options that every version knows.
+pub(super) const ORIGINAL: [&str; 2] = ["ssl-mode", "ssl-ca"];
+const SOCKET: &str = "socket unixsocket socketpath localsocket";
+const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
+const CHECKS_NAME: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";
+
+const KNOWN: Known = Known {
+    used: "host port socket unixsocket socketpath localsocket database db user username password passwd \
+        connecttimeout ssl tls sslmode sslca sslrootcert serversslcert sslcert sslkey sslaccept usessl requiressl \
+        ssldisabled sslverifycert sslverifyidentity sslcheckhostname sslverifyservercert verifyservercertificate \
+        trustservercertificate",
+    // Pools, caches and the formats of values; time limits, for which the ttl stands; what each session sets for
+    // itself. The lock's name is always sent in UTF-8, so that a character set can't make it another lock.
+    ignored: "pool* maxpool* minpool* connectionlimit maxconnectionlifetime maxidleconnectionlifetime \
+        waitforconnections queuelimit cache* prepstmt* statementcache* useserverprepstmts uselocalsessionstate \
+        rewritebatchedstatements elidesetautocommits maintaintimestats usecursorfetch defaultfetchsize \
+        allowmultiqueries multistatements multiplestatements interpolateparams allowpublickeyretrieval \
+        createdatabaseifnotexist permitmysqlscheme charset encoding characterencoding charactersetresults useunicode \
+        binaryprefix collation connectioncollation timezone servertimezone connectiontimezone loc parsetime \
+        uselegacydatetimecode usejdbccompliant* zerodatetimebehavior tinyint1isbit datestrings supportbignumbers \
+        bignumberstrings decimalnumbers nullcatalogmeanscurrent autocommit sqlmode autoreconnect* reconnect \
+        maxreconnects failoverreadonly tcpkeepalive tcpnodelay sockettimeout readtimeout writetimeout \
+        maxallowedpacket compress usecompression localinfile allowloadlocalinfile programname connectionattributes \
+        serverversion",
+    examples: "socket, user, ssl-mode, ssl-ca, ssl-cert, ssl-key, connect_timeout, charset",
+};
+
+#[cfg(test)]
+mod tests;

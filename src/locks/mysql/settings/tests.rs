@@ -1,0 +1,73 @@
+//! Tests of which server and checks a URL stands for.
+
+use super::{Place, SERVICE, Settings};
+use crate::locks::sql::tls::Mode;
+use crate::locks::url::Url;
+
+fn read(text: &str, name: Option<&str>) -> Result<Settings, String> {
+    let all = [
+        ("HOME", "/nonexistent"),
+        ("MYSQL_TCP_PORT", "7"),
+        ("MYSQL_HOST", "g"),
+    ];
+    let variables = |name: &str| Some(all.iter().find(|one| one.0 == name)?.1.to_owned());
+    let url = Url::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut Vec::new())?;
+    Settings::read(&url, &variables, &mut Vec::new())
+}
+
+#[test]
+fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
+    for (text, name, (host, port), is_doubtful) in [
+        ("mysql://me@h/db?lock=x", None, ("h", 3306), true),
+        ("jdbc:mysql://h/db?lock=x&charset=utf8", None, ("h", 3306), true),
+        ("mysql://me@h:1/db?lock=x", None, ("h", 1), false),
+        ("mysql://me@h/db", Some("x"), ("h", 7), false),
+        ("mysql://me@/db?lock=x", None, ("g", 7), false),
+    ] {
+        let settings = read(text, name).unwrap();
+        assert_eq!(settings.places, [Place::Tcp(host.into(), port)], "{text}");
+        assert_eq!(
+            settings.doubt.is_some_and(|it| it.contains("MYSQL_TCP_PORT=7")),
+            is_doubtful,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn each_driver_has_its_words_for_tls() {
+    for (options, mode) in [
+        ("", Mode::Prefer),
+        ("useSSL=false", Mode::Disable),
+        ("useSSL=true&verifyServerCertificate=false", Mode::Require),
+        ("useSSL=true&verifyServerCertificate=true", Mode::VerifyFull),
+        ("sslMode=REQUIRED", Mode::Require),
+        (
+            "sslMode=verify-full&trustServerCertificate=false",
+            Mode::VerifyFull,
+        ),
+        ("ssl_ca=/dev/null", Mode::VerifyCa),
+        ("ssl_ca=/dev/null&ssl_check_hostname=true", Mode::VerifyFull),
+        ("tls=skip-verify", Mode::Require),
+        ("tls=true", Mode::VerifyFull),
+        ("sslaccept=strict&sslcert=/dev/null", Mode::VerifyFull),
+        ("ssl={\"rejectUnauthorized\":true}", Mode::VerifyFull),
+    ] {
+        let settings = read(&format!("mysql://me@h/db?{options}"), Some("x")).unwrap();
+        assert_eq!(settings.tls.mode, mode, "{options}");
+    }
+    let original = read("mysql://me@h/db?lock=x&ssl-mode=REQUIRED", None).unwrap();
+    assert_eq!(original.tls.mode, Mode::VerifyFull);
+    for wrong in [
+        "ssl-mode=maybe",
+        "useSSL=maybe",
+        "ssl-key=/dev/null",
+        "ssl-ca=/nonexistent",
+        "colour=red",
+    ] {
+        assert!(
+            read(&format!("mysql://me@h/db?{wrong}"), Some("x")).is_err(),
+            "{wrong}"
+        );
+    }
+}

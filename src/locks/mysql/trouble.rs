@@ -1,0 +1,91 @@
+//! What an error of MySQL or MariaDB means for a client: whether another try can succeed.
+
+use std::io::ErrorKind;
+
+use mysql_async::{DriverError, Error, IoError};
+
+use super::SERVICE;
+use crate::locks::Trouble;
+use crate::locks::sql::lost;
+use crate::locks::sql::tls::Failed;
+
+impl From<Error> for Trouble {
+    fn from(error: Error) -> Trouble {
+        let Error::Server(error) = error else {
+            return Trouble::Away(error.to_string());
+        };
+        match error.code {
+            code if ENDED.contains(&code) || PASSING.contains(&code) => Trouble::Away(error.message),
+            1142 | 1143 => refused(
+                &error.message,
+                "the user needs SELECT, INSERT and UPDATE on fencegate_locks",
+            ),
+            _ => Trouble::Refused(format!("MySQL refuses: {}", error.message)),
+        }
+    }
+}
+
+pub(super) fn at_login(error: Error, with_tls: bool) -> Failed {
+    let trouble = match &error {
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => return Failed::not_offered(),
+        Error::Driver(
+            DriverError::UnknownAuthPlugin { .. }
+            | DriverError::CleartextPluginDisabled
+            | DriverError::MysqlOldPasswordDisabled,
+        ) => return Trouble::Refused(format!("{error}; {PLUGINS}")).into(),
+        // An account that demands TLS is refused like a wrong password.
+        Error::Server(error) if [1045, 1698].contains(&error.code) => {
+            let cure = format!("check the user, and the password in {}", SERVICE.password);
+            refused(&error.message, &cure)
+        }
+        Error::Server(error) if error.code == 3159 => refused(&error.message, "allow TLS in the lock's URL"),
+        error if is_of_tls(error) => Trouble::Refused(format!(
+            "TLS fails: {error}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
+            does. With --name, ssl-mode=REQUIRED takes any certificate"
+        )),
+        // A server may just close the connection if it shares no cipher with the client.
+        Error::Io(IoError::Io(cause)) if with_tls && cause.kind() == ErrorKind::UnexpectedEof => error.into(),
+        _ => return Trouble::from(error).into(),
+    };
+    Failed::maybe_for_tls(trouble)
+}
+
+/// A connection outlives a statement that fails or is killed, and so does its lock.
+pub(super) fn at_renewal(error: Error) -> Trouble {
+    match error {
+        Error::Server(error) if !ENDED.contains(&error.code) => Trouble::Away(error.message),
+        error => lost(&error.to_string()),
+    }
+}
+
+pub(super) fn is_of_tls(error: &Error) -> bool {
+    match error {
+        Error::Io(IoError::Io(error)) => error.kind() == ErrorKind::InvalidData,
+        Error::Io(IoError::Tls(_)) | Error::Driver(DriverError::NoKeyFound) => true,
+        _ => false,
+    }
+}
+
+pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
+    matches!(result, Err(Error::Server(error)) if error.code == 1146)
+}
+
+fn refused(text: &str, cure: &str) -> Trouble {
+    Trouble::Refused(format!("MySQL refuses: {text}; {cure}"))
+}
+
+pub(super) const PLUGINS: &str =
+    "the account must log in with caching_sha2_password, mysql_native_password or a Unix socket";
+
+/// The server ends the connection: it stops, the network fails, or the session was killed or idle.
+const ENDED: [u16; 12] = [
+    1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,
+];
+const PASSING: [u16; 27] = [
+    1021, 1037, 1038, 1040, 1041, 1135, 1203, 1226, // The server's resources, or the user's.
+    1290, 1792, 1836, 1874, 3032, // The server only reads, or is offline.
+    1317, 1969, 3024, // The statement was killed, or took too long.
+    1020, 1205, 1213, 1412, 3058, // Another session was in the way.
+    1047, 1180, 3100, 3101, 3796, // A cluster can't commit at present.
+    1043, // The handshake was cut short.
+];

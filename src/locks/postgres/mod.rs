@@ -1,0 +1,56 @@
+//! A lock in PostgreSQL: an advisory lock of a session. `idle_session_timeout` gives it a lease. `sql/mod.rs`
+//! describes the rest.
+
+mod certificate;
+mod server;
+mod session;
+mod settings;
+mod trouble;
+
+use std::time::Duration;
+
+pub use self::server::Server;
+use self::session::Host;
+use self::settings::Settings;
+use super::sql::{Members, SqlLock};
+use super::url::{Form, Url};
+use super::{OBSERVER_TTL, Service, variable};
+use crate::base::TokenFormat;
+
+pub(super) const SERVICE: Service = Service {
+    schemes: &["postgres", "postgresql"],
+    port: 5432,
+    form: Form::Database,
+    example: "postgres://USER@HOST/DATABASE?lock=NAME",
+    password: "PGPASSWORD or ~/.pgpass",
+    open: |url, ttl, warnings| Ok(Box::new(lock(url, ttl, warnings)?)),
+    observe: |url| Ok(Box::new(lock(url, OBSERVER_TTL, &mut Vec::new())?)),
+    format: TokenFormat::Integer,
+    open_barrier: None,
+};
+
+fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, String> {
+    let settings = Settings::read(url, &variable, warnings)?;
+    let hosts = settings
+        .places
+        .iter()
+        .map(|place| Host::new(&settings, place, ttl));
+    let members = Members {
+        all: hosts.collect::<Result<_, _>>()?,
+        ttl,
+        takes_first: settings.is_original,
+    };
+    Ok(SqlLock::new(members, &url.name))
+}
+
+/// The first server of a URL, for `fencegate bypass`. Nothing but the URL says where it is.
+pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Server, String> {
+    url.options(settings::ORIGINAL)?;
+    let obeyed = "HOME USER PGUSER PGPASSWORD PGPASSFILE PGSSLROOTCERT";
+    let variables = |name: &str| variable(name).filter(|_| obeyed.split(' ').any(|one| one == name));
+    let mut settings = Settings::read(url, &variables, warnings)?;
+    settings.tls.pair = None;
+    let mut server = Server::new(&settings, &settings.places[0], OBSERVER_TTL)?;
+    server.config.application_name("fencegate bypass");
+    Ok(server)
+}

@@ -1,0 +1,356 @@
+//! What a URL of PostgreSQL means: that of libpq, or of a driver such as pgjdbc, psycopg, pgx or Prisma. A
+//! service file and libpq's variables complete it.
+
+mod tls;
+mod words;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio_postgres::config::ChannelBinding;
+
+use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
+use super::SERVICE;
+use crate::base::url::Host;
+use crate::locks::password::{self, Account};
+use crate::locks::sql::LOGIN_MAX;
+use crate::locks::sql::options::{self, Options, Variables, not_obeyed, plain};
+use crate::locks::sql::tls::Tls;
+use crate::locks::url::Url;
+
+/// It has no `Debug`, because that would show the passwords.
+pub(super) struct Settings {
+    pub(super) places: Vec<Place>,
+    pub(super) user: String,
+    pub(super) database: String,
+    pub(super) application: String,
+    /// The user's options for the server, without a search path.
+    pub(super) options: String,
+    /// The application's schema.
+    pub(super) schema: Option<String>,
+    pub(super) tls: Tls,
+    /// TLS begins without a question.
+    pub(super) is_direct: bool,
+    pub(super) binding: ChannelBinding,
+    pub(super) login_max: Duration,
+    pub(super) is_original: bool,
+}
+
+/// One host.
+pub(super) struct Place {
+    /// What a certificate and `.pgpass` call it.
+    pub(super) name: String,
+    /// `HOST:PORT`, or the path of a socket.
+    pub(super) address: String,
+    port: u16,
+    pub(super) password: Option<String>,
+}
+
+/// Where the settings come from.
+struct Sources<'a> {
+    url: &'a Url,
+    options: Options,
+    variables: Variables<'a>,
+    is_fixed: bool,
+    is_original: bool,
+}
+
+impl Settings {
+    pub(super) fn read(
+        url: &Url,
+        variables: Variables<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Settings, String> {
+        let sources = Sources::gather(url, variables)?;
+        sources.refuse_what_is_impossible()?;
+        let options = &sources.options;
+        let user = sources.user()?;
+        let database = options.get("dbname").unwrap_or(&user).to_owned();
+        let mut places = sources.places()?;
+        sources.warn_of_unobeyed(&database, warnings);
+        sources.find_passwords(&mut places, [&database, &user], warnings);
+        let (for_server, search_path) = without_search_path(options.get("options").unwrap_or_default());
+        let search_path = options.get("currentschema searchpath").or(search_path.as_deref());
+        let application = options.get("applicationname");
+        let limit = options.limit("connecttimeout logintimeout", Duration::from_secs(1))?;
+        Ok(Settings {
+            application: application.unwrap_or("fencegate hold").to_owned(),
+            options: for_server,
+            schema: options
+                .get("schema")
+                .map(str::to_owned)
+                .or_else(|| first_schema(search_path?)),
+            tls: sources.tls(warnings)?,
+            is_direct: options.get("sslnegotiation") == Some("direct"),
+            binding: sources.binding()?,
+            login_max: limit.unwrap_or(LOGIN_MAX),
+            is_original: sources.is_original,
+            places,
+            user,
+            database,
+        })
+    }
+}
+
+impl<'a> Sources<'a> {
+    /// As in libpq, an option goes before the rest of the URL, then comes the service file, then a variable.
+    fn gather(url: &'a Url, variables: Variables<'a>) -> Result<Sources<'a>, String> {
+        let is_fixed = options::is_fixed(url);
+        let is_original = options::is_original(url, SERVICE.schemes, ORIGINAL);
+        let mut options = Options::read(&url.options, &KNOWN)?;
+        let (hosts, ports) = hosts_and_ports(url, &options);
+        options.complete("host", Some(hosts));
+        options.complete("port", Some(ports));
+        options.complete("user", url.user.clone());
+        options.complete("dbname", options.get("database").map(str::to_owned));
+        options.complete("dbname", Some(url.database.clone()));
+        options.complete("service", variables("PGSERVICE").filter(|_| !is_fixed));
+        if let Some(service) = options.get("service") {
+            options.complete_from(in_service_file(service, variables)?);
+        }
+        let obeyed = [
+            (true, &ALWAYS[..]),
+            (!is_original, &UNLESS_ORIGINAL),
+            (!is_fixed, &UNLESS_FIXED),
+        ];
+        for (option, name) in obeyed.iter().filter(|(is, _)| *is).flat_map(|(_, all)| *all) {
+            options.complete(option, variables(name));
+        }
+        Ok(Sources {
+            url,
+            options,
+            variables,
+            is_fixed,
+            is_original,
+        })
+    }
+
+    fn refuse_what_is_impossible(&self) -> Result<(), String> {
+        DEMANDS
+            .iter()
+            .try_for_each(|(name, right, why)| self.options.demand(name, right, why))
+    }
+
+    fn user(&self) -> Result<String, String> {
+        let (said, own) = ((self.variables)("USER"), || Some(Account::own()?.name));
+        let user = match self.options.get("user") {
+            Some(user) => Some(user.to_owned()),
+            // Without a database in the URL, the user's name says where the lock is.
+            None if self.is_fixed => said.or_else(own),
+            None => own().or(said),
+        };
+        user.ok_or_else(|| "the lock's URL lacks the user, as postgres://me@db/app?lock=nightly".into())
+    }
+
+    fn places(&self) -> Result<Vec<Place>, String> {
+        let list = |name| {
+            self.options
+                .get(name)
+                .map_or(Vec::new(), |all| all.split(',').collect())
+        };
+        let (addresses, ports) = (list("hostaddr"), list("port"));
+        // SQLAlchemy repeats the option for each host.
+        let each = self.options.each("host").filter(|all| !all.is_empty());
+        let hosts: Vec<&str> = each.flat_map(|all| all.split(',')).collect();
+        let count = hosts.len().max(addresses.len()).max(1);
+        let fits = |length: usize| length == 0 || length == count;
+        if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
+            return Err("the lock's hosts, addresses and ports must be lists of the same length".into());
+        }
+        let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
+        let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
+        let place = |at| Place::new(&nth(&hosts, at), &nth(&addresses, at), &port(at));
+        (0..count).map(place).collect()
+    }
+
+    fn warn_of_unobeyed(&self, database: &str, warnings: &mut Vec<String>) {
+        let set = |name| (self.variables)(name);
+        let lacks_port = self
+            .options
+            .get("port")
+            .is_none_or(|all| all.split(',').any(str::is_empty));
+        if let Some(port) = set("PGPORT").filter(|port| lacks_port && port != "5432") {
+            let form = format!("HOST:{port} or HOST:5432 for each host");
+            warnings.push(not_obeyed(&format!("PGPORT={port}"), "at port 5432", &form));
+        }
+        if !self.is_fixed {
+            return;
+        }
+        let lacks = |option| self.options.get(option).is_none();
+        if let Some(other) = set("PGDATABASE").filter(|other| lacks("dbname") && other != database) {
+            let (source, instead) = (
+                format!("PGDATABASE={other}"),
+                format!("in the database {database}"),
+            );
+            warnings.push(not_obeyed(&source, &instead, "HOST/DATABASE"));
+        }
+        if set("PGHOSTADDR")
+            .is_some_and(|address| lacks("hostaddr") && self.options.get("host") != Some(&address))
+        {
+            warnings.push(not_obeyed("PGHOSTADDR", "on the URL's host", "hostaddr=ADDRESS"));
+        }
+        if set("PGSERVICE").is_some() && lacks("service") && (lacks_port || lacks("dbname")) {
+            warnings.push(not_obeyed(
+                "PGSERVICE",
+                "where the URL says",
+                "HOST:PORT/DATABASE",
+            ));
+        }
+    }
+
+    fn find_passwords(&self, places: &mut [Place], [database, user]: [&str; 2], warnings: &mut Vec<String>) {
+        let known = self
+            .url
+            .password()
+            .or_else(|| self.options.get("password").map(str::to_owned));
+        let path = self.options.get("passfile").map(PathBuf::from);
+        let path = path.unwrap_or_else(|| password::at_home(".pgpass", self.variables));
+        let file = known
+            .is_none()
+            .then(|| password::private(&path, warnings))
+            .flatten();
+        for place in places {
+            let port = place.port.to_string();
+            let filed = |host: &str| password::in_pgpass(file.as_deref()?, [host, &port, database, user]);
+            let is_usual_socket = SOCKET_FOLDERS.contains(&&*place.name);
+            let for_usual_socket = || filed("localhost").filter(|_| is_usual_socket);
+            place.password = known
+                .clone()
+                .or_else(for_usual_socket)
+                .or_else(|| filed(&place.name));
+        }
+    }
+}
+
+impl Place {
+    /// Each of the three may be empty.
+    fn new(host: &str, address: &str, port: &str) -> Result<Place, String> {
+        let usual = Some(port).filter(|port| !port.is_empty());
+        let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
+        let host = match (host, address) {
+            ("", "") => usual_socket_folder(),
+            ("", address) => address,
+            (host, _) => host,
+        };
+        let (name, port) = match host.starts_with('/') {
+            true => (host.to_owned(), usual),
+            // SQLAlchemy writes `host=NAME:PORT`.
+            false => Host::read(host)
+                .map(|host| (host.name, host.port.unwrap_or(usual)))
+                .ok_or(NO_HOST)?,
+        };
+        let address = match address {
+            "" if name.starts_with('/') => format!("{}/.s.PGSQL.{port}", name.trim_end_matches('/')),
+            "" => Host {
+                name: name.clone(),
+                port: None,
+            }
+            .address(port),
+            address => std::net::SocketAddr::new(address.parse().map_err(|_| NO_HOST)?, port).to_string(),
+        };
+        let password = None;
+        Ok(Place {
+            name,
+            address,
+            port,
+            password,
+        })
+    }
+}
+
+/// The hosts before the URL's path, as the options `host` and `port` would have them.
+fn hosts_and_ports(url: &Url, options: &Options) -> (String, String) {
+    let name = |host: &Host| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
+    let port = |host: &Host| host.port.map(|port| port.to_string()).unwrap_or_default();
+    let hosts: Vec<String> = url.written.iter().map(name).collect();
+    let ports: Vec<String> = url.written.iter().map(port).collect();
+    let is_replaced = options.get("host").is_some() && ports.iter().all(String::is_empty);
+    (
+        hosts.join(","),
+        if is_replaced {
+            String::new()
+        } else {
+            ports.join(",")
+        },
+    )
+}
+
+fn usual_socket_folder() -> &'static str {
+    let found = SOCKET_FOLDERS
+        .into_iter()
+        .find(|folder| Path::new(folder).is_dir());
+    found.unwrap_or("/tmp")
+}
+
+/// The options of a service in the first of libpq's service files that has it.
+fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, String> {
+    let own = variables("PGSERVICEFILE").map(PathBuf::from);
+    let own = own.unwrap_or_else(|| password::at_home(".pg_service.conf", variables));
+    let folder = variables("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
+    for path in [own, Path::new(&folder).join("pg_service.conf")] {
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let mut lines = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
+        if lines.any(|line| line == format!("[{service}]")) {
+            let lines = lines.take_while(|line| !line.starts_with('['));
+            let pairs = lines.map(|line| {
+                line.split_once('=')
+                    .map(|(name, value)| (name.into(), value.into()))
+            });
+            let wrong = |why: &str| format!("{}, service {service}: {why}", path.display());
+            let pairs: Vec<_> = pairs
+                .collect::<Option<_>>()
+                .ok_or_else(|| wrong("a line is not NAME=VALUE"))?;
+            return Options::read(&pairs, &KNOWN).map_err(|why| wrong(&why.replace("the lock's URL", "it")));
+        }
+    }
+    Err(format!(
+        "no service file has the service {service:?}; name the file in PGSERVICEFILE"
+    ))
+}
+
+/// Takes the search path out of the options for the server. It would move the table of the numbers, and
+/// holders with other options would count in another table.
+fn without_search_path(options: &str) -> (String, Option<String>) {
+    let options = options
+        .replace("-c+", "-c ")
+        .replace("+-c", " -c")
+        .replace("\\ ", "\0");
+    let (mut kept, mut path) = (Vec::new(), None);
+    for word in options.split_whitespace() {
+        let setting = word
+            .strip_prefix("--")
+            .or(word.strip_prefix("-c"))
+            .unwrap_or(word);
+        match setting
+            .split_once('=')
+            .filter(|(name, _)| plain(name) == "searchpath")
+        {
+            Some((_, value)) => {
+                kept.pop_if(|last| *last == "-c");
+                path = Some(value.replace('\0', " "));
+            }
+            None => kept.push(word),
+        }
+    }
+    (kept.join(" ").replace('\0', "\\ "), path)
+}
+
+fn first_schema(search_path: &str) -> Option<String> {
+    let first = search_path
+        .split(',')
+        .map(str::trim)
+        .find(|name| !name.contains("$user"))?;
+    let quoted = first.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+    Some(quoted.map_or_else(|| first.to_ascii_lowercase(), str::to_owned))
+}
+
+/// The options that every version knows.
+pub(super) const ORIGINAL: [&str; 2] = ["sslmode", "sslrootcert"];
+const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
+const NO_HOST: &str = "the lock's host must be a name, an IP address, or the folder of a socket";
+
+#[cfg(test)]
+mod tests;

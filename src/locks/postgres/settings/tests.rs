@@ -1,0 +1,150 @@
+//! Tests of which server, database and checks a URL stands for.
+
+use super::{SERVICE, Settings, without_search_path};
+use crate::locks::sql::tls::Mode;
+use crate::locks::url::Url;
+
+/// The settings and the warnings, with variables such as `PGPORT=1 PGUSER=me`.
+fn read(text: &str, name: Option<&str>, variables: &str) -> Result<(Settings, String), String> {
+    let all = format!("{variables} HOME=/nonexistent");
+    let variables = |name: &str| {
+        all.split(' ')
+            .find_map(|one| Some(one.strip_prefix(name)?.strip_prefix('=')?.into()))
+    };
+    let mut warnings = Vec::new();
+    let url = Url::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut warnings)?;
+    Ok((
+        Settings::read(&url, &variables, &mut warnings)?,
+        warnings.join("\n"),
+    ))
+}
+
+fn place(settings: &Settings) -> String {
+    let all: Vec<&str> = settings.places.iter().map(|place| &*place.address).collect();
+    format!("{} {}", all.join(","), settings.database)
+}
+
+#[test]
+fn a_url_with_a_host_keeps_its_server_and_database_whatever_the_variables_say() {
+    for (text, variables, wanted) in [
+        ("postgres://me@h/db?lock=x", "PGPORT=7", "h:5432 db"),
+        (
+            "postgres://me@h/db?lock=x&connect_timeout=3",
+            "PGPORT=7",
+            "h:5432 db",
+        ),
+        (
+            "postgres://me@a:1,[::1]/db?lock=x",
+            "PGPORT=7",
+            "a:1,[::1]:5432 db",
+        ),
+        ("postgres://me@h:1/?lock=x", "PGDATABASE=db", "h:1 me"),
+        ("postgres://h:1/?lock=x", "PGDATABASE=db USER=you", "h:1 you"),
+        ("postgres://me@h:1/db?lock=x", "PGHOSTADDR=127.0.0.2", "h:1 db"),
+        ("postgres://me@h/db?lock=x", "PGSERVICE=s", "h:5432 db"),
+    ] {
+        let (settings, warnings) = read(text, None, variables).unwrap();
+        assert_eq!(place(&settings), wanted, "{text}");
+        let variable = variables.split('=').next().unwrap();
+        assert!(
+            warnings.contains(variable) && warnings.contains("--name"),
+            "{text}: {warnings}"
+        );
+    }
+    for (text, variables) in [
+        (
+            "postgres://me@h:5432/db?lock=x",
+            "PGPORT=7 PGHOST=g PGDATABASE=d PGSERVICE=s PGREQUIREAUTH=gss",
+        ),
+        ("postgres://me@h/db?lock=x", "PGPORT=5432"),
+    ] {
+        let (settings, warnings) = read(text, None, variables).unwrap();
+        assert_eq!((&*place(&settings), &*warnings), ("h:5432 db", ""));
+    }
+}
+
+#[test]
+fn other_urls_are_completed_as_libpq_does_it() {
+    for (text, variables, wanted) in [
+        ("postgres://me@h", "PGPORT=7 PGDATABASE=db PGHOST=g", "h:7 db"),
+        ("postgres://me@h:1/db", "PGPORT=7 PGHOSTADDR=::1", "[::1]:1 db"),
+        ("postgres://me@a,b/db", "PGPORT=7", "a:5432,b:5432 db"),
+        (
+            "postgres://",
+            "PGHOST=a,/run PGPORT=7 PGUSER=me",
+            "a:7,/run/.s.PGSQL.7 me",
+        ),
+        ("postgres://me@:1/db", "PGHOST=h", "h:1 db"),
+        ("postgres://me@h:1/db?host=/run&dbname=d", "", "/run/.s.PGSQL.1 d"),
+        ("postgres://me@/db?host=a,b&port=1,2", "", "a:1,b:2 db"),
+        ("postgresql+psycopg://me@/db?host=a:1&host=b:2", "", "a:1,b:2 db"),
+    ] {
+        assert_eq!(
+            place(&read(text, Some("x"), variables).unwrap().0),
+            wanted,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_url_that_every_version_accepts_checks_the_whole_certificate() {
+    for (options, original, as_libpq) in [
+        ("", Mode::Prefer, Mode::Prefer),
+        ("sslmode=require", Mode::VerifyFull, Mode::Require),
+        ("sslmode=require&sslrootcert=ca", Mode::VerifyFull, Mode::VerifyCa),
+        ("sslmode=verify-ca", Mode::VerifyFull, Mode::VerifyFull),
+        ("sslrootcert=system", Mode::Prefer, Mode::VerifyFull),
+    ] {
+        let mode = |more, name| {
+            read(&format!("postgres://me@h/db?{options}{more}"), name, "")
+                .unwrap()
+                .0
+                .tls
+                .mode
+        };
+        assert_eq!(
+            (mode("&lock=x", None), mode("", Some("x"))),
+            (original, as_libpq),
+            "{options}"
+        );
+    }
+    let java = read(
+        "jdbc:postgresql://h/db?user=me&ssl=true",
+        Some("x"),
+        "PGSSLMODE=disable",
+    );
+    assert_eq!(java.unwrap().0.tls.mode, Mode::VerifyFull);
+}
+
+#[test]
+fn what_cannot_be_obeyed_is_refused() {
+    for (options, words) in [
+        ("pgbouncer=true", "PostgreSQL itself"),
+        ("target_session_attrs=standby", "on the primary"),
+        ("sslcrl=list", "revoked"),
+        ("sslcert=ca.pem", "sslrootcert"),
+        ("port=x", "a number"),
+        ("host=a,b&port=1,2,3", "same length"),
+        ("service=none", "PGSERVICEFILE"),
+        ("colour=red", "\"colour\""),
+        ("password=a&rest", "after its password"),
+    ] {
+        let error = read(&format!("postgres://me@h/db?{options}"), Some("x"), "")
+            .err()
+            .unwrap();
+        assert!(error.contains(words), "{options}: {error}");
+    }
+}
+
+#[test]
+fn the_search_path_does_not_reach_the_server() {
+    for written in [
+        "-c search_path=a,\\ b",
+        "-csearch_path=a,\\ b",
+        "--search-path=a,\\ b",
+    ] {
+        let found = without_search_path(&format!("-c x=1\\ 2 {written} -c y=3"));
+        assert_eq!(found, ("-c x=1\\ 2 -c y=3".into(), Some("a, b".into())));
+    }
+}

@@ -1,0 +1,107 @@
+//! The options for TLS in a URL of PostgreSQL.
+
+use std::path::PathBuf;
+
+use tokio_postgres::config::ChannelBinding;
+
+use super::Sources;
+use crate::locks::password;
+use crate::locks::postgres::certificate;
+use crate::locks::sql::options::{self, plain};
+use crate::locks::sql::tls::{Mode, Tls};
+
+impl Sources<'_> {
+    pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<Tls, String> {
+        let root = self.options.get("sslrootcert");
+        let is_system = root == Some("system") || self.has_factory("DefaultJavaSSLFactory");
+        let usual = || self.usual_file("root.crt").filter(|_| !self.is_original);
+        let authorities = root.map(PathBuf::from).or_else(usual).filter(|_| !is_system);
+        let is_unchecked = self.has_factory("NonValidatingFactory")
+            || self.options.get("sslmode") == Some("no-verify")
+            || self.options.get("sslaccept") == Some("accept_invalid_certs");
+        let is_strict = is_system || self.options.get("sslaccept") == Some("strict");
+        let mode = match self.mode()? {
+            Some(mode) if mode >= Mode::Require && is_unchecked => Mode::Require,
+            Some(mode) if mode >= Mode::Require && (is_strict || self.is_original) => Mode::VerifyFull,
+            Some(Mode::Require) if authorities.is_some() => Mode::VerifyCa,
+            None if is_strict && !self.is_original => Mode::VerifyFull,
+            mode => mode.unwrap_or(Mode::Prefer),
+        };
+        if mode < Mode::Require && self.options.get("sslnegotiation") == Some("direct") {
+            return Err("sslnegotiation=direct needs sslmode=require or a stricter mode".into());
+        }
+        let pair = if mode == Mode::Disable {
+            None
+        } else {
+            self.pair(warnings)?
+        };
+        Ok(Tls::new(mode, authorities, pair))
+    }
+
+    fn mode(&self) -> Result<Option<Mode>, String> {
+        let in_url = self.url.options.iter().any(|(name, _)| plain(name) == "sslmode");
+        let names = if in_url || self.options.get("ssl").is_none() {
+            "sslmode"
+        } else {
+            "ssl"
+        };
+        let Some(word) = self.options.get(names) else {
+            return Ok(None);
+        };
+        let mode = match options::flag(word).filter(|_| names == "ssl") {
+            Some(true) if self.url.scheme.starts_with("jdbc:") => Some(Mode::VerifyFull),
+            Some(true) => Some(Mode::Require),
+            Some(false) => Some(Mode::Disable),
+            None => Mode::read(&plain(word)),
+        };
+        let unknown = format!("{names}={word} is unknown; use disable, prefer, require or verify-full");
+        mode.map(Some).ok_or(unknown)
+    }
+
+    /// The client's certificate and key. Files that the URL doesn't name may be meant for other programs.
+    fn pair(&self, warnings: &mut Vec<String>) -> Result<Option<(PathBuf, PathBuf)>, String> {
+        let file = |option, usual| {
+            self.options
+                .get(option)
+                .map(PathBuf::from)
+                .or_else(|| self.usual_file(usual))
+        };
+        let Some(certificate) = file("sslcert", "postgresql.crt") else {
+            return Ok(None);
+        };
+        let no_key =
+            "sslcert is the client's certificate and needs sslkey; the server's authority is sslrootcert";
+        let pair = file("sslkey", "postgresql.key")
+            .map(|key| (certificate, key))
+            .ok_or(no_key.to_owned());
+        match pair.and_then(|pair| certificate::own(&pair).map(|_| pair)) {
+            Ok(pair) => Ok(Some(pair)),
+            Err(why) if self.url.options.iter().any(|(name, _)| plain(name) == "sslcert") => Err(why),
+            Err(why) => {
+                warnings.push(format!("the client's certificate is not used: {why}"));
+                Ok(None)
+            }
+        }
+    }
+
+    fn usual_file(&self, name: &str) -> Option<PathBuf> {
+        Some(password::at_home(".postgresql", self.variables).join(name)).filter(|path| path.exists())
+    }
+
+    fn has_factory(&self, class: &str) -> bool {
+        self.options
+            .get("sslfactory")
+            .is_some_and(|factory| factory.ends_with(class))
+    }
+
+    pub(super) fn binding(&self) -> Result<ChannelBinding, String> {
+        match self.options.get("channelbinding") {
+            // Binding fails behind a proxy that ends TLS, and these URLs work there.
+            None if self.is_original => Ok(ChannelBinding::Disable),
+            Some("disable") => Ok(ChannelBinding::Disable),
+            None | Some("prefer") => Ok(ChannelBinding::Prefer),
+            Some("require") => Ok(ChannelBinding::Require),
+            Some(_) => Err("channel_binding must be disable, prefer or require".into()),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! What an error of PostgreSQL means for a client: whether another try can succeed.
+
+use tokio_postgres::Error;
+use tokio_postgres::error::{Severity, SqlState};
+
+use super::SERVICE;
+use crate::locks::Trouble;
+use crate::locks::sql::lost;
+use crate::locks::sql::tls::Failed;
+
+impl From<Error> for Trouble {
+    fn from(error: Error) -> Trouble {
+        let text = text_of(&error);
+        let Some(code) = error.code().map(SqlState::code) else {
+            return Trouble::Away(text);
+        };
+        match code {
+            // A standby, and a database that takes no connections at present.
+            "25006" | "55000" => Trouble::Away(text),
+            // Time limits, for a lock and for a transaction.
+            "55P03" | "25P03" | "25P04" => Trouble::Away(text),
+            // The connection, a conflict, the server's resources, an operator, the system.
+            _ if ["08", "40", "53", "57", "58"]
+                .iter()
+                .any(|class| code.starts_with(class)) =>
+            {
+                Trouble::Away(text)
+            }
+            "42501" if text.contains("fencegate_locks") => {
+                refused(&text, &format!("as an administrator, run: {GRANT}"))
+            }
+            _ => Trouble::Refused(format!("PostgreSQL refuses: {text}")),
+        }
+    }
+}
+
+pub(super) fn at_login(error: Error) -> Failed {
+    let text = text_of(&error);
+    let check = format!("check the user, and the password in {}", SERVICE.password);
+    let trouble = match error.code().map(SqlState::code) {
+        Some("28P01") => refused(&text, &check),
+        Some("28000") => refused(&text, "check the user, and the lines for it in pg_hba.conf"),
+        Some("42704") if text.contains("idle_session_timeout") => {
+            return refused(&text, "PostgreSQL 14 or newer is needed").into();
+        }
+        // PgBouncer has one code for all its errors.
+        Some("08P01") if text.contains("startup parameter") => refused(&text, NO_POOLER),
+        Some("08P01") if text.contains("authentication failed") || text.contains("SSL required") => {
+            refused(&text, &check)
+        }
+        // The library has no codes for its own errors.
+        None if text.contains("password missing") => Trouble::Refused(format!(
+            "PostgreSQL asks for a password; put it into {}",
+            SERVICE.password
+        )),
+        None if text.starts_with("authentication error") => Trouble::Refused(format!(
+            "{text}; the login must be by password, certificate or peer, and channel_binding=require needs SCRAM and TLS"
+        )),
+        // With TLS 1.3, the server refuses a client's certificate after the handshake.
+        None if text.contains("fatal alert") => {
+            Trouble::Refused(format!("TLS fails: {text}; check sslcert and sslkey"))
+        }
+        _ => return Trouble::from(error).into(),
+    };
+    Failed::maybe_for_tls(trouble)
+}
+
+/// A session outlives a statement that fails or is cancelled, and so does its lock.
+pub(super) fn at_renewal(error: &Error) -> Trouble {
+    match error.as_db_error().and_then(|error| error.parsed_severity()) {
+        Some(Severity::Error) => Trouble::Away(text_of(error)),
+        _ => lost(&text_of(error)),
+    }
+}
+
+fn refused(text: &str, cure: &str) -> Trouble {
+    Trouble::Refused(format!("PostgreSQL refuses: {text}; {cure}"))
+}
+
+/// The library's own text is short. The server's is in the error's source.
+fn text_of(error: &Error) -> String {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
+
+pub(super) const GRANT: &str = "GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO PUBLIC";
+pub(super) const NO_POOLER: &str = "connect to PostgreSQL itself, without a pooler";

@@ -1,0 +1,287 @@
+//! PostgreSQL, MariaDB and MySQL as an administrator sees them: statements, TLS, a Unix socket, and replicas.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{PASSWORD, Service, as_nobody, folder, postgres_program, ran};
+use crate::harness::backends::free_port;
+use crate::harness::gate::{Pki, wait_until};
+
+/// A server with a user `me` and a database `app`.
+pub struct Database {
+    pub kind: Kind,
+    pub service: Service,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Postgres,
+    Mysql,
+}
+
+impl Database {
+    /// PostgreSQL with TLS, and with a socket in its folder.
+    pub fn postgres_with_tls(pki: &Pki) -> Database {
+        let files = ["server.pem", "server.key", "ca.pem"].map(|name| pki.path(name));
+        let options = &[
+            "--ssl=on",
+            "--ssl-cert-file=server.pem",
+            "--ssl-ca-file=ca.pem",
+            "-k",
+            ".",
+        ];
+        Database::ready(Kind::Postgres, Service::postgres_with(options, &files))
+    }
+
+    pub fn mariadb_with_tls(pki: &Pki) -> Database {
+        let files = ["server.pem", "server.key", "ca.pem"].map(|name| pki.path(name));
+        let options = &[
+            "--ssl-cert=server.pem",
+            "--ssl-key=server.key",
+            "--ssl-ca=ca.pem",
+            "--maximum-wait-timeout=600",
+        ];
+        Database::ready(Kind::Mysql, Service::mariadb_with(options, &files, &admin()))
+    }
+
+    /// A server that can have replicas.
+    pub fn primary(kind: Kind) -> Database {
+        let options = &[
+            "--log-bin=log",
+            "--log-slave-updates",
+            "--slave-exec-mode=IDEMPOTENT",
+        ];
+        let start = format!("SET sql_log_bin = 0;\n{}", admin());
+        let service = match kind {
+            Kind::Postgres => Service::postgres(),
+            Kind::Mysql => Service::mariadb_with(options, &[], &start),
+        };
+        Database::ready(kind, service)
+    }
+
+    /// A replica of `primary`, which it reaches at the port `link`.
+    pub fn replica(primary: &Database, link: u16) -> Database {
+        if primary.kind == Kind::Postgres {
+            return Database::standby(free_port(), link);
+        }
+        let mut replica = Database::primary(Kind::Mysql);
+        replica.follow(primary, link);
+        replica
+    }
+
+    /// Becomes a replica, also if it was killed or has been a primary.
+    pub fn follow(&mut self, primary: &Database, link: u16) {
+        if self.kind == Kind::Postgres {
+            self.kill();
+            *self = Database::standby(self.port(), link);
+            return;
+        }
+        self.service.restart();
+        let position = primary.sql("SELECT @@gtid_binlog_pos");
+        self.wait_for("SELECT 1", "1");
+        self.sql(&format!(
+            "SET GLOBAL read_only = ON, server_id = {}; STOP SLAVE; RESET MASTER; \
+             SET GLOBAL gtid_slave_pos = '{position}'; CHANGE MASTER TO master_host = '127.0.0.1', \
+             master_port = {link}, master_user = 'admin', master_password = '{PASSWORD}', \
+             master_use_gtid = slave_pos; START SLAVE",
+            self.port()
+        ));
+        self.wait_for("SHOW STATUS LIKE 'Slave_running'", "Slave_running\tON");
+    }
+
+    pub fn promote(&self) {
+        self.sql(match self.kind {
+            Kind::Postgres => "SELECT pg_promote()",
+            Kind::Mysql => "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = OFF",
+        });
+    }
+
+    /// The PostgreSQL in `target/tmp/postgresql`, if there is one.
+    pub fn postgres_from_conda() -> Option<Database> {
+        let programs = from_conda("postgresql")?;
+        let (folder, port) = (folder(), free_port());
+        let data = folder.path().join("data");
+        let program = |name| programs.join(name).display().to_string();
+        ran(as_nobody(&program("initdb"))
+            .args(["-U", "postgres", "-A", "trust", "--no-sync", "-D"])
+            .arg(&data));
+        let database = Database::run_postgres(program("postgres"), folder, port);
+        for statement in ["CREATE USER me", "CREATE DATABASE app OWNER me"] {
+            ran(database
+                .client("postgres")
+                .args(["-d", "postgres", "-c", statement]));
+        }
+        Some(database)
+    }
+
+    /// Oracle's MySQL in `target/tmp/mysql-server`, if there is one. It makes its own certificates.
+    pub fn mysql_from_conda() -> Option<Database> {
+        let program = from_conda("mysql-server")?.join("mysqld").display().to_string();
+        let (folder, port) = (folder(), free_port());
+        let path = folder.path().display().to_string();
+        let users = format!(
+            "CREATE DATABASE IF NOT EXISTS app;\nCREATE USER IF NOT EXISTS me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON app.* TO me;\n"
+        );
+        fs::write(folder.path().join("users.sql"), users + &admin()).unwrap();
+        let server = move || {
+            let mut server = as_nobody(&program);
+            server.args(["--no-defaults", "--bind-address=127.0.0.1", "--mysqlx=OFF"]);
+            server.args([
+                format!("--datadir={path}/data"),
+                format!("--socket={path}/socket"),
+                format!("--port={port}"),
+            ]);
+            server
+        };
+        ran(server().arg("--initialize-insecure"));
+        let init = format!("--init-file={}/users.sql", folder.path().display());
+        let begin = move || {
+            let mut server = server();
+            server.arg(&init);
+            server
+        };
+        Some(Database::ready(Kind::Mysql, Service::start(folder, port, begin)))
+    }
+
+    pub fn port(&self) -> u16 {
+        self.service.port
+    }
+
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port())
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        match self.kind {
+            Kind::Postgres => "postgres",
+            Kind::Mysql => "mysql",
+        }
+    }
+
+    /// A path in the server's folder.
+    pub fn path(&self, name: &str) -> String {
+        self.service.folder.path().join(name).display().to_string()
+    }
+
+    /// The database's own client. It reads statements from its input, and prints only values.
+    pub fn client(&self, user: &str) -> Command {
+        let port = self.port().to_string();
+        let mut client = match self.kind {
+            Kind::Postgres => Command::new(postgres_program("psql")),
+            Kind::Mysql => Command::new("mariadb"),
+        };
+        match self.kind {
+            Kind::Postgres => client.args(["-XAtq", "-h", "127.0.0.1", "-p", &port, "-U", user, "-d", "app"]),
+            Kind::Mysql => client.args([
+                "--no-defaults",
+                "-Nn",
+                "--default-character-set=utf8mb4",
+                "-S",
+                &self.path("socket"),
+                "-u",
+                user,
+                "app",
+            ]),
+        };
+        client.envs([("PGPASSWORD", PASSWORD), ("MYSQL_PWD", PASSWORD)]);
+        client
+    }
+
+    /// Runs statements as the administrator.
+    #[track_caller]
+    pub fn sql(&self, statements: &str) -> String {
+        self.try_sql(statements)
+            .unwrap_or_else(|error| panic!("{statements}: {error}"))
+    }
+
+    pub fn try_sql(&self, statements: &str) -> Result<String, String> {
+        let output = match self.kind {
+            Kind::Postgres => self.client("postgres").args(["-c", statements]).output(),
+            Kind::Mysql => self.client("admin").args(["-e", statements]).output(),
+        };
+        let output = output.unwrap();
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    }
+
+    #[track_caller]
+    pub fn wait_for(&self, question: &str, answer: &str) {
+        wait_until(question, || {
+            // Each question is a process and a login.
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            self.try_sql(question).is_ok_and(|said| said == answer)
+        });
+    }
+
+    pub fn kill(&self) {
+        self.service.signal(libc::SIGKILL);
+        wait_until("the server's end", || {
+            std::net::TcpStream::connect(self.address()).is_err()
+        });
+    }
+
+    fn standby(port: u16, link: u16) -> Database {
+        let folder = folder();
+        let source = format!("host=127.0.0.1 port={link} user=postgres password={PASSWORD}");
+        let mut copy = as_nobody(&postgres_program("pg_basebackup"));
+        ran(copy
+            .args([
+                "-R",
+                "--no-sync",
+                "--no-manifest",
+                "-c",
+                "fast",
+                "-d",
+                &source,
+                "-D",
+            ])
+            .arg(folder.path().join("data")));
+        Database::run_postgres(postgres_program("postgres"), folder, port)
+    }
+
+    fn run_postgres(program: String, folder: tempfile::TempDir, port: u16) -> Database {
+        let data = folder.path().join("data");
+        let begin = move || {
+            let mut server = as_nobody(&program);
+            server
+                .arg("-D")
+                .arg(&data)
+                .args(["-k", "", "-h", "127.0.0.1", "-p", &port.to_string()]);
+            server
+        };
+        let (kind, service) = (Kind::Postgres, Service::start(folder, port, begin));
+        let database = Database { kind, service };
+        let answers = || {
+            database
+                .client("postgres")
+                .args(["-d", "postgres", "-c", ""])
+                .output()
+                .unwrap()
+        };
+        wait_until("PostgreSQL", || answers().status.success());
+        database
+    }
+
+    fn ready(kind: Kind, service: Service) -> Database {
+        let database = Database { kind, service };
+        database.wait_for("SELECT 1", "1");
+        database
+    }
+}
+
+fn admin() -> String {
+    format!(
+        "CREATE USER IF NOT EXISTS admin IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON *.* TO admin WITH GRANT OPTION;\n"
+    )
+}
+
+fn from_conda(package: &str) -> Option<PathBuf> {
+    Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join(package)
+        .join("bin")
+        .canonicalize()
+        .ok()
+}
