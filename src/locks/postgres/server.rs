@@ -82,7 +82,11 @@ impl Server {
     /// A connection that speaks PostgreSQL's protocol, inside TLS if that is demanded. The error `Unsupported`
     /// says that the server offers no TLS.
     pub(crate) async fn connect(&self, host: &str) -> io::Result<Duplex> {
-        let stream = self.stream(host, self.tls.mode >= Mode::Require).await?;
+        let stream = self.stream(host, self.tls.mode >= Mode::Require).await;
+        let stream = stream.map_err(|error| match error.kind() {
+            ErrorKind::ResourceBusy => io::Error::new(ErrorKind::Unsupported, error),
+            _ => error,
+        })?;
         Ok(Duplex::new(stream, Buf::default()))
     }
 
@@ -142,7 +146,7 @@ impl Server {
                 Trouble::Refused(format!("TLS fails: {error}; {cure}{more}")).into()
             }
             ErrorKind::InvalidData => Failed::maybe_for_tls(Trouble::Refused(format!("TLS fails: {error}"))),
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if with_tls => {
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::ResourceBusy if with_tls => {
                 Failed::maybe_for_tls(Trouble::Away(error.to_string()))
             }
             ErrorKind::PermissionDenied if self.address.starts_with('/') => {
@@ -173,7 +177,7 @@ impl Server {
             b'N' => Err(io::Error::new(ErrorKind::Unsupported, "the server offers no TLS")),
             // A server that can't start a process answers with an error.
             _ => Err(io::Error::new(
-                ErrorKind::ConnectionReset,
+                ErrorKind::ResourceBusy,
                 "the server takes no connection",
             )),
         }

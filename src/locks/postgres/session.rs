@@ -300,7 +300,7 @@ fn is<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
 }
 
 const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_timeout=0 -c tcp_user_timeout=0 \
-    -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed";
+    -c idle_in_transaction_session_timeout=0 -c exit_on_error=off -c default_transaction_isolation=read\\ committed";
 
 const FACTS: &str = "SELECT hashtextextended($1, 0) AS hash, pg_is_in_recovery() AS is_standby,
     current_setting('default_transaction_read_only')::bool AS is_read_only,

@@ -183,7 +183,8 @@ impl<M: Member> LockClient for SqlLock<M> {
         if std::mem::take(&mut self.is_slow) && self.state == State::GaveUp {
             return Ok(None);
         }
-        Ok(match self.states(&[self.name.clone()]).await?[..] {
+        let locks = [self.name.clone()];
+        Ok(match self.states(&locks).await?[..] {
             [LockState::Held(number)] => Some(number),
             _ => None,
         })

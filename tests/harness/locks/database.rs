@@ -210,9 +210,12 @@ impl Database {
     #[track_caller]
     pub fn wait_for(&self, question: &str, answer: &str) {
         wait_until(question, || {
-            // Each question is a process and a login.
-            std::thread::sleep(std::time::Duration::from_millis(50));
-            self.try_sql(question).is_ok_and(|said| said == answer)
+            let is_there = self.try_sql(question).is_ok_and(|said| said == answer);
+            if !is_there {
+                // Each question is a process and a login.
+                std::thread::sleep(std::time::Duration::from_millis(200));
+            }
+            is_there
         });
     }
 

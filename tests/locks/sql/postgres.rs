@@ -104,7 +104,8 @@ fn assert_logs_in(database: &Database, pki: &Pki) {
     .unwrap();
     database.sql(&format!(
         "CREATE USER secure PASSWORD 'sé same' IN ROLE me; CREATE USER plain PASSWORD '{PASSWORD}' IN ROLE me;
-         CREATE USER shown IN ROLE me; DO $$ BEGIN CREATE USER \"{}\" IN ROLE me; EXCEPTION WHEN duplicate_object THEN END $$",
+         CREATE USER shown IN ROLE me;
+         DO $$ BEGIN CREATE USER \"{}\" IN ROLE me; EXCEPTION WHEN duplicate_object THEN END $$",
         own.trim()
     ));
     let rules = "local all all peer\nhostssl all shown all cert\nhostssl all secure all scram-sha-256\n\
@@ -150,7 +151,8 @@ fn assert_uses_the_schema_if_it_must(database: &Database) {
     original(database).assert_busy(Some(holder.number));
     assert_eq!(holder.finish().0, 0);
     original(database).assert_says("");
-    database.sql("CREATE TABLE fencegate_locks (LIKE shop.fencegate_locks INCLUDING ALL); GRANT ALL ON fencegate_locks TO me");
+    database.sql("CREATE TABLE fencegate_locks (LIKE shop.fencegate_locks INCLUDING ALL)");
+    database.sql("GRANT ALL ON fencegate_locks TO me");
     original(database).assert_says("public and shop each have a table");
 }
 
@@ -171,7 +173,7 @@ fn transaction_timeout_does_not_end_a_hold() {
 fn assert_withstands_settings(database: &Database, more: &str) {
     let settings = "statement_timeout=1000 lock_timeout=1000 idle_session_timeout=1000 \
         idle_in_transaction_session_timeout=1000 default_transaction_isolation=serializable \
-        default_transaction_read_only=on";
+        default_transaction_read_only=on exit_on_error=on";
     let each = settings.split(' ').chain(more.split_terminator(' '));
     database.sql(
         &each

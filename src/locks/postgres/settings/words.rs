@@ -66,7 +66,8 @@ pub(super) const DEMANDS: [(&str, &str, &str); 12] = [
     ),
     (
         "sslfactory",
-        "org.postgresql.ssl.nonvalidatingfactory org.postgresql.ssl.defaultjavasslfactory org.postgresql.ssl.libpqfactory",
+        "org.postgresql.ssl.nonvalidatingfactory org.postgresql.ssl.defaultjavasslfactory \
+        org.postgresql.ssl.libpqfactory",
         "this sslfactory is not supported; use sslmode and sslrootcert",
     ),
     (
