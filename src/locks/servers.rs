@@ -1,9 +1,12 @@
 //! How a client asks servers: with a time limit, and one server after the other until one answers.
 
+mod race;
+
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+pub(super) use self::race::{Members, PATIENCE_MAX, Pace};
 use super::Trouble;
 
 /// How long a client waits for one answer of one server.

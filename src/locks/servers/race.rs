@@ -1,0 +1,190 @@
+//! Asks the members of a cluster so that a sick one costs little time, and a slow one still has all of its
+//! own: the next member is asked while the question to the last one stays open, and the first answer counts.
+//!
+//! So a request may arrive several times, and late. It must do no harm then.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::super::{Doing, Trouble};
+use super::PATIENCE;
+
+/// Members of which any one can answer.
+pub(in crate::locks) struct Members<M> {
+    /// Their addresses, and what the client needs to ask them.
+    all: Vec<(String, M)>,
+    /// The member that is asked first: the one that answered last.
+    first: Cell<usize>,
+    /// How long the last answer took. `None` if there was none.
+    took: Cell<Option<Duration>>,
+    ttl: Duration,
+}
+
+/// What happens when all members have been asked, and some are still silent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::locks) enum Pace {
+    /// Only those that have failed are asked again.
+    Usual,
+    /// All are asked again: an open question may hang at a leader that has been replaced since.
+    Renewal,
+}
+
+/// An open question.
+struct Attempt<'a, T> {
+    member: usize,
+    began: Instant,
+    answer: Doing<'a, T>,
+}
+
+impl<M> Members<M> {
+    /// The members that keep a lease of `ttl`.
+    pub(in crate::locks) fn new(all: Vec<(String, M)>, ttl: Duration) -> Members<M> {
+        Members {
+            all,
+            first: Cell::new(0),
+            took: Cell::new(None),
+            ttl,
+        }
+    }
+
+    /// The first answer or refusal of any member.
+    pub(in crate::locks) async fn ask<T>(
+        &self,
+        pace: Pace,
+        question: impl AsyncFn(&str, &M) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        let (count, patience) = (self.all.len(), self.patience(pace));
+        let end = Instant::now() + patience;
+        let mut order = (self.first.get()..).map(|turn| turn % count);
+        let (mut open, mut asked) = (Vec::<Attempt<'_, T>>::new(), 0);
+        let mut said = format!("{}: no answer within {patience:.0?}", self.present().0);
+        'asking: while Instant::now() < end {
+            let is_due = |at: &usize| pace == Pace::Renewal || open.iter().all(|open| open.member != *at);
+            if let Some(member) = order.by_ref().take(count).find(is_due) {
+                let (address, known) = &self.all[member];
+                open.push(Attempt {
+                    member,
+                    began: Instant::now(),
+                    answer: Box::pin(question(address, known)),
+                });
+                asked += 1;
+            }
+            let next = end.min(Instant::now() + self.head_start());
+            while let Ok((ended, answer)) = timeout_at(next, poll_fn(|cx| poll_any(&mut open, cx))).await {
+                let Err(Trouble::Away(what)) = answer else {
+                    self.first.set(ended.member);
+                    self.took.set(Some(ended.began.elapsed()));
+                    return answer;
+                };
+                said = format!("{}: {what}", self.all[ended.member].0);
+                if asked < count {
+                    break;
+                } else if open.is_empty() {
+                    break 'asking;
+                }
+            }
+        }
+        self.took.set(None);
+        Err(Trouble::Away(said))
+    }
+
+    /// The member that answered last.
+    pub(in crate::locks) fn present(&self) -> (&str, &M) {
+        let (address, member) = &self.all[self.first.get()];
+        (address, member)
+    }
+
+    /// How long a member is asked alone. A renewal has more than a quarter of the ttl for all its attempts.
+    fn head_start(&self) -> Duration {
+        let least = (self.ttl / 30).min(PATIENCE / 4);
+        let most = (self.ttl / 10).min(PATIENCE);
+        (self.took.get().unwrap_or_default() * 2).clamp(least, most)
+    }
+
+    /// A new connection with TLS and a login takes several round trips before the question itself.
+    fn patience(&self, pace: Pace) -> Duration {
+        let wanted = match pace {
+            Pace::Usual => self.took.get().map_or(PATIENCE_MAX, |took| took * 8),
+            Pace::Renewal => self.ttl / 2,
+        };
+        wanted.clamp(PATIENCE, PATIENCE_MAX)
+    }
+}
+
+/// Removes the first attempt that has ended, and gives its result.
+fn poll_any<'a, T>(
+    open: &mut Vec<Attempt<'a, T>>,
+    cx: &mut Context<'_>,
+) -> Poll<(Attempt<'a, T>, Result<T, Trouble>)> {
+    for at in 0..open.len() {
+        if let Poll::Ready(answer) = open[at].answer.as_mut().poll(cx) {
+            return Poll::Ready((open.remove(at), answer));
+        }
+    }
+    Poll::Pending
+}
+
+pub(in crate::locks) const PATIENCE_MAX: Duration = Duration::from_secs(8);
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::{Members, Pace, Trouble};
+
+    /// After so many milliseconds, a member answers or fails.
+    type Step = (u64, bool);
+    const SILENT: Step = (3_600_000, false);
+
+    /// Each member has a step for each question, and is silent after the last one. Gives the member that has
+    /// answered, and the milliseconds until the end.
+    async fn race(pace: Pace, steps: &[&[Step]]) -> (Option<usize>, u128) {
+        let all = steps.iter().enumerate();
+        let all = all.map(|(at, steps)| (at.to_string(), RefCell::new(steps.iter().copied())));
+        let (members, began) = (
+            Members::new(all.collect(), Duration::from_secs(15)),
+            Instant::now(),
+        );
+        let answer = members.ask(pace, async |name, steps| {
+            let (delay_ms, answers) = steps.borrow_mut().next().unwrap_or(SILENT);
+            sleep(Duration::from_millis(delay_ms)).await;
+            let failure = Trouble::Away("no leader".into());
+            answers.then(|| name.parse().unwrap()).ok_or(failure)
+        });
+        (answer.await.ok(), began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sick_member_costs_little_time_and_a_slow_one_keeps_its_own() {
+        assert_eq!(race(Pace::Usual, &[&[], &[(1, true)]]).await, (Some(1), 501));
+        assert_eq!(
+            race(Pace::Usual, &[&[(1, false)], &[(1, true)]]).await,
+            (Some(1), 2)
+        );
+        assert_eq!(race(Pace::Usual, &[&[(5000, true)], &[]]).await, (Some(0), 5000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_asked_again_after_an_election() {
+        let failed: &[&[Step]] = &[&[], &[(1, false), (1, true)]];
+        assert_eq!(race(Pace::Usual, failed).await, (Some(1), 1001));
+        let hung: &[&[Step]] = &[&[SILENT, (1, true)]];
+        assert_eq!(race(Pace::Renewal, hung).await, (Some(0), 501));
+        assert_eq!(race(Pace::Usual, hung).await, (None, 8000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_question_ends_when_all_members_have_failed() {
+        assert_eq!(
+            race(Pace::Renewal, &[&[(1, false)], &[(1, false)]]).await,
+            (None, 2)
+        );
+    }
+}
