@@ -21,7 +21,8 @@ pub(super) struct Barrier<M> {
 /// A lock service, as a barrier needs it. [`LockClient::keep`] renews the lease of this party's place, and
 /// [`LockClient::release`] gives the place back.
 pub(super) trait Meeting: LockClient {
-    /// This party's place, made anew if there is none, and the moment from which on its lease lasts.
+    /// This party's place, made anew if there is none, and the moment from which on its lease lasts. This
+    /// function or [`Meeting::wait`] renews the lease of a party that waits.
     async fn place(&mut self) -> Result<(String, Moment), Trouble>;
 
     /// Forgets a place that is gone.
@@ -36,7 +37,7 @@ pub(super) trait Meeting: LockClient {
     /// Makes room for the next round, unless something has changed since `seen`.
     async fn close(&mut self, seen: &Seen) -> Result<(), Trouble>;
 
-    /// Waits until something has changed since `seen`, or for a part of the lease, and keeps the place.
+    /// Waits until something has changed since `seen`, or for a part of the lease.
     async fn wait(&mut self, seen: &Seen) -> Result<(), Trouble>;
 }
 

@@ -18,18 +18,18 @@ impl EtcdLock {
     async fn change_round(&mut self, created: i64, change: TxnOp) -> Result<(), Trouble> {
         let is_unchanged = Compare::create_revision(self.round(), CompareOp::Equal, created);
         let txn = Txn::new().when([is_unchanged]).and_then([change]);
-        self.transact::<0>(txn).await.map(drop)
+        self.cluster.transact::<0>(txn).await.map(drop)
     }
 }
 
 impl Meeting for EtcdLock {
     async fn place(&mut self) -> Result<(String, Moment), Trouble> {
         let place = self.hold_place().await?;
-        Ok((place.key, place.asked_at))
+        Ok((place.key, place.lease.asked_at))
     }
 
     fn forget_place(&mut self) {
-        self.place = None;
+        self.forget();
     }
 
     async fn look(&mut self) -> Result<Seen, Trouble> {
@@ -41,7 +41,7 @@ impl Meeting for EtcdLock {
             TxnOp::get(self.round(), None),
             TxnOp::get(&*self.prefix, Some(oldest_first)),
         ];
-        let (revision, [round, places]) = self.read(gets).await?;
+        let (revision, [round, places]) = self.cluster.read(gets).await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(Seen {
             revision,
@@ -66,6 +66,7 @@ impl Meeting for EtcdLock {
     async fn wait(&mut self, seen: &Seen) -> Result<(), Trouble> {
         // The round's key, and every place.
         let (key, all) = (self.round(), WatchOptions::new().with_prefix());
-        self.wait_for(key.as_bytes(), all, seen.revision).await
+        self.wait_for(key.as_bytes(), all, seen.revision).await;
+        Ok(())
     }
 }

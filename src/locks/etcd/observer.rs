@@ -3,22 +3,23 @@
 use std::collections::HashMap;
 
 use etcd_client::{
-    EventType, GetOptions, KeyValue, Txn, TxnOpResponse, WatchOptions, WatchResponse, WatchStream,
+    EventType, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchResponse, WatchStream,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
-use super::super::servers::{PATIENCE, within};
 use super::super::{Doing, Number, Trouble};
-use super::{EtcdLock, created, oldest};
+use super::cluster::Cluster;
+use super::{PAUSE, created, oldest};
 
 pub(super) struct EtcdObserver {
-    etcd: EtcdLock,
+    etcd: Cluster,
     /// The keys of each lock with their numbers. The holder's is the first.
     queues: HashMap<String, Vec<(i64, Box<str>)>>,
     /// The revision of `queues`; `None` if they have to be listed.
     revision: Option<i64>,
-    watch: Option<WatchStream>,
+    /// The watch, and the number of its connection.
+    watch: Option<(WatchStream, u64)>,
 }
 
 impl Observer for EtcdObserver {
@@ -52,24 +53,29 @@ impl Observer for EtcdObserver {
             let Some(revision) = self.revision else {
                 return self.list(prefix).await;
             };
-            let answer = self
-                .next_answer(prefix, revision)
-                .await
-                .inspect_err(|_| self.etcd.members.skip())?;
-            // The history was compacted, or the cluster was restored from a backup.
-            if answer.canceled() || answer.header().is_some_and(|header| header.revision() < revision) {
-                (self.revision, self.watch) = (None, None);
-                return Err(Trouble::Away(
-                    "etcd has ended the watch; the locks are listed again".into(),
-                ));
+            match self.next_news(prefix, revision).await? {
+                News::Answer(answer) => Ok(Changes::Some(self.apply(&answer))),
+                News::Nothing => Ok(Changes::Some(Vec::new())),
+                News::Gap => {
+                    (self.revision, self.watch) = (None, None);
+                    sleep(PAUSE).await;
+                    self.list(prefix).await
+                }
             }
-            Ok(Changes::Some(self.apply(&answer)))
         })
     }
 }
 
+/// What a watch has brought.
+enum News {
+    Answer(WatchResponse),
+    Nothing,
+    /// The history was compacted, or the cluster was restored from a backup.
+    Gap,
+}
+
 impl EtcdObserver {
-    pub(super) fn new(etcd: EtcdLock) -> EtcdObserver {
+    pub(super) fn new(etcd: Cluster) -> EtcdObserver {
         EtcdObserver {
             etcd,
             queues: HashMap::new(),
@@ -112,29 +118,35 @@ impl EtcdObserver {
         Ok(Changes::All(held.collect()))
     }
 
-    /// The watch's next message. A watch that broke is continued after `revision`.
-    async fn next_answer(&mut self, prefix: &str, revision: i64) -> Result<WatchResponse, Trouble> {
-        let mut watch = match self.watch.take() {
-            Some(watch) => watch,
-            None => {
-                let options = WatchOptions::new()
-                    .with_prefix()
-                    .with_start_revision(revision + 1);
-                self.etcd
-                    .ask(async |mut client| client.watch(prefix, Some(options.clone())).await)
-                    .await?
+    /// Waits for the watch's next message. A watch that broke is continued after `revision`.
+    async fn next_news(&mut self, prefix: &str, revision: i64) -> Result<News, Trouble> {
+        let mut quiet = None;
+        if let Some((mut watch, connection)) = self.watch.take() {
+            match timeout(QUIET_MAX, watch.message()).await {
+                Ok(Ok(Some(answer))) if answer.canceled() => return Ok(News::Gap),
+                Ok(Ok(Some(answer))) => {
+                    self.watch = Some((watch, connection));
+                    return Ok(News::Answer(answer));
+                }
+                Ok(_broken) => sleep(PAUSE).await,
+                Err(_quiet) => quiet = Some((watch, connection)),
             }
-        };
-        let answer = match timeout(QUIET_MAX, watch.message()).await {
-            Ok(answer) => answer?,
-            Err(_quiet) => {
-                within(PATIENCE, watch.request_progress()).await?;
-                within(PATIENCE, watch.message()).await?
-            }
-        };
-        let answer = answer.ok_or_else(|| Trouble::Away("etcd has closed the watch".into()))?;
-        self.watch = Some(watch);
-        Ok(answer)
+        }
+        // A read shows that the watch's member still has a quorum, and renews the login for a new watch. etcd
+        // doesn't answer a request for progress while nothing was written since the watch began.
+        let (present, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
+        if present < revision {
+            return Ok(News::Gap);
+        }
+        self.watch = quiet.filter(|(_, connection)| *connection == self.etcd.last_connection());
+        if self.watch.is_none() {
+            let options = WatchOptions::new()
+                .with_prefix()
+                .with_start_revision(revision + 1);
+            let watch = self.etcd.watch(prefix.as_bytes(), options).await?;
+            self.watch = Some((watch, self.etcd.last_connection()));
+        }
+        Ok(News::Nothing)
     }
 
     fn apply(&mut self, answer: &WatchResponse) -> Vec<(String, LockState)> {

@@ -1,0 +1,311 @@
+//! The members of etcd as a lock's client asks them: connections, logins and leases.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use etcd_client::{
+    Certificate, Client, ConnectOptions, Error, Identity, KeyValue, LeaseGrantOptions, ResponseHeader,
+    TlsOptions, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchStream,
+};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::super::servers::{Members, PATIENCE, Pace};
+use super::super::url::Url;
+use super::super::warnings::warn;
+use super::super::{Trouble, variable};
+use super::errors::{etcd_says, is_lease_gone, needs_login};
+use super::risks;
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+
+pub(super) struct Cluster {
+    /// Each member with its connection. Open questions share it, because a login is much work for etcd.
+    members: Members<Slot>,
+    /// A connection is not used again after such a silence.
+    silence_max: Duration,
+    options: ConnectOptions,
+    /// The user and the password.
+    login: Option<(String, String)>,
+    /// How many connections were made.
+    connections: Cell<u64>,
+    last_connection: Cell<u64>,
+    /// A member that answers was asked for the cluster's risks.
+    is_checked: Cell<bool>,
+}
+
+type Slot = RefCell<Option<Rc<Connection>>>;
+
+struct Connection {
+    client: Client,
+    number: u64,
+    /// How often it has logged in. Open questions wait for the same login.
+    logins: Mutex<u64>,
+    /// When the first question after its last answer was asked.
+    silent_since: Cell<Option<Instant>>,
+}
+
+/// What a keep-alive and the read beside it have shown.
+pub(super) struct Renewal {
+    /// When both were sent.
+    pub(super) asked_at: Moment,
+    /// A leader has extended the lease. It may be one that was replaced.
+    pub(super) is_extended: bool,
+    /// The Raft term that the quorum has confirmed.
+    pub(super) term: u64,
+    pub(super) key: Option<KeyValue>,
+}
+
+/// The revision of a transaction, and the keys that each `get` in it has found.
+type Found<const GETS: usize> = (i64, [Vec<KeyValue>; GETS]);
+
+impl Cluster {
+    pub(super) fn new(url: &Url, ttl: Duration) -> Result<Cluster, String> {
+        if !url.database.is_empty() {
+            return Err("this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name".into());
+        }
+        let files = url.options(["cacert", "cert", "key"])?;
+        let options = ConnectOptions::new().with_require_leader(true);
+        let (kind, options) = match &*url.scheme {
+            "etcds" => ("https", options.with_tls(certificates(files)?)),
+            "etcd" if files == [None; 3] => ("http", options),
+            "etcd" => return Err("the options cacert, cert and key are for TLS; write etcds://".into()),
+            _ => return Err("a URL of etcd begins with etcd://, or with etcds:// for TLS".into()),
+        };
+        let members = url
+            .hosts
+            .iter()
+            .map(|host| (format!("{kind}://{host}"), RefCell::default()));
+        Ok(Cluster {
+            members: Members::new(members.collect(), ttl),
+            silence_max: (ttl / 8).min(PATIENCE),
+            options,
+            login: login(url),
+            connections: Cell::new(0),
+            last_connection: Cell::new(0),
+            is_checked: Cell::new(false),
+        })
+    }
+
+    /// Runs a transaction.
+    pub(super) async fn transact<const GETS: usize>(&self, txn: Txn) -> Result<Found<GETS>, Trouble> {
+        let answer = self.ask(async |mut client| client.txn(txn.clone()).await).await?;
+        let revision = answer.header().map_or(0, ResponseHeader::revision);
+        let mut found = answer
+            .op_responses()
+            .into_iter()
+            .filter_map(|response| match response {
+                TxnOpResponse::Get(get) => Some(get.kvs().to_vec()),
+                _ => None,
+            });
+        let found = std::array::from_fn(|_| found.next().unwrap_or_default());
+        Ok((revision, found))
+    }
+
+    /// Reads keys as they are at one revision.
+    pub(super) async fn read<const GETS: usize>(&self, gets: [TxnOp; GETS]) -> Result<Found<GETS>, Trouble> {
+        self.transact(Txn::new().and_then(gets)).await
+    }
+
+    pub(super) async fn watch(&self, key: &[u8], options: WatchOptions) -> Result<WatchStream, Trouble> {
+        self.ask(async |mut client| client.watch(key, Some(options.clone())).await)
+            .await
+    }
+
+    /// Makes the lease, unless an earlier request has made it.
+    pub(super) async fn grant(&self, lease: i64, ttl: Duration) -> Result<(), Trouble> {
+        let asked = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
+        let options = LeaseGrantOptions::new().with_id(lease);
+        let granting =
+            self.ask(
+                async |mut client| match client.lease_grant(asked, Some(options.clone())).await {
+                    Err(error) if etcd_says(&error, "lease already exists") => Ok(asked),
+                    answer => answer.map(|answer| answer.ttl()),
+                },
+            );
+        let granted = granting.await?;
+        if granted < asked {
+            return Err(Trouble::Refused(format!(
+                "etcd grants a lease of only {granted}s; set --ttl {granted}s"
+            )));
+        }
+        if granted > asked {
+            warn(&format!(
+                "etcd has raised the ttl from {asked}s to {granted}s, because of its --election-timeout. A job \
+                 doesn't survive an election with this --ttl; set --ttl {}s or more",
+                granted.saturating_mul(5)
+            ));
+        }
+        Ok(())
+    }
+
+    /// The Raft term that the quorum confirms. `key` is any key that this user may read.
+    pub(super) async fn term(&self, key: &str) -> Result<u64, Trouble> {
+        let answer = self.ask(async |mut client| client.get(key, None).await).await?;
+        Ok(answer.header().map_or(0, ResponseHeader::raft_term))
+    }
+
+    /// Sends a keep-alive, which the leader answers without asking the others, and reads the lease's key through
+    /// the quorum.
+    pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<Renewal, Trouble> {
+        let renewing = self.race(Pace::Renewal, async |client| {
+            let (asked_at, mut keys) = (boot_now(), client.kv_client());
+            let keep_alive = async {
+                match client.lease_client().keep_alive(lease).await {
+                    Err(error) if is_lease_gone(&error) => Ok(false),
+                    answer => answer.map(|_| true),
+                }
+            };
+            let (is_extended, read) = tokio::try_join!(keep_alive, keys.get(key, None))?;
+            Ok(Renewal {
+                asked_at,
+                is_extended,
+                term: read.header().map_or(0, ResponseHeader::raft_term),
+                key: read.kvs().first().cloned(),
+            })
+        });
+        renewing.await
+    }
+
+    pub(super) async fn revoke(&self, lease: i64) -> Result<(), Trouble> {
+        self.ask(async |mut client| client.lease_revoke(lease).await)
+            .await
+            .map(drop)
+    }
+
+    /// The first answer of any member. The request may arrive more than once.
+    pub(super) async fn ask<T>(
+        &self,
+        question: impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, Trouble> {
+        self.race(Pace::Usual, question).await
+    }
+
+    /// The number of the connection that has brought the last answer.
+    pub(super) fn last_connection(&self) -> u64 {
+        self.last_connection.get()
+    }
+
+    async fn race<T>(
+        &self,
+        pace: Pace,
+        question: impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, Trouble> {
+        let asking = self.members.ask(pace, async |endpoint, slot| {
+            let connection = self.connection(endpoint, slot).await?;
+            let answer = self.ask_with_login(&connection, &question).await;
+            if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
+                self.last_connection.set(connection.number);
+                connection.silent_since.set(None);
+                slot.replace(Some(connection));
+            } else {
+                slot.borrow_mut()
+                    .take_if(|known| known.number == connection.number);
+            }
+            answer.map_err(|error| match self.login.is_none() && needs_login(&error) {
+                true => Trouble::Refused(
+                    "etcd refuses: it needs a login; set ETCDCTL_USER to name:password".into(),
+                ),
+                false => error.into(),
+            })
+        });
+        asking.await
+    }
+
+    /// Logs in again if that is needed. Each change of a user or a role ends all logins with JWT, and such
+    /// changes often come in a row.
+    async fn ask_with_login<T>(
+        &self,
+        connection: &Connection,
+        question: &impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut login = self.log_in(connection, 0).await?;
+        let mut answer = question(connection.client.clone()).await;
+        for _ in 0..LOGINS_MAX {
+            if self.login.is_none() || !answer.as_ref().is_err_and(needs_login) {
+                break;
+            }
+            login = self.log_in(connection, login).await?;
+            answer = question(connection.client.clone()).await;
+        }
+        if answer.is_ok() && !self.is_checked.replace(true) {
+            tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
+        }
+        answer
+    }
+
+    /// The member's connection, or a new one, which connects with its first request.
+    async fn connection(&self, endpoint: &str, slot: &Slot) -> Result<Rc<Connection>, Error> {
+        if let Some(known) = slot.borrow().clone() {
+            let since = known.silent_since.get().unwrap_or_else(Instant::now);
+            known.silent_since.set(Some(since));
+            if since.elapsed() < self.silence_max {
+                return Ok(known);
+            }
+        }
+        let client = Client::connect([endpoint], Some(self.options.clone())).await?;
+        self.connections.set(self.connections.get() + 1);
+        let connection = Rc::new(Connection {
+            client,
+            number: self.connections.get(),
+            logins: Mutex::new(0),
+            silent_since: Cell::new(Some(Instant::now())),
+        });
+        slot.replace(Some(Rc::clone(&connection)));
+        Ok(connection)
+    }
+
+    /// Logs in, unless the connection has a later login than the one with the number `over`. Gives the number
+    /// of its login.
+    async fn log_in(&self, connection: &Connection, over: u64) -> Result<u64, Error> {
+        let mut logins = connection.logins.lock().await;
+        if *logins == over {
+            // All clones of a client share the login.
+            match connection.client.clone().update_user(self.login.clone()).await {
+                // etcdctl goes on too.
+                Err(error) if etcd_says(&error, "authentication is not enabled") => {}
+                done => done?,
+            }
+            *logins += 1;
+        }
+        Ok(*logins)
+    }
+}
+
+/// As for `etcdctl`: the password follows the name, or has a variable of its own.
+fn login(url: &Url) -> Option<(String, String)> {
+    let known = variable("ETCDCTL_USER").unwrap_or_default();
+    let (known_user, known_password) = known.split_once(':').unwrap_or((&known, ""));
+    let user = url.user.as_deref().unwrap_or(known_user);
+    let password = url.password().or_else(|| variable("ETCDCTL_PASSWORD"));
+    let password = password.unwrap_or_else(|| known_password.to_owned());
+    (!user.is_empty()).then(|| (user.to_owned(), password))
+}
+
+/// The files that the URL's options name, or else those that `etcdctl` uses.
+fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsOptions, String> {
+    let file = |option: Option<&str>, name: &str| {
+        let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
+        let (path, place) = match option {
+            Some(path) => (Some(path.to_owned()), format!("the option {name}")),
+            None => (variable(&in_variable), in_variable),
+        };
+        path.map(|path| std::fs::read(&path).map_err(|error| format!("{place}: {path}: {error}")))
+            .transpose()
+    };
+    let options = match file(authority, "cacert")? {
+        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
+        None => TlsOptions::new().with_native_roots(),
+    };
+    match (file(certificate, "cert")?, file(key, "key")?) {
+        (Some(certificate), Some(key)) => Ok(options.identity(Identity::from_pem(certificate, key))),
+        _ if certificate.or(key).is_some() => {
+            Err("the options cert and key need each other; give both".into())
+        }
+        _ => Ok(options),
+    }
+}
+
+const LOGINS_MAX: usize = 5;
+const CHECK_MAX: Duration = Duration::from_secs(30);

@@ -1,0 +1,85 @@
+//! What an error of etcd means: by gRPC's code, and by etcd's own words if one code has several meanings.
+
+use etcd_client::Error;
+
+use super::super::Trouble;
+
+/// Whether a new login would help: the token has expired, or the users and roles were changed since it was
+/// issued, or the connection was made while etcd needed no login.
+pub(crate) fn is_login_over(code: i32, text: &str) -> bool {
+    let says = |part: &str| text.contains(part);
+    match code {
+        UNAUTHENTICATED => true,
+        INVALID_ARGUMENT => says("revision of auth store is old") || says("user name is empty"),
+        // Older versions have no code for it.
+        UNKNOWN => says("revision in header is old"),
+        _ => false,
+    }
+}
+
+/// An error with its causes, because the outermost text is often only "transport error".
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    with_causes(error.to_string(), error.source())
+}
+
+fn with_causes(mut text: String, mut cause: Option<&(dyn std::error::Error + 'static)>) -> String {
+    while let Some(error) = cause {
+        let more = error.to_string();
+        if !text.contains(&more) {
+            text = format!("{text}: {more}");
+        }
+        cause = error.source();
+    }
+    text
+}
+
+pub(super) fn needs_login(error: &Error) -> bool {
+    matches!(error, Error::GRpcStatus(status) if is_login_over(status.code() as i32, status.message()))
+}
+
+/// Whether the error comes from etcd itself and has these words. Then the connection works.
+pub(super) fn etcd_says(error: &Error, words: &str) -> bool {
+    let said = |text: &str| text.starts_with("etcdserver:") && text.contains(words);
+    matches!(error, Error::GRpcStatus(status) if said(status.message()))
+}
+
+pub(super) fn is_lease_gone(error: &Error) -> bool {
+    match error {
+        Error::GRpcStatus(status) => status.code() as i32 == NOT_FOUND,
+        Error::LeaseKeepAliveError(text) => text.contains("not found"),
+        _ => false,
+    }
+}
+
+impl From<Error> for Trouble {
+    fn from(error: Error) -> Trouble {
+        if is_lease_gone(&error) {
+            return Trouble::Lost("etcd does not know the lock's lease any more".into());
+        }
+        let Error::GRpcStatus(status) = &error else {
+            return Trouble::Away(chain(&error));
+        };
+        let text = with_causes(status.message().to_owned(), std::error::Error::source(status));
+        match status.code() as i32 {
+            // The users were changed once more during the last login.
+            _ if needs_login(&error) => Trouble::Away(text),
+            INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => Trouble::Refused(format!(
+                "etcd refuses: {text}; check the user and the password in the URL, or in ETCDCTL_USER and \
+                 ETCDCTL_PASSWORD"
+            )),
+            INVALID_ARGUMENT => Trouble::Refused(format!("etcd refuses: {text}")),
+            PERMISSION_DENIED => Trouble::Refused(format!(
+                "etcd refuses: {text}; give the user's role the right to the keys below the lock's name, as \
+                 `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate needs only `read`"
+            )),
+            _ => Trouble::Away(text),
+        }
+    }
+}
+
+// gRPC's codes.
+const UNKNOWN: i32 = 2;
+const INVALID_ARGUMENT: i32 = 3;
+const NOT_FOUND: i32 = 5;
+const PERMISSION_DENIED: i32 = 7;
+const UNAUTHENTICATED: i32 = 16;
