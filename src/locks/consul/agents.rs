@@ -1,0 +1,215 @@
+//! Consul's agents as a lock's client asks them: addresses, TLS, the token, and what a status means.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::HOST;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinSet;
+
+use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
+use super::super::url::{Url, name_and_port};
+use super::super::{Trouble, variable};
+use crate::base::Buf;
+use crate::base::percent::encoded;
+use crate::net::{ClientFiles, ClientTls, Duplex, Stream, dial};
+
+/// Agents of one datacenter.
+pub(super) struct Agents(Members<Agent>);
+
+pub(super) struct Agent {
+    /// `HOST:PORT`.
+    host: String,
+    tls: Option<ClientTls>,
+    token: Option<String>,
+    datacenter: Option<String>,
+    /// The connection, while no question is open on it. A new one would cost up to three round trips.
+    idle: RefCell<Option<Connection>>,
+}
+
+struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    /// The connection ends when this is dropped.
+    _task: JoinSet<hyper::Result<()>>,
+}
+
+pub(super) type Answer = Response<Bytes>;
+
+impl Agents {
+    pub(super) fn new(url: &Url, ttl: Duration) -> Result<Agents, String> {
+        if url.scheme != "consul" {
+            return Err("a URL of Consul begins with consul://; for TLS, set CONSUL_HTTP_SSL=true".into());
+        }
+        if !url.database.is_empty() {
+            return Err("this URL of Consul must not name a lock, nor have another path; make the path a part of the lock's name".into());
+        }
+        let [datacenter, token] = url.options(["dc", "token"])?;
+        let token = token_of(url, token)?;
+        let agents = url.hosts.iter().map(|host| {
+            let agent = Agent {
+                host: host.clone(),
+                tls: tls_for(host)?,
+                token: token.clone(),
+                datacenter: datacenter.map(encoded),
+                idle: RefCell::default(),
+            };
+            Ok((host.clone(), agent))
+        });
+        Ok(Agents(Members::new(agents.collect::<Result<_, String>>()?, ttl)))
+    }
+
+    /// The first answer of any agent. The request may arrive more than once.
+    pub(super) async fn ask(&self, method: &str, path: &str, body: &str) -> Result<Answer, Trouble> {
+        let asking = self
+            .0
+            .ask(Pace::Usual, async |_, agent| agent.ask(method, path, body).await);
+        asking.await
+    }
+
+    /// Lets any one agent carry out a renewal.
+    pub(super) async fn renew<T>(
+        &self,
+        renewal: impl AsyncFn(&Agent) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        self.0
+            .ask(Pace::Renewal, async |_, agent| renewal(agent).await)
+            .await
+    }
+
+    /// Reads `path` when Consul has a newer index than this one, or after `most`. Only the agent that answered
+    /// last is asked.
+    pub(super) async fn read_after(&self, path: &str, index: u64, most: Duration) -> Result<Answer, Trouble> {
+        let path = format!("{path}&index={index}&wait={}s", most.as_secs().max(1));
+        // Consul waits up to a sixteenth longer, so that not all questions end at once.
+        let patience = most + most / 16 + PATIENCE_MAX / 2;
+        within(patience, self.0.present().1.ask("GET", &path, "")).await
+    }
+}
+
+impl Agent {
+    /// Sends one request. The answer has the status 200 or 404. The caller has to limit the time.
+    pub(super) async fn ask(&self, method: &str, path: &str, body: &str) -> Result<Answer, Trouble> {
+        let request = self.request(method, path, body)?;
+        // The agent may have closed an idle connection.
+        if let Some(idle) = self.idle.take()
+            && let Ok(answer) = self.send(idle, request.clone()).await
+        {
+            return self.checked(answer);
+        }
+        self.checked(self.send(self.connect().await?, request).await?)
+    }
+
+    fn request(&self, method: &str, path: &str, body: &str) -> Result<Request<Full<Bytes>>, Trouble> {
+        let target = match &self.datacenter {
+            Some(name) if path.contains('?') => format!("{path}&dc={name}"),
+            Some(name) => format!("{path}?dc={name}"),
+            None => path.to_owned(),
+        };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header(HOST, &self.host);
+        if let Some(token) = &self.token {
+            request = request.header("X-Consul-Token", token);
+        }
+        let request = request.body(Full::from(body.to_owned()));
+        request.map_err(|error| Trouble::Refused(format!("the token or the key: {error}")))
+    }
+
+    async fn connect(&self) -> Result<Connection, Trouble> {
+        let socket = dial(&self.host).await?;
+        let stream = match &self.tls {
+            None => Stream::tcp(socket),
+            Some(tls) => tls.connect(socket).await?,
+        };
+        let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
+        let (sender, connection) = handshake(stream).await.map_err(|error| broken(&error))?;
+        let mut task = JoinSet::new();
+        task.spawn(connection);
+        Ok(Connection { sender, _task: task })
+    }
+
+    async fn send(
+        &self,
+        mut connection: Connection,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Answer, Trouble> {
+        connection.sender.ready().await.map_err(|error| broken(&error))?;
+        let answer = connection.sender.send_request(request).await;
+        let (head, body) = answer.map_err(|error| broken(&error))?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| broken(&*error))?.to_bytes();
+        self.idle.replace(Some(connection));
+        Ok(Response::from_parts(head, body))
+    }
+
+    fn checked(&self, answer: Answer) -> Result<Answer, Trouble> {
+        let status = answer.status();
+        if matches!(status, StatusCode::OK | StatusCode::NOT_FOUND) {
+            return Ok(answer);
+        }
+        let said = String::from_utf8_lossy(answer.body());
+        let text = format!("Consul answers {status}: {}", said.trim());
+        // Consul has the status 500 for many mistakes of a client.
+        let cure = match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => NEEDED_RIGHTS,
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => return Err(Trouble::Away(text)),
+            _ if said.contains("Invalid Session TTL") => "--ttl must be session_ttl_min or more",
+            _ if said.contains("Missing node registration") && self.datacenter.is_some() => {
+                "a lock needs an agent of the datacenter that dc names"
+            }
+            _ if status.is_client_error() => return Err(Trouble::Refused(text)),
+            _ => return Err(Trouble::Away(text)),
+        };
+        Err(Trouble::Refused(format!("{text}; {cure}")))
+    }
+}
+
+/// The library's own text is short. The cause is in the error's source.
+fn broken(error: &dyn std::error::Error) -> Trouble {
+    Trouble::Away(match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    })
+}
+
+fn token_of(url: &Url, option: Option<&str>) -> Result<Option<String>, String> {
+    let written = url.password().or(option.map(str::to_owned));
+    if url.is_named_apart && url.user.is_some() && written.is_none() {
+        return Err(
+            "Consul has no users; put the token into CONSUL_HTTP_TOKEN, or write consul://:TOKEN@HOST".into(),
+        );
+    }
+    let token = written.or_else(|| variable("CONSUL_HTTP_TOKEN"));
+    let (None, Some(path)) = (&token, variable("CONSUL_HTTP_TOKEN_FILE")) else {
+        return Ok(token);
+    };
+    let text =
+        std::fs::read_to_string(&path).map_err(|error| format!("CONSUL_HTTP_TOKEN_FILE: {path}: {error}"))?;
+    Ok(Some(text.trim().to_owned()))
+}
+
+fn tls_for(host: &str) -> Result<Option<ClientTls>, String> {
+    let (name, _) = name_and_port(host)?;
+    if !matches!(variable("CONSUL_HTTP_SSL").as_deref(), Some("true" | "1")) {
+        return Ok(None);
+    }
+    let path = |name| variable(name).map(PathBuf::from);
+    let files = ClientFiles {
+        ca: path("CONSUL_CACERT"),
+        pair: path("CONSUL_CLIENT_CERT").zip(path("CONSUL_CLIENT_KEY")),
+        alpn: None,
+    };
+    let tls = ClientTls::load(files, name);
+    tls.map(Some)
+        .map_err(|error| format!("CONSUL_CACERT, CONSUL_CLIENT_CERT or CONSUL_CLIENT_KEY: {error}"))
+}
+
+const NEEDED_RIGHTS: &str = "set CONSUL_HTTP_TOKEN to a token whose policy has `write` for the lock's key and for \
+    the sessions of the agent's node. The gate needs only `read` for the keys";
+const ANSWER_BYTES_MAX: usize = 64 << 20;

@@ -1,0 +1,258 @@
+//! A lock in Consul: a key that belongs to a session. The number is a pair: the index at which the key was
+//! made, and how often it was locked since then.
+//!
+//! The client reads the pair after it took the lock, and uses it only if the key still belongs to its
+//! session. So the pair can't be a successor's: the key would belong to the successor's session.
+//!
+//! A plain write to the key starts its count again. The next holder then makes the key anew, because its number
+//! may have been given out before.
+//!
+//! The session has no health check, which would end it early. It still ends at once when its agent's node leaves
+//! the cluster. Consul then keeps the key free for the session's lock delay, which is as long as the ttl.
+
+mod agents;
+mod entry;
+mod observer;
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use self::agents::{Agent, Agents};
+use self::entry::{Entry, LOCK_FLAGS, index_of, path_of};
+use self::observer::ConsulObserver;
+use super::servers::PATIENCE;
+use super::url::{Form, Url};
+use super::warnings::warn;
+use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner};
+use crate::base::clock::boot_now;
+use crate::base::{Moment, TokenFormat};
+
+pub(super) const SERVICE: Service = Service {
+    schemes: &["consul"],
+    port: 8500,
+    form: Form::Name,
+    example: "consul://HOST:PORT/KEY",
+    password: "CONSUL_HTTP_TOKEN, or the file that CONSUL_HTTP_TOKEN_FILE names",
+    open: |url, ttl, warnings| Ok(Box::new(ConsulLock::new(url, ttl, warnings)?)),
+    observe: |url| Ok(Box::new(ConsulObserver::new(Agents::new(url, OBSERVER_TTL)?))),
+    format: TokenFormat::Pair,
+    open_barrier: None,
+};
+
+/// A lock in Consul.
+struct ConsulLock {
+    agents: Agents,
+    /// The path of the key.
+    key: String,
+    ttl: Duration,
+    session: Option<String>,
+    /// The client has asked for the key, so the session may have it.
+    may_hold: bool,
+}
+
+/// What a renewal has shown.
+struct Renewal {
+    /// When it was sent. `None` if Consul doesn't know the session.
+    asked_at: Option<Moment>,
+    /// The key after the renewal, and Consul's index then.
+    entry: Entry,
+    index: u64,
+}
+
+impl ConsulLock {
+    fn new(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<ConsulLock, String> {
+        if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
+            return Err(format!(
+                "--ttl {ttl:?} does not suit Consul: from {TTL_MIN:?} to {TTL_MAX:?}"
+            ));
+        }
+        if ttl > LOCK_DELAY_MAX {
+            warnings.push(format!(
+                "if Consul's agent leaves its cluster, the lock lasts for only {LOCK_DELAY_MAX:?} more, and then two \
+                 jobs can run at once; set --ttl {LOCK_DELAY_MAX:?} or less"
+            ));
+        }
+        Ok(ConsulLock {
+            agents: Agents::new(url, ttl)?,
+            key: path_of(&url.name),
+            ttl,
+            session: None,
+            may_hold: false,
+        })
+    }
+
+    /// The session, made anew if there is none.
+    async fn session(&mut self) -> Result<String, Trouble> {
+        if let Some(session) = &self.session {
+            return Ok(session.clone());
+        }
+        let seconds = |time: Duration| format!("{}s", time.as_millis().div_ceil(1000));
+        let options = json!({
+            "Name": format!("fencegate hold: {}", owner()),
+            "TTL": seconds(self.ttl),
+            "Behavior": "release",
+            "LockDelay": seconds(self.ttl.min(LOCK_DELAY_MAX)),
+            // The first list is for versions before 1.7.
+            "Checks": [],
+            "NodeChecks": [],
+        });
+        let answer = self
+            .agents
+            .ask("PUT", "/v1/session/create", &options.to_string())
+            .await?;
+        let value: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let id = value["ID"].as_str().map(str::to_owned);
+        let id = id.ok_or_else(|| Trouble::Refused("Consul opened no session".into()))?;
+        self.session = Some(id.clone());
+        let _may_be_slow = timeout(PATIENCE, self.warn_of_consul_lock()).await;
+        Ok(id)
+    }
+
+    /// `consul lock KEY` takes another key than `hold` does, which is easy to miss.
+    async fn warn_of_consul_lock(&self) {
+        let path = format!("{}/.lock?stale", self.key.trim_end_matches('/'));
+        let answer = self.agents.ask("GET", &path, "").await;
+        if answer.is_ok_and(|answer| answer.status() == StatusCode::OK) {
+            warn(
+                "this is probably not the lock that you mean: `consul lock` uses the key .lock below this name, and \
+                 runs beside this job. To share its lock, add /.lock to the name, for all holders at once",
+            );
+        }
+    }
+
+    /// A leader that was replaced may still answer a renewal, so a read through the quorum follows. If it shows
+    /// the session on the key, the session ends after that, and the lock delay begins only then.
+    async fn renew(&self, session: &str) -> Result<Renewal, Trouble> {
+        let (renew, read) = (format!("/v1/session/renew/{session}"), self.read_path());
+        let renewing = self.agents.renew(async |agent: &Agent| {
+            let asked_at = boot_now();
+            let renewed = agent.ask("PUT", &renew, "").await?;
+            let answer = agent.ask("GET", &read, "").await?;
+            Ok(Renewal {
+                asked_at: (renewed.status() == StatusCode::OK).then_some(asked_at),
+                entry: Entry::one(&answer)?,
+                index: index_of(&answer).unwrap_or(0),
+            })
+        });
+        renewing.await
+    }
+
+    fn read_path(&self) -> String {
+        format!("{}?consistent", self.key)
+    }
+
+    async fn read(&self) -> Result<Entry, Trouble> {
+        Entry::one(&self.agents.ask("GET", &self.read_path(), "").await?)
+    }
+
+    /// Sends `acquire` or `release`.
+    async fn write(&self, action: &str, session: &str) -> Result<(), Trouble> {
+        let path = format!("{}?{action}={session}&flags={LOCK_FLAGS}", self.key);
+        self.agents.ask("PUT", &path, &owner()).await.map(drop)
+    }
+
+    /// Takes a key that was free when it was read as `before`. `None`: another client was faster, or the lock
+    /// delay of the last holder is not over.
+    async fn acquire(&mut self, session: &str, mut before: Entry) -> Result<Option<Number>, Trouble> {
+        self.may_hold = true;
+        loop {
+            if before.is_semaphore() {
+                return Err(Trouble::Refused(
+                    "the lock's key is a semaphore of `consul lock -n`, which has several holders; choose another name"
+                        .into(),
+                ));
+            }
+            self.write("acquire", session).await?;
+            let entry = self.read().await?;
+            if entry.session != session {
+                return Ok(None);
+            }
+            let number = entry.number;
+            let number =
+                number.ok_or_else(|| Trouble::Refused("Consul shows no number for the key".into()))?;
+            if entry.has_new_number(&before) {
+                return Ok(Some(number));
+            }
+            // With `cas`, a late request can't delete a successor's key.
+            let path = format!("{}?cas={}", self.key, entry.modified);
+            self.agents.ask("DELETE", &path, "").await?;
+            before = self.read().await?;
+        }
+    }
+
+    /// Waits until the key may be free, for a part of the ttl at most.
+    async fn wait_for_change(&self, Renewal { entry, index, .. }: &Renewal) {
+        let path = self.read_path();
+        // The end of a lock delay changes nothing, and Consul doesn't wait for a change after index 0.
+        let can_wait = *index > 0 && !entry.session.is_empty();
+        if !can_wait || self.agents.read_after(&path, *index, self.ttl / 4).await.is_err() {
+            sleep(PATIENCE / 4).await;
+        }
+    }
+}
+
+impl LockClient for ConsulLock {
+    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+        loop {
+            let session = self.session().await?;
+            let mut renewal = self.renew(&session).await?;
+            let Some(mut asked_at) = renewal.asked_at else {
+                self.session = None;
+                continue;
+            };
+            if (renewal.entry.session.is_empty() || renewal.entry.session == session)
+                && let Some(number) = self.acquire(&session, std::mem::take(&mut renewal.entry)).await?
+            {
+                if boot_now().since(asked_at) > self.ttl / 3 {
+                    asked_at = self.keep().await?;
+                }
+                return Ok(Some(Taken { number, asked_at }));
+            }
+            if !wait {
+                self.release().await?;
+                return Ok(None);
+            }
+            self.wait_for_change(&renewal).await;
+        }
+    }
+
+    async fn keep(&mut self) -> Result<Moment, Trouble> {
+        let Some(session) = &self.session else {
+            return Err(Trouble::Lost("there is no session to renew".into()));
+        };
+        let renewal = self.renew(session).await?;
+        match (renewal.asked_at, renewal.entry.session == *session) {
+            (Some(asked_at), true) => Ok(asked_at),
+            (Some(_), false) => Err(Trouble::Lost("the lock's key belongs to another session".into())),
+            // A new leader answers a renewal before it knows all sessions.
+            (None, true) => Err(Trouble::Away("Consul has not renewed the session".into())),
+            (None, false) => Err(Trouble::Lost("the lock's session has ended".into())),
+        }
+    }
+
+    async fn release(&mut self) -> Result<(), Trouble> {
+        let Some(session) = self.session.take() else {
+            return Ok(());
+        };
+        // The end of a session that still has the key would begin the lock delay.
+        if std::mem::take(&mut self.may_hold) {
+            self.write("release", &session).await?;
+        }
+        let path = format!("/v1/session/destroy/{session}");
+        let _or_it_runs_out = timeout(PATIENCE * 3 / 4, self.agents.ask("PUT", &path, "")).await;
+        Ok(())
+    }
+
+    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+        let entry = self.read().await?;
+        Ok(entry.number.filter(|_| !entry.session.is_empty()))
+    }
+}
+
+/// The limits of Consul.
+const TTL_MIN: Duration = Duration::from_secs(10);
+const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,90 @@
+//! Follows all keys below a prefix with one blocking query.
+
+use std::collections::HashSet;
+
+use tokio::time::sleep;
+
+use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
+use super::super::servers::PATIENCE;
+use super::super::{Doing, Trouble};
+use super::agents::{Agents, Answer};
+use super::entry::{Entry, index_of, path_of};
+
+pub(super) struct ConsulObserver {
+    agents: Agents,
+    /// The index of the last list; 0 before the first.
+    index: u64,
+    /// The locks that were held in the last list.
+    held: HashSet<String>,
+}
+
+impl Observer for ConsulObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            match locks.first() {
+                Some(lock) => Ok(vec![self.state_of(lock).await?]),
+                None => self
+                    .agents
+                    .ask("GET", "/v1/status/leader", "")
+                    .await
+                    .map(|_| Vec::new()),
+            }
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        1
+    }
+
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+        Box::pin(async move {
+            // Each answer has all keys, so a busy prefix must not be asked without a pause.
+            sleep(PATIENCE / 20).await;
+            // After an error it starts at 0, because Consul may have been restored from a backup.
+            let known = std::mem::take(&mut self.index);
+            let answer = self.list_after(prefix, known).await?;
+            let entries = Entry::all(&answer)?.into_iter();
+            let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
+            // The list also lacks the keys that the gate may not read. A question for one key fails then.
+            let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
+            for lock in self.held.difference(&listed) {
+                states.push((lock.clone(), self.state_of(lock).await?));
+            }
+            let held = states
+                .iter()
+                .filter(|(_, state)| matches!(state, LockState::Held(_)));
+            self.held = held.map(|(lock, _)| lock.clone()).collect();
+            self.index = index_of(&answer).filter(|index| *index >= known).unwrap_or(0);
+            Ok(Changes::Some(states))
+        })
+    }
+}
+
+impl ConsulObserver {
+    pub(super) fn new(agents: Agents) -> ConsulObserver {
+        ConsulObserver {
+            agents,
+            index: 0,
+            held: HashSet::new(),
+        }
+    }
+
+    async fn state_of(&self, lock: &str) -> Result<LockState, Trouble> {
+        let answer = self
+            .agents
+            .ask("GET", &(path_of(lock) + "?consistent"), "")
+            .await?;
+        Ok(Entry::one(&answer)?.state())
+    }
+
+    /// Waits for a list that is newer than `index`. If that fails, any agent may give the present list.
+    async fn list_after(&self, prefix: &str, index: u64) -> Result<Answer, Trouble> {
+        let path = path_of(prefix) + "?recurse&consistent";
+        if index > 0
+            && let Ok(answer) = self.agents.read_after(&path, index, 5 * QUIET_MAX).await
+        {
+            return Ok(answer);
+        }
+        self.agents.ask("GET", &path, "").await
+    }
+}
