@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::Service;
+use super::{Service, Task};
 use crate::base::Token;
 use crate::locks::{LockState, Observer, Trouble};
 
@@ -30,7 +30,7 @@ pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>)
         if outcome.is_err() && began.elapsed() < AT_ONCE {
             outcome = answer(&service, &mut observer, &mut open).await;
         }
-        service.note(&outcome);
+        service.note(Task::Confirm, &outcome);
         open.clear();
         let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
         open.retain(|question| !question.answer.is_closed());

@@ -43,6 +43,15 @@ struct Service {
     guarded: Mutex<HashMap<String, BTreeSet<Box<str>>>>,
     /// Holders that were confirmed, and that the watch may not have seen.
     confirmed: Mutex<HashMap<String, Token>>,
+    /// For each [`Task`], why its last question failed.
+    troubles: Mutex<[Option<String>; 2]>,
+}
+
+/// Who asks a service. Each has a client of its own.
+#[derive(Clone, Copy)]
+enum Task {
+    Watch,
+    Confirm,
 }
 
 impl Watcher {
@@ -62,6 +71,7 @@ impl Watcher {
                 metrics: Arc::clone(metrics),
                 guarded: Mutex::default(),
                 confirmed: Mutex::default(),
+                troubles: Mutex::default(),
             });
             let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
             services.push((Arc::clone(&service), ask));
@@ -189,10 +199,12 @@ impl Service {
         Ok(&mut **slot.insert(observer))
     }
 
-    fn note<T>(&self, outcome: &Result<T, Trouble>) {
-        self.metrics
-            .locks
-            .note(&self.config.name, outcome.as_ref().err().map(ToString::to_string));
+    /// The service is up while no task fails. Otherwise the metric would follow the task that asked last.
+    fn note<T>(&self, task: Task, outcome: &Result<T, Trouble>) {
+        let mut troubles = self.troubles.lock();
+        troubles[task as usize] = outcome.as_ref().err().map(ToString::to_string);
+        let trouble = troubles.iter().flatten().next().cloned();
+        self.metrics.locks.note(&self.config.name, trouble);
     }
 }
 

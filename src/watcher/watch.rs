@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Service;
+use super::{Service, Task};
 use crate::base::Token;
 use crate::keeper::{CurrentKeeper, Keeper, LockNews};
 use crate::locks::{Changes, LockState, Observer, Trouble};
@@ -28,11 +28,13 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
             let mut observer = None;
             while Arc::ptr_eq(&keeper, &current_keeper.get()) {
                 let outcome = watch.step(&mut observer).await;
-                service.note(&outcome);
+                service.note(Task::Watch, &outcome);
                 if outcome.is_err() {
                     sleep(2 * PAUSE).await;
                 }
             }
+            // An instance that stands by doesn't watch, so nothing else would end this trouble.
+            service.troubles.lock()[Task::Watch as usize] = None;
         }
         sleep(PAUSE).await;
     }
