@@ -8,7 +8,7 @@
 
 mod barrier;
 mod consul;
-mod etcd;
+pub(crate) mod etcd;
 mod exec;
 mod lease;
 mod mysql;

@@ -1,9 +1,10 @@
-//! What an error of etcd means for the request. This is the one place that tells etcd's errors apart: by
+//! What an error of etcd means for the request. The ledger tells etcd's errors apart only here: by
 //! gRPC's code, and by etcd's own words if one code has several meanings.
 
 use etcd_client::Error;
 
 use crate::ledger::StoreError;
+use crate::locks::etcd::errors::{chain, is_login_over};
 
 /// Why a request has no result. Except for [`Failure::Away`] and [`Failure::Foreign`], nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -82,11 +83,8 @@ impl Failure {
 fn of_status(code: i32, text: &str) -> Failure {
     let says = |part: &str| text.contains(part);
     match code {
-        UNAUTHENTICATED => Failure::LoginOver,
+        _ if is_login_over(code, text) => Failure::LoginOver,
         PERMISSION_DENIED => Failure::Denied(text.to_owned()),
-        INVALID_ARGUMENT if says("revision of auth store is old") => Failure::LoginOver,
-        // The connection was made while etcd had no users, and now a login is needed.
-        INVALID_ARGUMENT if says("user name is empty") => Failure::LoginOver,
         INVALID_ARGUMENT if says("too many operations") => Failure::TooManyOperations,
         INVALID_ARGUMENT if says("request is too large") => Failure::RequestTooLarge,
         INVALID_ARGUMENT if says("authentication failed") => Failure::Denied(text.to_owned()),
@@ -101,35 +99,19 @@ fn of_status(code: i32, text: &str) -> Failure {
     }
 }
 
-/// An error with its causes, because the outermost text is often only "transport error".
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
-}
-
 // gRPC's codes.
 const INVALID_ARGUMENT: i32 = 3;
 const NOT_FOUND: i32 = 5;
 const PERMISSION_DENIED: i32 = 7;
 const RESOURCE_EXHAUSTED: i32 = 8;
 const OUT_OF_RANGE: i32 = 11;
-const UNAUTHENTICATED: i32 = 16;
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        Failure, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, UNAUTHENTICATED, of_status,
-    };
+    use super::{Failure, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, of_status};
 
     const UNAVAILABLE: i32 = 14;
+    const UNAUTHENTICATED: i32 = 16;
 
     #[test]
     fn etcds_words_are_told_apart() {
