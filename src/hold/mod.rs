@@ -348,6 +348,7 @@ const LOST: u8 = 76;
 /// `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
 const RETRY: Duration = Duration::from_secs(1);
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
+const ANSWER_MAX: Duration = Duration::from_secs(6);
 /// After this time, a message gives the reason for a wait.
 const SILENT_MAX: Duration = Duration::from_secs(2);
