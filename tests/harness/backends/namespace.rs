@@ -28,7 +28,7 @@ impl Namespace {
         }
         let thread = std::thread::current();
         let name = thread.name().expect("a test's thread has the name of the test");
-        let again = [name, "--exact", "--nocapture"];
+        let again = [name, "--exact", "--nocapture", "--include-ignored"];
         let output = run(unshare()
             .arg(std::env::current_exe().unwrap())
             .args(again)
