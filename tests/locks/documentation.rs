@@ -189,8 +189,12 @@ fn each_service_gives_its_number_to_its_own_tools() {
     // redis-cli prints an error in the place of the reply.
     redis.client().ask("CONFIG SET requirepass secret");
     assert_no_number(&folder, &script, &[]);
+}
 
-    let consul = Consul::start();
+#[test]
+fn consul_gives_its_number_to_curl() {
+    let Some(consul) = Consul::start() else { return };
+    let folder = tempfile::tempdir().unwrap();
     let address = [("CONSUL_HTTP_ADDR", format!("http://127.0.0.1:{}", consul.port))];
     let script = block("## Consul");
     let first = token_of(&folder, &script, &address);

@@ -5,9 +5,11 @@ mod harness;
 
 mod at_least;
 mod clusters;
+mod consul;
 mod databases;
 mod documentation;
 mod elections;
+mod etcd;
 mod hold;
 mod random_leases;
 mod redis;

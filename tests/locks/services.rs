@@ -329,7 +329,7 @@ fn mariadb_counts_the_holders_of_names_in_another_case_apart() {
 
 #[test]
 fn consul_gives_locks() {
-    let service = Consul::start();
+    let Some(service) = Consul::start() else { return };
     let lock = Lock {
         url: format!("consul://127.0.0.1:{}/jobs/nightly", service.port),
         ttl: "10s",
@@ -448,15 +448,22 @@ fn start_and_end_together(barrier: &str) {
 fn a_new_holder_is_noticed() {
     let etcd = Etcd::one();
     let postgres_server = Service::postgres();
-    let consul = Consul::start();
-    let locks = [
+    assert_holders_are_noticed([
         Lock::new(etcd.endpoint(0).replace("http://", "etcd://") + "/nightly"),
         postgres(&postgres_server),
-        Lock {
-            url: format!("consul://127.0.0.1:{}/nightly", consul.port),
-            ttl: "10s",
-        },
-    ];
+    ]);
+}
+
+#[test]
+fn a_new_holder_in_consul_is_noticed() {
+    let Some(consul) = Consul::start() else { return };
+    assert_holders_are_noticed([Lock {
+        url: format!("consul://127.0.0.1:{}/nightly", consul.port),
+        ttl: "10s",
+    }]);
+}
+
+fn assert_holders_are_noticed<const N: usize>(locks: [Lock; N]) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

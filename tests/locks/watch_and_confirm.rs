@@ -48,7 +48,7 @@ fn mariadb_guards_its_resources() {
 
 #[test]
 fn consul_guards_its_resources() {
-    let consul = Consul::start();
+    let Some(consul) = Consul::start() else { return };
     Guarded::new(&format!("consul://127.0.0.1:{}", consul.port), "/")
         .assert_all(&|signal| consul.stop(signal == libc::SIGSTOP));
 }

@@ -4,13 +4,15 @@ use std::cell::RefCell;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use etcd_client::{Client, ConnectOptions, GetOptions, TlsOptions, Txn, TxnOp};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use super::wait_for;
+use super::peers::Peers;
+use super::{PATIENCE, wait_for};
 use crate::harness::backends::free_port;
 use crate::harness::processes::send_signal;
 
@@ -24,6 +26,8 @@ pub struct Setup {
     pub user: Option<(String, String)>,
     /// A folder that has a database already.
     pub data: Option<PathBuf>,
+    /// The members talk through a network that can be cut.
+    pub has_network: bool,
 }
 
 impl Setup {
@@ -39,6 +43,11 @@ impl Setup {
         self
     }
 
+    pub fn with_network(mut self) -> Setup {
+        self.has_network = true;
+        self
+    }
+
     pub fn start(self) -> Etcd {
         Etcd::start(self)
     }
@@ -51,6 +60,7 @@ pub struct Etcd {
     folder: TempDir,
     pub setup: Setup,
     pub members: Vec<Member>,
+    network: Option<Arc<Peers>>,
 }
 
 pub struct Member {
@@ -91,9 +101,12 @@ impl Etcd {
             name: format!("m{n}"),
             child: None,
         });
+        let members: Vec<Member> = members.collect();
+        let ports: Vec<u16> = members.iter().map(|member| member.peer_port).collect();
         let mut etcd = Etcd {
             folder,
-            members: members.collect(),
+            members,
+            network: setup.has_network.then(|| Peers::before(&ports)),
             setup,
         };
         for n in 0..etcd.members.len() {
@@ -129,7 +142,8 @@ impl Etcd {
         let cluster: Vec<String> = self
             .members
             .iter()
-            .map(|m| format!("{}=http://127.0.0.1:{}", m.name, m.peer_port))
+            .enumerate()
+            .map(|(n, m)| format!("{}={}", m.name, self.peer_url(n)))
             .collect();
         let scheme = self.scheme();
         let member = &self.members[n];
@@ -154,7 +168,7 @@ impl Etcd {
                 "--listen-peer-urls",
                 &peer,
                 "--initial-advertise-peer-urls",
-                &peer,
+                &self.peer_url(n),
             ])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--heartbeat-interval", "50", "--election-timeout", "500"])
@@ -173,12 +187,35 @@ impl Etcd {
         self.members[n].child = Some(command.spawn().expect("can't run etcd: `.ci/setup` installs it"));
     }
 
+    /// Where the other members reach this one.
+    fn peer_url(&self, n: usize) -> String {
+        let port = self
+            .network
+            .as_ref()
+            .map_or(self.members[n].peer_port, |network| network.ports[n]);
+        format!("http://127.0.0.1:{port}")
+    }
+
+    /// Cuts a member off from the others, but not from its clients. `None` ends that.
+    pub fn cut_off(&self, member: Option<usize>) {
+        self.network
+            .as_ref()
+            .expect("Setup::with_network")
+            .cut_off(member);
+    }
+
     pub fn wait_until_ready(&self) {
         for n in 0..self.members.len() {
-            let control = self.control_of(n);
-            wait_for("etcd to answer", || {
-                control.try_get("ready").is_ok().then_some(())
-            });
+            let end = Instant::now() + PATIENCE;
+            // A new client each time: the login of a member that still catches up may be outdated.
+            while let Err(error) = self.control_of(n).try_get("ready") {
+                assert!(
+                    Instant::now() < end,
+                    "etcd doesn't answer: {error}\n{}",
+                    self.log(n)
+                );
+                std::thread::sleep(Duration::from_millis(10));
+            }
         }
     }
 

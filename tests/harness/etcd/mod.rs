@@ -1,14 +1,19 @@
 //! Real members of etcd on loopback, the gate's etcd ledger, and a forwarder that can cut off a member.
 
+mod far;
 pub mod forwarder;
 pub mod instance;
 pub mod member;
+mod peers;
+mod users;
 
 use std::time::{Duration, Instant};
 
+pub use far::far_away;
 pub use forwarder::{Forwarder, Mode};
 pub use instance::{Instance, Owner, brief, mark, raise, reset, settings};
 pub use member::{Control, Etcd, Setup};
+pub use users::PASSWORD;
 
 /// Every wait ends after this time. All steps of these tests are much faster if nothing is wrong.
 pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -4,6 +4,7 @@ mod consul;
 mod consul_stub;
 mod redis;
 mod database;
+mod consul_datacenter;
 
 use std::fs;
 use std::net::TcpStream;
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 pub use self::consul::Consul;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 pub use self::database::{Database, Kind};
+pub use self::consul_datacenter::Datacenter;
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::wait_until;
 use crate::harness::processes::try_signal;

@@ -5,6 +5,8 @@
 //! Each service has a short test, and a long one with all accidents: `cargo test --test locks -- --ignored`.
 
 mod redis;
+mod consul;
+mod etcd;
 mod rivals;
 mod sql;
 
