@@ -19,3 +19,4 @@ mod urls;
 mod via;
 mod sql;
 mod watch_and_confirm;
+mod zookeeper;

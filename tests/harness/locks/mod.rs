@@ -5,6 +5,7 @@ mod consul_stub;
 mod redis;
 mod database;
 mod consul_datacenter;
+pub mod zookeeper;
 
 use std::fs;
 use std::net::TcpStream;

@@ -9,6 +9,7 @@ mod consul;
 mod etcd;
 mod rivals;
 mod sql;
+mod zookeeper;
 
 use std::time::{Duration, Instant};
 

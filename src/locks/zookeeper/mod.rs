@@ -1,0 +1,135 @@
+//! A lock in ZooKeeper: a queue of nodes below `PATH/`, which vanish with their sessions. The first node has
+//! the lock, and its `czxid` is the lock's number. Zxids belong to the whole ensemble and only grow, and the
+//! queue is in their order, so a later holder has a higher number.
+//!
+//! This file reads the URL. `session.rs` keeps a session on a member that works, `link.rs` knows what an
+//! answer proves, and `queue.rs` knows the nodes of other libraries.
+
+mod barrier;
+mod contender;
+mod folder;
+mod link;
+mod lock;
+mod observer;
+mod queue;
+mod race;
+mod session;
+mod settings;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use zookeeper_client::Error;
+
+use self::barrier::ZookeeperMeeting;
+use self::lock::ZookeeperLock;
+use self::observer::ZookeeperObserver;
+use super::barrier::Barrier;
+use super::url::{Form, Url};
+use super::warnings::warn;
+use super::{Service, Trouble};
+use crate::base::TokenFormat;
+
+pub(super) const SERVICE: Service = Service {
+    schemes: &["zookeeper"],
+    port: 2181,
+    form: Form::Name,
+    example: "zookeeper://HOST:PORT/PATH",
+    password: "ZOOKEEPER_AUTH, as name:password",
+    open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(Ensemble::of(url)?, &url.name, ttl))),
+    observe: |url| Ok(Box::new(ZookeeperObserver::new(Ensemble::of(url)?))),
+    format: TokenFormat::Integer,
+    open_barrier: Some(|url, parties, ttl| {
+        let meeting = ZookeeperMeeting::new(Ensemble::of(url)?, &url.name, parties, ttl);
+        Ok(Box::new(Barrier::new(meeting, parties)))
+    }),
+};
+
+/// The ZooKeeper that a URL names.
+#[derive(Clone)]
+struct Ensemble {
+    /// `HOST:PORT` of each member.
+    hosts: Vec<String>,
+    /// `name:password`.
+    login: Option<Vec<u8>>,
+    /// The chroot: empty, or a path with a slash only at its beginning.
+    root: String,
+}
+
+impl Ensemble {
+    fn of(url: &Url) -> Result<Ensemble, String> {
+        if url.scheme != "zookeeper" {
+            return Err("a URL of ZooKeeper begins with zookeeper://; TLS and SASL are not supported".into());
+        }
+        url.options([])
+            .map_err(|unknown| format!("{unknown}; a URL of ZooKeeper has no options, so leave it out"))?;
+        let root = match url.database.trim_matches('/') {
+            "" => String::new(),
+            root if root.split('/').all(is_node_name) => format!("/{root}"),
+            _ => {
+                return Err(format!(
+                    "the path in ZooKeeper's URL is a chroot, as /app; {PATHS}"
+                ));
+            }
+        };
+        Ok(Ensemble {
+            hosts: url.hosts.clone(),
+            login: login_of(url),
+            root,
+        })
+    }
+
+    /// The node of the lock with this name.
+    fn path_of(&self, name: &str) -> String {
+        format!("{}/{}", self.root, name.trim_matches('/'))
+    }
+}
+
+fn login_of(url: &Url) -> Option<Vec<u8>> {
+    match (&url.user, url.password()) {
+        (Some(user), Some(password)) => return Some(format!("{user}:{password}").into_bytes()),
+        (None, Some(_)) => {
+            warn("ZooKeeper's password is not used without a user; write zookeeper://USER@HOST")
+        }
+        (_, None) => {}
+    }
+    let login = std::env::var_os("ZOOKEEPER_AUTH").map(OsString::into_vec);
+    let login = login.filter(|login| !login.is_empty());
+    match &login {
+        Some(login) if !login.contains(&b':') => warn("ZOOKEEPER_AUTH lacks a colon; write name:password"),
+        None if url.user.is_some() => {
+            warn("ZooKeeper's user is not used without a password; put name:password into ZOOKEEPER_AUTH")
+        }
+        _ => {}
+    }
+    login
+}
+
+fn is_node_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && !name.contains(char::is_control)
+}
+
+/// What ZooKeeper's answer about this node means.
+fn trouble_of(error: &Error, path: &str) -> Trouble {
+    let cure = match error {
+        Error::NoNode => return Trouble::Lost("the lock's node is gone".into()),
+        // ZooKeeper accepts every password. A wrong one only lacks the rights.
+        Error::NoAuth | Error::InvalidAcl => {
+            "check the login (ZOOKEEPER_AUTH, as name:password) and the ACL of this node, or of its nearest \
+             parent if it doesn't exist: hold needs the rights cdr, and the gate needs r"
+        }
+        Error::BadArguments(_) => PATHS,
+        Error::NoChildrenForEphemerals => "a node on this path is ephemeral; choose another path",
+        Error::QuotaExceeded => "raise the quota with setquota",
+        Error::Unimplemented => "this needs ZooKeeper 3.6 or newer",
+        Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
+            "a local session can't hold a lock; set localSessionsUpgradingEnabled=true on the servers"
+        }
+        other => return Trouble::Away(other.to_string()),
+    };
+    Trouble::Refused(format!("ZooKeeper refuses {path:?} ({error}): {cure}"))
+}
+
+const PATHS: &str = "no part of a path may be empty, . or .., or have a control character";
+/// An error code that the client library has no name for.
+const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;

@@ -1,0 +1,168 @@
+//! Follows all locks below a node with one recursive watch, which needs ZooKeeper 3.6.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher};
+
+use super::link::Link;
+use super::queue::{Other, Queue, locks_around};
+use super::race::all;
+use super::session::{Pace, Session, Sessions};
+use super::{Ensemble, trouble_of};
+use crate::base::Moment;
+use crate::locks::observer::QUIET_MAX;
+use crate::locks::warnings::warn;
+use crate::locks::{Changes, Doing, LockState, OBSERVER_TTL, Observer, Trouble};
+
+pub(super) struct ZookeeperObserver {
+    sessions: Sessions,
+    /// `None` if changes may have been missed.
+    watch: Option<Watch>,
+}
+
+struct Watch {
+    watcher: PersistentWatcher,
+    /// The `opened_at` of the link that the events come on.
+    link: Moment,
+}
+
+impl ZookeeperObserver {
+    pub(super) fn new(ensemble: Ensemble) -> ZookeeperObserver {
+        let pace = Pace {
+            timeout: OBSERVER_TTL,
+            beat: Duration::from_millis(500),
+            patience: Duration::from_millis(500),
+        };
+        ZookeeperObserver {
+            sessions: Sessions::new(ensemble, pace),
+            watch: None,
+        }
+    }
+
+    /// The queue of each lock, or the refusal to show it.
+    async fn queues(&mut self, locks: &[String]) -> Result<Vec<Result<Queue, Trouble>>, Trouble> {
+        let paths: Vec<String> = locks
+            .iter()
+            .map(|lock| self.sessions.ensemble.path_of(lock))
+            .collect();
+        let read = async |link: &Link| {
+            match paths.is_empty() {
+                true => link.client.sync("/").await?,
+                false => link.catch_up().await?,
+            }
+            all(paths.iter().map(|path| queue_at(link, path)))
+                .await
+                .into_iter()
+                .collect()
+        };
+        match self.sessions.open().await?.ask("/", read).await {
+            // A local session ends when it has to leave its member.
+            Err(Trouble::Lost(_)) => self.sessions.open().await?.ask("/", read).await,
+            queues => queues,
+        }
+    }
+
+    async fn begin_watch(&self, session: &Session, prefix: &str) -> Result<Watch, Trouble> {
+        let parent = prefix.trim_start_matches('/').rsplit_once('/');
+        let mut path = self
+            .sessions
+            .ensemble
+            .path_of(parent.map_or("", |(parent, _)| parent));
+        path.truncate(path.trim_end_matches('/').len().max(1));
+        let watch = async |link: &Link| {
+            Ok(Watch {
+                watcher: link
+                    .client
+                    .watch(&path, AddWatchMode::PersistentRecursive)
+                    .await?,
+                link: link.opened_at,
+            })
+        };
+        session.ask(&path, watch).await
+    }
+
+    /// The locks whose nodes have come or gone. `None` if events may have been missed.
+    async fn touched(&self, watch: &mut Watch, prefix: &str) -> Option<Vec<String>> {
+        let (mut locks, mut patience) = (Vec::new(), QUIET_MAX);
+        while locks.len() < self.batch_max()
+            && let Ok(event) = timeout(patience, watch.watcher.changed()).await
+        {
+            patience = Duration::ZERO;
+            match event.event_type {
+                EventType::Session => return None,
+                EventType::NodeDataChanged => continue,
+                _ => {}
+            }
+            let path = event.path.strip_prefix(&self.sessions.ensemble.root)?;
+            let names = locks_around(path).filter(|path| path.len() > 1);
+            let names = names.map(|path| &path[usize::from(!prefix.starts_with('/'))..]);
+            locks.extend(names.filter(|name| name.starts_with(prefix)).map(str::to_owned));
+        }
+        locks.sort_unstable();
+        locks.dedup();
+        Some(locks)
+    }
+}
+
+impl Observer for ZookeeperObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+        Box::pin(async move {
+            let watch = self.watch.take();
+            let queues = self.queues(locks).await?;
+            // One private lock must not keep the others from being read.
+            if let Some(Err(refusal)) = queues.first().filter(|_| queues.iter().all(Result::is_err)) {
+                return Err(refusal.clone());
+            }
+            for queue in &queues {
+                let warning = match queue {
+                    Ok(queue) => queue.other_in_front().and_then(Other::warning),
+                    Err(refusal) => Some(refusal.to_string()),
+                };
+                warning.inspect(|text| warn(text));
+            }
+            self.watch = watch;
+            Ok(queues.iter().map(state_of).collect())
+        })
+    }
+
+    fn batch_max(&self) -> usize {
+        100
+    }
+
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+        Box::pin(async move {
+            let watch = self.watch.take();
+            let session = self.sessions.open().await?;
+            if let Some(mut watch) = watch.filter(|watch| watch.link == session.link().opened_at) {
+                let touched = tokio::select! {
+                    touched = self.touched(&mut watch, prefix) => touched,
+                    () = session.moved() => None,
+                };
+                if let Some(locks) = touched {
+                    // No warnings here: these nodes may have nothing to do with the gate.
+                    let queues = self.queues(&locks).await?;
+                    self.watch = Some(watch);
+                    return Ok(Changes::Some(
+                        locks.into_iter().zip(queues.iter().map(state_of)).collect(),
+                    ));
+                }
+            }
+            self.watch = Some(self.begin_watch(&session, prefix).await?);
+            Ok(Changes::Unknown)
+        })
+    }
+}
+
+async fn queue_at(link: &Link, path: &str) -> Result<Result<Queue, Trouble>, Error> {
+    match Queue::read(&link.client, path).await {
+        // No lock can have such a name.
+        Err(Error::BadArguments(_)) => Ok(Ok(Queue::default())),
+        Err(error @ Error::NoAuth) => Ok(Err(trouble_of(&error, path))),
+        queue => queue.map(Ok),
+    }
+}
+
+fn state_of(queue: &Result<Queue, Trouble>) -> LockState {
+    queue.as_ref().map_or(LockState::Unclear, Queue::state)
+}

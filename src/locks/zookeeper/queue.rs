@@ -1,0 +1,292 @@
+//! The nodes below a lock's path, whichever library has made them, and who of them has the lock.
+//!
+//! | name | made by | waits for `hold` |
+//! | --- | --- | --- |
+//! | `…lock-N` | `hold`, Curator's mutex and `LeaderSelector`, go-zookeeper | yes |
+//! | `…__lock__N`, `…__rlock__N` | kazoo's locks and `Election`, `hold` | yes |
+//! | `…__READ__N`, `…__WRIT__N`, `…latch-N`, `leases/…lease-N` | Curator's other recipes | no |
+//! | any other ephemeral `…N`, as `x-SESSION-N` or `n_N` | ZooKeeper's own recipes, and others | maybe |
+//!
+//! `N` is a sequence number. A node that has or has had children belongs to other locks, and `PARTIES-round`
+//! to a barrier. All else is unknown, and keeps the lock from being free.
+
+use zookeeper_client::{Client, Error, Stat};
+
+use super::race::all;
+use crate::locks::{LockState, Number};
+
+#[derive(Default, Debug)]
+pub(super) struct Queue {
+    /// The names of the nodes that wait for each other, the first one first.
+    pub(super) line: Vec<String>,
+    /// The `czxid` of the first of them, if this client may read it.
+    head: Option<i64>,
+    others: Vec<Other>,
+}
+
+/// A node whose owner may believe that it has the lock, wherever it stands.
+#[derive(Debug)]
+pub(super) struct Other {
+    pub(super) path: String,
+    /// `None` if this client may not read it.
+    czxid: Option<i64>,
+    pub(super) kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    /// The oldest node has the lock.
+    Recipe,
+    /// An ephemeral node without a sequence number.
+    Unknown,
+    /// An unknown node that may never vanish.
+    Stray,
+}
+
+/// What the owner of a node in the line has to do.
+#[derive(Debug)]
+pub(super) enum Turn<'a> {
+    /// It has the lock, with this number.
+    Mine(u64),
+    /// It waits for the node with this name.
+    Behind(&'a str),
+    BehindOther(&'a Other),
+    /// It goes to the end of the line. A younger node may have the lock, so the next holder needs a higher
+    /// number. That node may just as well wait for this one.
+    Yield,
+    Gone,
+}
+
+impl Queue {
+    pub(super) async fn read(client: &Client, path: &str) -> Result<Queue, Error> {
+        loop {
+            if let Some(queue) = Queue::try_read(client, path).await? {
+                return Ok(queue);
+            }
+        }
+    }
+
+    /// `None` if a node has vanished meanwhile, so that another one may have the lock.
+    async fn try_read(client: &Client, path: &str) -> Result<Option<Queue>, Error> {
+        let leases = format!("{path}/{LEASES}");
+        let (listed, leases) = tokio::join!(client.get_children(path), client.list_children(&leases));
+        let names = match listed {
+            Err(Error::NoNode) => return Ok(Some(Queue::default())),
+            Ok((_, stat)) if stat.ephemeral_owner != 0 => return Ok(Some(Queue::of_one_node(path, &stat))),
+            listed => listed?.0,
+        };
+        let leases = match leases {
+            Err(Error::NoNode) => Vec::new(),
+            leases => leases?,
+        };
+        let leases = leases.iter().filter(|name| is_lease(name));
+        let leases = leases.map(|name| format!("{LEASES}/{name}"));
+        let line = line_of(&names);
+        let others = names
+            .into_iter()
+            .filter(|name| place_of(name).is_none() && !is_round(name));
+        let names = line.first().cloned().into_iter().chain(others).chain(leases);
+        let paths: Vec<String> = names.map(|name| format!("{path}/{name}")).collect();
+        let stats = all(paths.iter().map(|path| client.check_stat(path))).await;
+        let mut queue = Queue {
+            line,
+            ..Queue::default()
+        };
+        for (at, (path, stat)) in paths.into_iter().zip(stats).enumerate() {
+            let stat = match stat {
+                Ok(None) => return Ok(None),
+                Err(Error::NoAuth) => None,
+                stat => stat?,
+            };
+            match at == 0 && !queue.line.is_empty() {
+                true => queue.head = stat.map(|stat| stat.czxid),
+                false => queue.others.extend(Other::of(path, stat.as_ref())),
+            }
+        }
+        Ok(Some(queue))
+    }
+
+    /// The simplest recipe: who makes the lock's own node has the lock.
+    fn of_one_node(path: &str, stat: &Stat) -> Queue {
+        let node = Other {
+            path: path.to_owned(),
+            czxid: Some(stat.czxid),
+            kind: Kind::Recipe,
+        };
+        Queue {
+            others: vec![node],
+            ..Queue::default()
+        }
+    }
+
+    pub(super) fn turn_of(&self, node: &str) -> Turn<'_> {
+        match (self.line.iter().position(|name| name == node), self.head) {
+            (None, _) | (Some(0), None) => Turn::Gone,
+            (Some(0), Some(own)) => match self.others.iter().min_by_key(|other| other.czxid) {
+                None => Turn::Mine(own.unsigned_abs()),
+                Some(oldest) if oldest.czxid < Some(own) => Turn::BehindOther(oldest),
+                Some(_) => Turn::Yield,
+            },
+            (Some(at), _) => Turn::Behind(&self.line[at - 1]),
+        }
+    }
+
+    pub(super) fn state(&self) -> LockState {
+        let czxid = match self.other_in_front() {
+            None if self.line.is_empty() => return LockState::Free(None),
+            None => self.head,
+            Some(other) => other.czxid.filter(|_| other.kind == Kind::Recipe),
+        };
+        czxid.map_or(LockState::Unclear, |czxid| {
+            LockState::Held(Number::of(czxid.unsigned_abs()))
+        })
+    }
+
+    /// The oldest node outside the line, unless the first of the line has the lock.
+    pub(super) fn other_in_front(&self) -> Option<&Other> {
+        // Only `hold` waits for a stray node.
+        let has_holder = self.others.iter().any(|other| other.kind == Kind::Recipe)
+            || !self.line.is_empty() && !self.begins_with_hold();
+        let others = self.others.iter();
+        let others = others.filter(|other| !(has_holder && other.kind == Kind::Stray));
+        let oldest = others.min_by_key(|other| other.czxid);
+        oldest.filter(|oldest| self.line.is_empty() || oldest.czxid < self.head)
+    }
+
+    fn begins_with_hold(&self) -> bool {
+        let id = |at: usize| split(self.line.get(at)?)?.0.strip_suffix(MARKERS[at]);
+        id(0).is_some() && id(0) == id(1)
+    }
+}
+
+impl Other {
+    /// `None` for the node of other locks.
+    fn of(path: String, stat: Option<&Stat>) -> Option<Other> {
+        let kind = match stat {
+            Some(stat) if stat.ephemeral_owner != 0 && split(&path).is_some() => Kind::Recipe,
+            Some(stat) if stat.ephemeral_owner != 0 => Kind::Unknown,
+            Some(stat) if stat.num_children > 0 || stat.cversion != 0 => return None,
+            _ => Kind::Stray,
+        };
+        let czxid = stat.map(|stat| stat.czxid);
+        Some(Other { path, czxid, kind })
+    }
+
+    /// What the user should know if this node is in the way.
+    pub(super) fn warning(&self) -> Option<String> {
+        (self.kind != Kind::Recipe).then(|| {
+            format!(
+                "the node {:?} belongs to no known lock recipe, or can't be read, so the lock above it does \
+                 not count as free; delete the node, or give the lock a path of its own",
+                self.path
+            )
+        })
+    }
+}
+
+/// The nodes that wait for each other, the first one first.
+pub(super) fn line_of(names: &[String]) -> Vec<String> {
+    let mut line: Vec<_> = names
+        .iter()
+        .filter_map(|name| Some((place_of(name)?, name)))
+        .collect();
+    line.sort_unstable();
+    line.into_iter().map(|(_, name)| name.clone()).collect()
+}
+
+/// The sequence number of a node in the line.
+pub(super) fn place_of(name: &str) -> Option<u64> {
+    let (start, sequence) = split(name)?;
+    let is_in_line = ["lock-", "__lock__", "__rlock__"]
+        .iter()
+        .any(|end| start.ends_with(end));
+    is_in_line.then_some(sequence)
+}
+
+/// The start of a name, and the sequence number that ZooKeeper has added to it.
+pub(super) fn split(name: &str) -> Option<(&str, u64)> {
+    let (start, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
+    let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
+    Some((start, digits.parse().ok().filter(|_| is_number)?))
+}
+
+/// The paths of the locks that the coming or going of this node can change.
+pub(super) fn locks_around(path: &str) -> impl Iterator<Item = &str> {
+    let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+    let semaphore = parent
+        .strip_suffix(LEASES)
+        .and_then(|rest| rest.strip_suffix('/'));
+    let itself = Some(path).filter(|_| place_of(name).is_none());
+    [Some(parent), semaphore, itself].into_iter().flatten()
+}
+
+fn is_lease(name: &str) -> bool {
+    split(name).is_some_and(|(start, _)| start.ends_with("lease-"))
+}
+
+fn is_round(name: &str) -> bool {
+    name.strip_suffix("-round")
+        .is_some_and(|parties| parties.parse::<usize>().is_ok())
+}
+
+/// What stands before the sequence number in the two nodes of `hold`. Curator needs the first directly before
+/// the number, and kazoo the second, so no single name suits both. Each of them passes over the other node.
+pub(super) const MARKERS: [&str; 2] = ["-lock-", "__lock__"];
+/// The child in which Curator's semaphores keep their holders.
+const LEASES: &str = "leases";
+
+#[cfg(test)]
+mod tests {
+    use super::{Kind, LockState, Number, Other, Queue, Turn, line_of};
+
+    const HOLD: [&str; 2] = ["_c_a-lock-0000000007", "_c_a__lock__0000000008"];
+
+    /// The first of the line has the number 50.
+    fn queue(line: &[&str], kind: Kind, czxid: i64) -> Queue {
+        let (path, czxid) = (String::new(), Some(czxid));
+        Queue {
+            line: line.iter().map(|name| (*name).to_owned()).collect(),
+            head: line.first().map(|_| 50),
+            others: vec![Other { path, czxid, kind }],
+        }
+    }
+
+    #[test]
+    fn the_line_is_in_the_order_of_the_sequence_whatever_the_library() {
+        let names = [
+            HOLD[0],
+            "x",
+            "block-a",
+            "é__rlock__0000000003",
+            "lock-0000000005",
+            "ééééé1",
+        ];
+        assert_eq!(
+            line_of(&names.map(str::to_owned)),
+            ["é__rlock__0000000003", "lock-0000000005", HOLD[0]]
+        );
+    }
+
+    #[test]
+    fn hold_waits_for_an_older_foreign_node_and_goes_behind_a_younger_one() {
+        for kind in [Kind::Recipe, Kind::Unknown, Kind::Stray] {
+            assert!(matches!(
+                queue(&HOLD, kind, 40).turn_of(HOLD[0]),
+                Turn::BehindOther(_)
+            ));
+            assert!(matches!(queue(&HOLD, kind, 60).turn_of(HOLD[0]), Turn::Yield));
+        }
+    }
+
+    #[test]
+    fn an_unknown_node_in_front_makes_the_lock_neither_free_nor_the_waiters() {
+        let held = |number| LockState::Held(Number::of(number));
+        for kind in [Kind::Unknown, Kind::Stray] {
+            assert_eq!(queue(&[], kind, 40).state(), LockState::Unclear);
+            assert_eq!(queue(&HOLD, kind, 40).state(), LockState::Unclear);
+            assert_eq!(queue(&HOLD, kind, 60).state(), held(50));
+        }
+        assert_eq!(queue(&HOLD, Kind::Recipe, 40).state(), held(40));
+        assert_eq!(queue(&HOLD[..1], Kind::Stray, 40).state(), held(50));
+    }
+}

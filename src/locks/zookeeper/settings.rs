@@ -1,0 +1,84 @@
+//! Warns of settings that can lose a lock or its number. A server shows its settings only if `conf` is in its
+//! `4lw.commands.whitelist`, and never shows `forceSync`.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::Ensemble;
+use super::link::{Layout, Link};
+use crate::locks::servers::{PATIENCE, within};
+use crate::locks::warnings::warn;
+
+/// Returns at once. The warnings come when the server has answered.
+pub(super) fn check(ensemble: &Ensemble, link: &Link) {
+    let (address, layout, timeout) = (link.address, link.layout, link.timeout);
+    if layout == Layout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {
+        warn(&format!(
+            "the URL names several servers, but ZooKeeper at {address} runs standalone, so each server has \
+             locks and numbers of its own; name only one, or join them with server.N lines in zoo.cfg"
+        ));
+    }
+    tokio::spawn(async move {
+        if let Ok(settings) = within(2 * PATIENCE, read(address)).await {
+            warnings(&settings, layout, timeout)
+                .iter()
+                .for_each(|text| warn(text));
+        }
+    });
+}
+
+async fn read(address: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(b"conf").await?;
+    let mut text = String::new();
+    stream.take(TEXT_MAX).read_to_string(&mut text).await?;
+    Ok(text)
+}
+
+fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
+    let all = || settings.lines().filter_map(|line| line.split_once('='));
+    let is_temporary = |folder: &str| TEMPORARY.iter().any(|start| folder.starts_with(start));
+    let folder = all().find(|(name, value)| matches!(*name, "dataDir" | "dataLogDir") && is_temporary(value));
+    let folder = folder.map(|(name, value)| {
+        format!(
+            "ZooKeeper has {name}={value}, which a restart of its machine may empty: locks are then lost, \
+             and their numbers begin again; choose a folder that lasts"
+        )
+    });
+    let tick = all().find(|(name, _)| *name == "tickTime");
+    let tick = tick.and_then(|(_, millis)| millis.parse::<u32>().ok());
+    let is_too_long = |tick: &u32| Duration::from_millis((tick / 2).into()) > layout.lag(timeout);
+    let tick = tick.filter(|tick| layout != Layout::Standalone && is_too_long(tick));
+    let tick = tick.map(|tick| {
+        format!(
+            "ZooKeeper has tickTime={tick} and allows a session of {timeout:?}, whose renewal may reach the \
+             leader too late: a lock can end while its job runs; set minSessionTimeout to two ticks or more"
+        )
+    });
+    folder.into_iter().chain(tick).collect()
+}
+
+const TEMPORARY: [&str; 4] = ["/tmp/", "/dev/shm/", "/run/", "/var/run/"];
+const TEXT_MAX: u64 = 64 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Layout, warnings};
+
+    #[test]
+    fn only_a_tick_that_is_too_long_for_the_session_is_warned_of() {
+        let count = |tick: u32, layout, seconds| {
+            let settings = format!("dataDir=/var/lib/zookeeper/version-2\ntickTime={tick}\n");
+            warnings(&settings, layout, Duration::from_secs(seconds)).len()
+        };
+        assert_eq!(count(2000, Layout::Followers, 3), 0);
+        assert_eq!(count(6000, Layout::Followers, 12), 0);
+        assert_eq!(count(6000, Layout::Followers, 5), 1);
+        assert_eq!(count(6000, Layout::Standalone, 5), 0);
+    }
+}
