@@ -51,7 +51,8 @@ fn zookeeper_that_refuses_every_session_or_lock_is_reported_with_the_cure() {
         (2, local, "localSessionsUpgradingEnabled"),
     ] {
         let servers = Zookeeper::start(voters, 0, settings);
-        let (code, printed) = run(&mut hold(&format!("zookeeper://{}/job", servers.hosts(&[0]))));
+        let (code, printed) =
+            run(hold(&format!("zookeeper://{}/job", servers.hosts(&[0]))).args(["--wait", "20s"]));
         assert!(code == 125 && printed.contains(cure), "{printed}");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client, CreateMode, Error, MultiWriteError, MultiWriteResult};
 
-use super::link::Link;
+use super::link::{Layout, Link};
 use super::queue::{line_of, place_of};
 use super::race::all;
 use super::session::{Pace, Session, Sessions};
@@ -30,6 +30,16 @@ pub(super) struct Contender {
     in_doubt: Cell<u32>,
     /// When the last renewal was sent.
     renewed_at: Moment,
+    proof: Cell<Proof>,
+}
+
+/// What the last answer to a renewal has shown.
+#[derive(Clone, Copy)]
+struct Proof {
+    /// The beginning of the lease, as the holder knows it.
+    told: Moment,
+    /// The latest beginning of a lease that the session outlasts.
+    covered: Moment,
 }
 
 impl Contender {
@@ -53,6 +63,10 @@ impl Contender {
             place: Vec::new(),
             in_doubt: Cell::new(0),
             renewed_at: Moment(0),
+            proof: Cell::new(Proof {
+                told: Moment(0),
+                covered: Moment(0),
+            }),
         }
     }
 
@@ -113,6 +127,15 @@ impl Contender {
         }
         match self.make(session, &link.client).await {
             Err(Error::NoChildrenForEphemerals) => Ok(None),
+            // A transaction says the same if a local session may not make ephemeral nodes. A single request
+            // tells the two apart, and can't make a node in either case.
+            Err(Error::SessionExpired) => {
+                let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+                match link.client.create("/zookeeper", b"", &options).await {
+                    Err(error @ Error::UnexpectedErrorCode(_)) => Err(error),
+                    _ => Err(Error::SessionExpired),
+                }
+            }
             made => made.map(Some),
         }
     }
@@ -197,22 +220,30 @@ impl Contender {
         // Before the next touch, a renewal would prove nothing new.
         sleep(self.renewed_at.plus(self.sessions.pace.beat).since(boot_now())).await;
         self.renewed_at = boot_now();
-        self.prove().await
+        // ZooKeeper makes a short session longer. That time saves a job whose renewal is late.
+        let Proof { told, covered } = self.proof.get();
+        let last_call = told.plus(self.ttl * 9 / 20);
+        tokio::select! {
+            biased;
+            from = self.prove() => from,
+            () = sleep(last_call.since(boot_now())), if covered > told => {
+                let told = covered.min(boot_now());
+                self.proof.set(Proof { told, covered });
+                Ok(told)
+            }
+        }
     }
 
     /// As [`Contender::keep`], for a lease that is about to begin. If this process was paused, or the service
     /// is slow, the leader needs some time to hear of the latest touches.
     pub(super) async fn begin_lease(&self) -> Result<Moment, Trouble> {
         let (sent_at, from) = (boot_now(), self.prove().await?);
-        match self.sessions.last().map(|session| session.link()) {
-            Some(link) if sent_at.since(from) > self.ttl * 2 / 5 => {
-                let lag = link.layout.lag(link.timeout);
-                drop(link);
-                sleep(lag).await;
-                self.prove().await
-            }
-            _ => Ok(from),
+        if sent_at.since(from) <= self.ttl / 3 {
+            return Ok(from);
         }
+        let lag = self.sessions.last().map(|session| session.link().lag());
+        sleep(lag.unwrap_or_default()).await;
+        self.prove().await
     }
 
     async fn prove(&self) -> Result<Moment, Trouble> {
@@ -223,7 +254,13 @@ impl Contender {
         let prove = async |link: &Link| Ok((boot_now(), link.prove(&nodes).await?));
         let (sent_at, safe_until) = session.ask(&self.path, prove).await?;
         let ttl = u64::try_from(self.ttl.as_nanos()).unwrap_or(u64::MAX);
-        Ok(sent_at.min(Moment(safe_until.0.saturating_sub(ttl))))
+        let covered = Moment(safe_until.0.saturating_sub(ttl));
+        let told = sent_at.min(covered);
+        // A single server has no move to wait for.
+        let is_alone = session.link().layout == Layout::Standalone;
+        let covered = if is_alone { told } else { covered };
+        self.proof.set(Proof { told, covered });
+        Ok(told)
     }
 
     /// Gives the place back, and every other node of the session.

@@ -102,13 +102,7 @@ impl Search<'_> {
 
     async fn connect(&self, host: usize, address: SocketAddr) -> Result<Link, Error> {
         // Detached, because a link that is given up must not close the session.
-        let mut connector = Client::connector()
-            .with_fail_eagerly()
-            .with_detached()
-            .with_session_timeout(self.timeout);
-        if let Some(login) = &self.ensemble.login {
-            connector = connector.with_auth("digest", login);
-        }
+        let mut connector = self.ensemble.connector(self.timeout).with_detached();
         if let Some(from) = self.from {
             connector = connector.with_session(from.client.session().clone());
         }
@@ -120,6 +114,7 @@ impl Search<'_> {
         };
         // This member may be behind the last one. The request is sent at once, and later ones wait for it.
         drop(client.sync("/"));
+        let lag = self.from.map_or(layout.lag(timeout), Link::lag);
         Ok(Link {
             client,
             host,
@@ -127,7 +122,7 @@ impl Search<'_> {
             layout,
             timeout,
             opened_at,
-            touches: Mutex::new(Touches::new(opened_at, layout.lag(timeout))),
+            touches: Mutex::new(Touches::new(opened_at, lag)),
             is_spoiled: AtomicBool::new(false),
         })
     }
@@ -179,6 +174,16 @@ impl Link {
             transaction.add_check_version(node, ANY_VERSION)?;
         }
         transaction.commit().await.map(drop)
+    }
+
+    /// How long a touch may need to reach the leader.
+    pub(super) fn lag(&self) -> Duration {
+        self.touches.lock().lag
+    }
+
+    /// Notes that the servers also grant so short a session, which says more about their tick.
+    pub(super) fn note_shortest(&self, timeout: Duration) {
+        self.touches.lock().lag = self.layout.lag(timeout.min(self.timeout));
     }
 
     /// Notes that the leader takes no more transactions through this link.
@@ -254,6 +259,9 @@ impl Touches {
     }
 }
 
+/// The shortest session that the client asks for to learn of the tick. A shorter one would rely too much on
+/// `minSessionTimeout`.
+pub(super) const SHORT_SESSION: Duration = Duration::from_secs(8);
 /// A new session takes four round trips.
 const CONNECT_MAX: Duration = PATIENCE.saturating_mul(3);
 const USUAL_TICK: Duration = Duration::from_secs(2);

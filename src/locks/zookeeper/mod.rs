@@ -18,8 +18,9 @@ mod settings;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
-use zookeeper_client::Error;
+use zookeeper_client::{Client, Connector, Error};
 
 use self::barrier::ZookeeperMeeting;
 use self::lock::ZookeeperLock;
@@ -77,6 +78,16 @@ impl Ensemble {
             login: login_of(url),
             root,
         })
+    }
+
+    /// It tries a member only once, and asks for a session with this timeout.
+    fn connector(&self, timeout: Duration) -> Connector {
+        let connector = Client::connector().with_fail_eagerly();
+        let connector = connector.with_session_timeout(timeout);
+        match &self.login {
+            Some(login) => connector.with_auth("digest", login),
+            None => connector,
+        }
     }
 
     /// The node of the lock with this name.

@@ -11,9 +11,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::Error;
 
-use super::link::{Link, Search};
+use super::link::{Layout, Link, SHORT_SESSION, Search};
 use super::race::first;
 use super::{Ensemble, settings, trouble_of};
+use crate::base::clock::boot_now;
 use crate::locks::servers::PATIENCE;
 use crate::locks::{Trouble, random_id};
 
@@ -87,7 +88,7 @@ impl Sessions {
 
 impl Session {
     fn start(ensemble: Ensemble, pace: Pace, link: Link) -> Session {
-        let trip = crate::base::clock::boot_now().since(link.opened_at) / 3;
+        let trip = boot_now().since(link.opened_at) / 3;
         let shared = Arc::new(Shared {
             link: watch::Sender::new(Arc::new(link)),
             end: watch::Sender::new(None),
@@ -96,7 +97,7 @@ impl Session {
         });
         Session {
             id: random_id(),
-            task: tokio::spawn(Arc::clone(&shared).supervise(ensemble)),
+            task: tokio::spawn(Arc::clone(&shared).run(ensemble)),
             shared,
         }
     }
@@ -176,13 +177,31 @@ impl Drop for Session {
 }
 
 impl Shared {
-    async fn supervise(self: Arc<Shared>, ensemble: Ensemble) {
+    async fn run(self: Arc<Shared>, ensemble: Ensemble) {
+        tokio::join!(self.supervise(&ensemble), self.learn_lag(&ensemble));
+    }
+
+    /// Asks for a short session, and closes it again. A long one suggests a long tick, so that the lease would
+    /// be renewed more often than it needs.
+    async fn learn_lag(&self, ensemble: &Ensemble) {
+        // Most short jobs have ended by then.
+        sleep(PATIENCE).await;
+        let link = Arc::clone(&self.link.borrow());
+        let is_worthwhile = link.layout == Layout::Followers && link.timeout > SHORT_SESSION;
+        let address = link.address.to_string();
+        drop(link);
+        if is_worthwhile && let Ok(client) = ensemble.connector(SHORT_SESSION).connect(&address).await {
+            self.link.borrow().note_shortest(client.session_timeout());
+        }
+    }
+
+    async fn supervise(&self, ensemble: &Ensemble) {
         loop {
             let (link, began) = (Arc::clone(&self.link.borrow()), Instant::now());
             let moved = tokio::select! {
                 biased;
                 () = self.beat(&link) => None,
-                moved = self.move_on(&ensemble, &link) => Some(moved),
+                moved = self.move_on(ensemble, &link) => Some(moved),
             };
             match moved {
                 None => sleep_until(began + self.pace.beat).await,

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::Ensemble;
-use super::link::{Layout, Link};
+use super::link::{Layout, Link, SHORT_SESSION};
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::warnings::warn;
 
@@ -48,14 +48,17 @@ fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
              and their numbers begin again; choose a folder that lasts"
         )
     });
-    let tick = all().find(|(name, _)| *name == "tickTime");
-    let tick = tick.and_then(|(_, millis)| millis.parse::<u32>().ok());
-    let is_too_long = |tick: &u32| Duration::from_millis((tick / 2).into()) > layout.lag(timeout);
-    let tick = tick.filter(|tick| layout != Layout::Standalone && is_too_long(tick));
-    let tick = tick.map(|tick| {
+    let time = |wanted: &str| {
+        let (_, millis) = all().find(|(name, _)| *name == wanted)?;
+        Some(Duration::from_millis(millis.parse().ok()?))
+    };
+    let shortest = timeout.min(SHORT_SESSION.max(time("minSessionTimeout").unwrap_or_default()));
+    let is_too_long = |tick: &Duration| layout != Layout::Standalone && *tick / 2 > layout.lag(shortest);
+    let tick = time("tickTime").filter(is_too_long).map(|tick| {
         format!(
-            "ZooKeeper has tickTime={tick} and allows a session of {timeout:?}, whose renewal may reach the \
-             leader too late: a lock can end while its job runs; set minSessionTimeout to two ticks or more"
+            "ZooKeeper has tickTime={} and a minSessionTimeout of less than two ticks, so a renewal may reach \
+             the leader too late, and a lock can end while its job runs; remove minSessionTimeout",
+            tick.as_millis()
         )
     });
     folder.into_iter().chain(tick).collect()
@@ -72,8 +75,10 @@ mod tests {
 
     #[test]
     fn only_a_tick_that_is_too_long_for_the_session_is_warned_of() {
-        let count = |tick: u32, layout, seconds| {
-            let settings = format!("dataDir=/var/lib/zookeeper/version-2\ntickTime={tick}\n");
+        let count = |tick: u32, layout, seconds: u64| {
+            let settings = format!(
+                "dataDir=/var/lib/zookeeper/version-2\ntickTime={tick}\nminSessionTimeout={seconds}000\n"
+            );
             warnings(&settings, layout, Duration::from_secs(seconds)).len()
         };
         assert_eq!(count(2000, Layout::Followers, 3), 0);

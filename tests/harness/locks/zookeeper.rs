@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
@@ -23,10 +23,14 @@ impl Zookeeper {
         let own: Vec<[u16; 2]> = (0..count).map(|_| [free_port(), free_port()]).collect();
         // The ports for the quorum and for elections, as each member sees those of each member.
         let mut seen = vec![own.clone(); count];
+        let doors: Vec<[u16; 2]> = own
+            .iter()
+            .map(|[quorum, election]| [patient(*quorum), *election])
+            .collect();
         let mut wires = Vec::new();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             for kind in (0..2).filter(|_| from != to) {
-                let wire = Forwarder::before(own[to][kind]);
+                let wire = Forwarder::before(doors[to][kind]);
                 seen[from][to][kind] = port_of(&wire);
                 wires.push(([from, to], wire));
             }
@@ -111,18 +115,44 @@ fn member(id: usize, settings: &str) -> Service {
 /// In an election, a member with a lower id only tells the other one where to call back. This puts the port of
 /// a forwarder into that message. Returns the port that takes the message.
 fn redirect_call_back(to: u16, back: u16) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let pass_on = move |mut caller: TcpStream| {
+    serve(move |mut caller| {
         let (mut version_and_id, address) = ([0; 16], format!("127.0.0.1:{back}"));
         caller.read_exact(&mut version_and_id)?;
         let length = u32::try_from(address.len()).unwrap().to_be_bytes();
         let message = [&version_and_id[..], &length, address.as_bytes()].concat();
         TcpStream::connect(("127.0.0.1", to))?.write_all(&message)
+    })
+}
+
+/// A follower tries again if a new leader doesn't listen yet, but not if a forwarder accepts and closes. So this
+/// tries again in its place. Returns the port that leads to `to`.
+fn patient(to: u16) -> u16 {
+    let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+        let _has_ended = to.set_nodelay(true).and_then(|()| io::copy(&mut from, &mut to));
+        to.shutdown(Shutdown::Both)
     };
+    serve(move |follower| {
+        let leader = (0..80).find_map(|_| {
+            let leader = TcpStream::connect(("127.0.0.1", to));
+            leader
+                .inspect_err(|_| std::thread::sleep(Duration::from_millis(50)))
+                .ok()
+        });
+        let leader = leader.ok_or(io::ErrorKind::ConnectionRefused)?;
+        std::thread::scope(|scope| {
+            scope.spawn(|| copy(&leader, &follower));
+            copy(&follower, &leader)
+        })
+    })
+}
+
+/// Gives each connection to a thread of its own. Returns the port.
+fn serve(handle: impl Fn(TcpStream) -> io::Result<()> + Copy + Send + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for caller in listener.incoming() {
-            let _it_calls_again = caller.and_then(pass_on);
+        for caller in listener.incoming().flatten() {
+            std::thread::spawn(move || handle(caller));
         }
     });
     port
@@ -151,7 +181,9 @@ impl ZookeeperClient {
         ];
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/locks/Recipes.java");
         let mut java = Command::new("java");
-        java.args(SMALL_JVM).args(["-cp", &jars.join(":"), source, hosts]);
+        java.stderr(Stdio::null())
+            .args(SMALL_JVM)
+            .args(["-cp", &jars.join(":"), source, hosts]);
         ZookeeperClient::start(&mut java)
     }
 
