@@ -226,7 +226,7 @@ impl Contender {
         tokio::select! {
             biased;
             from = self.prove() => from,
-            () = sleep(last_call.since(boot_now())), if covered > told => {
+            () = sleep(last_call.since(boot_now())), if covered >= told.plus(self.ttl / 8) => {
                 let told = covered.min(boot_now());
                 self.proof.set(Proof { told, covered });
                 Ok(told)
