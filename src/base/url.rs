@@ -39,7 +39,7 @@ impl<'u> Parts<'u> {
             return None;
         }
         // The clients of other protocols than HTTP take a plain `?` or `#` as part of a password.
-        let ends: &[char] = match scheme.to_ascii_lowercase().starts_with("http") {
+        let ends: &[char] = match scheme.to_ascii_lowercase().starts_with("http") || has_at_in_query(after) {
             true => &['/', '?', '#'],
             false => &['/'],
         };
@@ -142,6 +142,22 @@ impl Host {
     }
 }
 
+/// Whether the text after `://` is like `HOST?password=a@b`, and not like `USER:a?b=c@HOST/PATH`.
+fn has_at_in_query(text: &str) -> bool {
+    let Some((head, query)) = text.split_once('?') else {
+        return false;
+    };
+    let Some((option, after_at)) = query.split_once('@') else {
+        return false;
+    };
+    let mut hosts = head.rsplit('@').next().unwrap_or_default().split(',');
+    let has_hosts = hosts.all(|host| Host::read(host).is_some_and(|host| !host.name.is_empty()));
+    let has_later_host = after_at
+        .split_once('/')
+        .is_some_and(|(host, _)| !host.contains('&'));
+    has_hosts && option.contains('=') && !has_later_host
+}
+
 /// Whether an option of this name has a password or a token.
 pub(crate) fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
@@ -204,6 +220,11 @@ mod tests {
         assert_eq!(split("etcd://a,b:1/x/../y"), ["etcd", "", "a,b:1", "/x/../y"]);
         assert_eq!(split("redis://:a?b@c@h?x"), ["redis", ":a?b@c@", "h", "?x"]);
         assert_eq!(split("http://h?x=a@b"), ["http", "", "h", "?x=a@b"]);
+        assert_eq!(
+            split("redis://h?password=a@b"),
+            ["redis", "", "h", "?password=a@b"]
+        );
+        assert_eq!(split("redis://me:1?a=b@h/x"), ["redis", "me:1?a=b@", "h", "/x"]);
         assert_eq!(split("jdbc:mysql:///db"), ["jdbc:mysql", "", "", "/db"]);
         for wrong in ["h:1", "://h", "me:secret@h/x://y"] {
             assert!(Parts::split(wrong).is_none(), "{wrong}");

@@ -90,7 +90,7 @@ impl GateUrl {
     }
 
     fn parse(text: &str) -> Result<GateUrl, String> {
-        let parts = split(text).ok_or("this is not the URL of a gate, as http://gate:8080")?;
+        let parts = Parts::split(text).ok_or("this is not the URL of a gate, as http://gate:8080")?;
         GateUrl::of(&parts).map_err(|error| match parts.has_late_login() {
             true => format!("{error}. {ENCODE}"),
             false => error,
@@ -211,18 +211,6 @@ impl Scheme {
         }
         .to_owned()
     }
-}
-
-/// Splits the URL. An `@` in an option doesn't end a login, also if the URL has no path.
-fn split(text: &str) -> Option<Parts<'_>> {
-    let whole = Parts::split(text)?;
-    let before_query = text.split_once('?').and_then(|(head, query)| {
-        let is_option = query.split('@').next()?.contains('=');
-        let parts = Parts::split(head).filter(|parts| is_option && parts.each_host().is_some())?;
-        let rest = &text[head.len() - parts.rest.len()..];
-        Some(Parts { rest, ..parts })
-    });
-    Some(before_query.unwrap_or(whole))
 }
 
 /// Takes the options for TLS out of the query, and turns TLS off in it.

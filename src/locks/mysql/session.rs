@@ -18,7 +18,7 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::servers::within;
-use crate::locks::sql::{self, About, LOGIN_MAX, Member, loses_numbers, lost};
+use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
 use crate::locks::warnings::warn;
 use crate::locks::{Number, Taken, Trouble};
 
@@ -38,6 +38,8 @@ pub(super) struct Session {
     name: String,
     ttl: Duration,
     is_alone: bool,
+    /// The server is read-only, but not for this account.
+    overrides_read_only: bool,
 }
 
 /// A connection whose statements run in a task, because the library can't go on after a call that was dropped.
@@ -79,12 +81,19 @@ impl Host {
             all.into_iter()
                 .map(|(name, value)| (name, value.unwrap_or_default())),
         );
-        let about = About {
+        let mut about = About {
             identity: facts.identity(),
             role: facts.role(!self.is_alone && !self.is_original),
             round_trip,
             warnings: facts.warnings(self.ttl),
         };
+        // With such a URL, every version takes the lock on the first server that lets it count.
+        let is_frozen = self.is_original && !name.is_empty();
+        let overrides_read_only = is_frozen && about.role != Role::Primary && link.may_write().await?;
+        if overrides_read_only {
+            about.role = Role::Primary;
+            about.warnings.push(OVERRIDES.into());
+        }
         Ok(Session {
             link,
             about,
@@ -92,6 +101,7 @@ impl Host {
             name: name.to_owned(),
             ttl: self.ttl,
             is_alone: self.is_alone,
+            overrides_read_only,
         })
     }
 }
@@ -238,12 +248,28 @@ impl Session {
         let name = format!("CONVERT(CONVERT(X'{digits}' {}", self.facts.conversion());
         let statement = statement.replace("{row}", ROW).replace("{clock}", CLOCK);
         statement
-            .replace("{is_writable}", IS_WRITABLE)
+            .replace(
+                "{is_writable}",
+                if self.overrides_read_only {
+                    "TRUE"
+                } else {
+                    IS_WRITABLE
+                },
+            )
             .replace("{name}", &name)
     }
 }
 
 impl Link {
+    /// The server checks `read_only` before it looks for the table.
+    async fn may_write(&mut self) -> Result<bool, Error> {
+        match self.rows::<Row>(WRITE_NOTHING.into()).await {
+            tried if lacks_table(&tried) => Ok(true),
+            Err(Error::Server(_refused)) => Ok(false),
+            tried => tried.map(|_| true),
+        }
+    }
+
     async fn rows<T: FromRow>(&mut self, statement: String) -> Result<Vec<T>, Error> {
         while self.tasks.try_join_next().is_some() {}
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
@@ -290,6 +316,10 @@ const OWN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) 
 /// The last number, and whether the connection that it was given to still holds the lock.
 const STATE: &str = "epoch, connection <=> IS_USED_LOCK({name}) FROM fencegate_locks WHERE name = {row}";
 
+const WRITE_NOTHING: &str = "UPDATE fencegate_locks SET epoch = 0 WHERE FALSE";
+
+const OVERRIDES: &str = "the lock is on a server with read_only, because this account may write there; it \
+    excludes no holder on the primary. Use an account without that right, or --name, for all holders at once";
 const FORGETFUL: [&str; 2] = ["MEMORY", "MYISAM"];
 const OTHER_CONNECTION: &str =
     "a different connection answered, or the server has become read-only; is there a proxy in front of it?";

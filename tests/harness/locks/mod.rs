@@ -1,10 +1,9 @@
 //! Real lock services, each with its own folder and port.
 
 mod consul;
-mod consul_stub;
-mod redis;
-mod database;
 mod consul_datacenter;
+mod database;
+mod redis;
 pub mod zookeeper;
 
 use std::fs;
@@ -18,9 +17,9 @@ use std::sync::OnceLock;
 use tempfile::TempDir;
 
 pub use self::consul::Consul;
-pub use self::redis::{RedisCluster, RedisMember, Sentinels};
-pub use self::database::{Database, Kind};
 pub use self::consul_datacenter::Datacenter;
+pub use self::database::{Database, Kind};
+pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::wait_until;
 use crate::harness::processes::try_signal;

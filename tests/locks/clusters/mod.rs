@@ -4,9 +4,9 @@
 //!
 //! Each service has a short test, and a long one with all accidents: `cargo test --test locks -- --ignored`.
 
-mod redis;
 mod consul;
 mod etcd;
+mod redis;
 mod rivals;
 mod sql;
 mod zookeeper;

@@ -18,6 +18,7 @@ fn mariadb_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
     assert_logs_in(&database, &pki);
     original(&database).ttl("1h").assert_refused("wait_timeout");
     assert_knows_other_programs(&database);
+    assert_released_url_keeps_a_read_only_server(&database);
     assert_withstands_settings(&database, "max_statement_time = 1, tx_read_only = ON");
 }
 
@@ -29,6 +30,7 @@ fn mysql_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
     };
     assert_urls_name_the_same_lock(&database);
     assert_knows_other_programs(&database);
+    assert_released_url_keeps_a_read_only_server(&database);
     let holder = Hold::of(&format!("{}?lock=J%C3%96B", url(&database))).start();
     Hold::of(&format!("{}?lock=j%C3%B6b", url(&database))).assert_busy(Some(holder.number));
     database.sql("SET GLOBAL require_secure_transport = ON");
@@ -57,6 +59,18 @@ fn assert_urls_name_the_same_lock(database: &Database) {
         hold.assert_busy(Some(holder.number));
     }
     assert_eq!(holder.finish(), (0, String::new()));
+}
+
+/// 0.1.0 takes the lock wherever the account can write.
+fn assert_released_url_keeps_a_read_only_server(database: &Database) {
+    database.sql(&format!(
+        "CREATE USER boss IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON *.* TO boss; SET GLOBAL read_only = ON"
+    ));
+    let url = format!("mysql://boss@{}/app", database.address());
+    Hold::of(&format!("{url}?lock=job")).assert_says("excludes no holder on the primary");
+    Hold::named(&url).assert_fails("replica");
+    original(database).assert_fails("replica");
+    database.sql("SET GLOBAL read_only = OFF");
 }
 
 /// The server's certificate is for `localhost` alone.
