@@ -1,10 +1,10 @@
 //! Finds the primary among the hosts of a URL. Every server has locks of its own, so all holders must find the
 //! same one. All hosts are asked at once: a silent one delays little, and a second primary is noticed.
 
-use std::future::poll_fn;
-use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{LOGIN_MAX, Member, Role, Session};
@@ -63,26 +63,16 @@ impl<M: Member> Members<M> {
     /// meanwhile.
     async fn ask_all(&self, name: &str) -> Vec<Answer<M>> {
         let began = Instant::now();
-        let mut asking: Vec<_> = self.all.iter().map(|one| Box::pin(ask(one, name))).collect();
+        let numbered = async |(at, member): (usize, &M)| (at, ask(member, name).await);
+        let mut asking: FuturesUnordered<_> = self.all.iter().enumerate().map(numbered).collect();
         let mut answers: Vec<Option<Answer<M>>> = self.all.iter().map(|_| None).collect();
         let mut end = None;
-        while answers.iter().any(Option::is_none) && !matches!(answers[0], Some(Err(Trouble::Refused(_)))) {
-            let next = poll_fn(|cx| {
-                let mut open = asking
-                    .iter_mut()
-                    .enumerate()
-                    .filter(|(at, _)| answers[*at].is_none());
-                let ready = open.find_map(|(at, asking)| match asking.as_mut().poll(cx) {
-                    Poll::Ready(answer) => Some((at, answer)),
-                    Poll::Pending => None,
-                });
-                ready.map_or(Poll::Pending, Poll::Ready)
-            });
+        while !matches!(answers[0], Some(Err(Trouble::Refused(_)))) {
             let next = match end {
-                Some(end) => timeout_at(end, next).await,
-                None => Ok(next.await),
+                Some(end) => timeout_at(end, asking.next()).await,
+                None => Ok(asking.next().await),
             };
-            let Ok((at, answer)) = next else { break };
+            let Ok(Some((at, answer))) = next else { break };
             if answer.is_ok() {
                 end.get_or_insert(Instant::now() + began.elapsed().max(PATIENCE).min(self.ttl / 2));
             }

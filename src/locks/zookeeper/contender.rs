@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client, CreateMode, Error, MultiWriteError, MultiWriteResult};
 
 use super::link::{Layout, Link};
 use super::queue::{line_of, place_of};
-use super::race::all;
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, folder};
 use crate::base::Moment;
@@ -286,7 +286,7 @@ impl Contender {
 
     async fn delete(&self, client: &Client, nodes: &[String]) -> Result<(), Error> {
         let paths = self.paths_of(nodes);
-        let deleted = all(paths.iter().map(|path| client.delete(path, None))).await;
+        let deleted = join_all(paths.iter().map(|path| client.delete(path, None))).await;
         deleted
             .into_iter()
             .filter(|deleted| *deleted != Err(Error::NoNode))

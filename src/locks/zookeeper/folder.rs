@@ -1,14 +1,13 @@
 //! Makes the node of a queue and its parents, so that other users can use them too.
 
+use futures_util::future::join_all;
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission};
-
-use super::race::all;
 
 /// Makes what is missing of `path`. ZooKeeper removes a container when it is empty, as it does with Curator's.
 pub(super) async fn make(client: &Client, path: &str, has_login: bool) -> Result<(), Error> {
     let (missing, acl) = plan(client, path, has_login).await?;
     let options = CreateMode::Container.with_acls(Acls::new(&acl));
-    for made in all(missing.iter().map(|path| client.create(path, b"", &options))).await {
+    for made in join_all(missing.iter().map(|path| client.create(path, b"", &options))).await {
         match made {
             // Another client was faster, or ZooKeeper has just removed a parent. The caller tries again.
             Ok(_) | Err(Error::NodeExists | Error::NoNode) => {}
@@ -36,7 +35,7 @@ async fn plan<'a>(
 ) -> Result<(Vec<&'a str>, Vec<Acl>), Error> {
     let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
     let mut nodes: Vec<&str> = parents.chain([path]).collect();
-    let found = all(nodes.iter().map(|node| client.get_acl(node))).await;
+    let found = join_all(nodes.iter().map(|node| client.get_acl(node))).await;
     let nearest = found.iter().rposition(|acl| !matches!(acl, Err(Error::NoNode)));
     let nearest = nearest.ok_or(Error::NoNode)?;
     let above = match &found[nearest] {

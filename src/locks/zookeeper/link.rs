@@ -12,13 +12,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, MultiWriteError, SessionState};
 
 use super::Ensemble;
-use super::race::{all, staggered};
+use super::race::staggered;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::Trouble;
@@ -141,7 +142,7 @@ impl Link {
     pub(super) async fn prove(&self, nodes: &[String]) -> Result<Moment, Error> {
         let sent_at = boot_now();
         if self.layout == Layout::Standalone {
-            for stat in all(nodes.iter().map(|node| self.client.check_stat(node))).await {
+            for stat in join_all(nodes.iter().map(|node| self.client.check_stat(node))).await {
                 stat?.ok_or(Error::NoNode)?;
             }
             return Ok(sent_at.plus(self.timeout));

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::timeout;
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher};
 
 use super::link::Link;
 use super::queue::{Other, Queue, locks_around};
-use super::race::all;
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
 use crate::base::Moment;
@@ -51,7 +51,7 @@ impl ZookeeperObserver {
                 true => link.client.sync("/").await?,
                 false => link.catch_up().await?,
             }
-            all(paths.iter().map(|path| queue_at(link, path)))
+            join_all(paths.iter().map(|path| queue_at(link, path)))
                 .await
                 .into_iter()
                 .collect()

@@ -10,9 +10,9 @@
 //! `N` is a sequence number. A node that has or has had children belongs to other locks, and `PARTIES-round`
 //! to a barrier. All else is unknown, and keeps the lock from being free.
 
+use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
-use super::race::all;
 use crate::locks::{LockState, Number};
 
 #[derive(Default, Debug)]
@@ -87,7 +87,7 @@ impl Queue {
             .filter(|name| place_of(name).is_none() && !is_round(name));
         let names = line.first().cloned().into_iter().chain(others).chain(leases);
         let paths: Vec<String> = names.map(|name| format!("{path}/{name}")).collect();
-        let stats = all(paths.iter().map(|path| client.check_stat(path))).await;
+        let stats = join_all(paths.iter().map(|path| client.check_stat(path))).await;
         let mut queue = Queue {
             line,
             ..Queue::default()

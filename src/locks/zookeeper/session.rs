@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -12,7 +14,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::Error;
 
 use super::link::{Layout, Link, SHORT_SESSION, Search};
-use super::race::first;
 use super::{Ensemble, settings, trouble_of};
 use crate::base::clock::boot_now;
 use crate::locks::servers::PATIENCE;
@@ -111,16 +112,16 @@ impl Session {
     ) -> Result<T, Trouble> {
         let (mut links, mut end) = (self.shared.link.subscribe(), self.shared.end.subscribe());
         let asking = async {
-            let mut attempts = Vec::new();
+            let mut attempts = FuturesUnordered::new();
             loop {
                 if let Some(trouble) = end.borrow_and_update().clone() {
                     return Err(trouble);
                 }
                 let link = Arc::clone(&links.borrow_and_update());
-                attempts.push(Box::pin(self.insist(link, &question)));
+                attempts.push(self.insist(link, &question));
                 tokio::select! {
                     biased;
-                    answer = first(&mut attempts) => return answer.map_err(|error| trouble_of(&error, path)),
+                    Some(answer) = attempts.next() => return answer.map_err(|error| trouble_of(&error, path)),
                     _ = links.changed() => {}
                     _ = end.changed() => {}
                 }

@@ -1,6 +1,7 @@
 //! TLS towards clients and towards backends, with certificates and keys from files. The files are read again
 //! when they change. Open connections keep the certificate that they began with. Nothing is logged here.
 
+pub(crate) mod as_libpq;
 mod files;
 mod from_files;
 mod names;

@@ -6,9 +6,9 @@ use tokio_postgres::config::ChannelBinding;
 
 use super::Sources;
 use crate::locks::password;
-use crate::locks::postgres::certificate;
 use crate::locks::sql::options::{self, plain};
 use crate::locks::sql::tls::{Mode, Tls};
+use crate::net::as_libpq;
 
 impl Sources<'_> {
     pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<Tls, String> {
@@ -74,7 +74,7 @@ impl Sources<'_> {
         let pair = file("sslkey", "postgresql.key")
             .map(|key| (certificate, key))
             .ok_or(no_key.to_owned());
-        match pair.and_then(|pair| certificate::own(&pair).map(|_| pair)) {
+        match pair.and_then(|pair| as_libpq::own(&pair).map(|_| pair)) {
             Ok(pair) => Ok(Some(pair)),
             Err(why) if self.url.options.iter().any(|(name, _)| plain(name) == "sslcert") => Err(why),
             Err(why) => {
