@@ -166,6 +166,13 @@ pub(crate) fn is_secret(name: &str) -> bool {
         .any(|end| name.ends_with(end))
 }
 
+/// Whether a text has a password inside, as `app;password=x` has where a separator is mistyped.
+pub(crate) fn has_secret_inside(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let is_marked = |word: &str| text.contains(&format!("{word}=")) || text.contains(&format!("{word}:"));
+    ["password", "passwd", "pwd"].into_iter().any(is_marked)
+}
+
 /// The words of a URL that may belong to a password, although they stand outside of its login. Messages of
 /// servers and libraries repeat hosts, ports and names.
 #[derive(Default)]
@@ -178,6 +185,9 @@ impl Doubtful {
         };
         let secrets = parts.options().filter(|(name, _)| is_secret(name));
         let mut pieces: Vec<&str> = secrets.map(|(_, value)| value).collect();
+        // A login that was encoded as a whole.
+        let (user, _) = parts.user_and_password();
+        pieces.extend(user.to_ascii_uppercase().find("%3A").map(|at| &user[at + 3..]));
         if parts.has_late_login() {
             let login = text[parts.scheme.len() + "://".len()..].rsplit_once('@');
             pieces.extend(login.and_then(|(login, _)| Some(login.split_once(':')?.1)));
@@ -185,7 +195,10 @@ impl Doubtful {
         let written = pieces.join(" ");
         let plain = decoded(&written).unwrap_or_default();
         let both = format!("{written} {}", String::from_utf8_lossy(&plain));
-        let words = both.split(is_between_words).filter(|word| !word.is_empty());
+        // A masked "a" would garble each message, and be guessed from it.
+        let words = both
+            .split(is_between_words)
+            .filter(|word| !["", "a"].contains(word));
         Doubtful(words.map(str::to_lowercase).collect())
     }
 

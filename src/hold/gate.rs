@@ -235,7 +235,7 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
 }
 
 /// Each scheme, whether it has TLS, and its usual port.
-const SCHEMES: [(&str, Protocol, bool, Option<u16>); 12] = [
+const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
     ("http", Protocol::Http, false, Some(80)),
     ("https", Protocol::Http, true, Some(443)),
     ("redis", Protocol::Redis, false, Some(6379)),
@@ -245,6 +245,8 @@ const SCHEMES: [(&str, Protocol, bool, Option<u16>); 12] = [
     ("unix", Protocol::Redis, false, None),
     ("postgres", Protocol::Postgres, false, Some(5432)),
     ("postgresql", Protocol::Postgres, false, Some(5432)),
+    ("postgis", Protocol::Postgres, false, Some(5432)),
+    ("mysql2", Protocol::Mysql, false, Some(3306)),
     ("mysql", Protocol::Mysql, false, Some(3306)),
     ("mariadb", Protocol::Mysql, false, Some(3306)),
     ("tcp", Protocol::Tcp, false, None),

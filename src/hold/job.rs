@@ -3,7 +3,8 @@
 //! The command leads a process group of its own. At a terminal it stays in the group of this process, so that
 //! Ctrl-C, Ctrl-Z and pipelines work as without a lock. `timeout` and shells with job control put their
 //! processes into other groups, but these belong to the job too. Daemons, which have left the session, are
-//! not waited for. Only a lost lock ends them as well.
+//! not waited for. Only a lost lock ends them as well. But a process in another session whose parent still
+//! runs when a signal comes is a worker: it gets the signal, and is waited for.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -33,6 +34,8 @@ pub(super) struct Job {
     /// got it: `timeout`, for example, passes signals on to its group itself.
     owed: Vec<(i32, i32)>,
     was_asked_to_end: bool,
+    /// The sessions whose processes belong to the job.
+    sessions: Vec<i32>,
     includes_daemons: bool,
     has_told_of_rest: bool,
     /// The settings that the terminal had before the command, if there is a terminal.
@@ -76,6 +79,8 @@ impl Job {
             },
             owed: Vec::new(),
             was_asked_to_end: false,
+            // SAFETY: no memory is involved.
+            sessions: vec![unsafe { libc::getsid(0) }],
             includes_daemons: false,
             has_told_of_rest: false,
             terminal,
@@ -89,7 +94,13 @@ impl Job {
         self.was_asked_to_end |= signal.asks_to_end();
         let running = match signal.number {
             libc::SIGKILL => self.running(),
-            _ => self.of_job(processes::descendants_without_inner_jobs()),
+            _ => {
+                let all = processes::descendants_without_inner_jobs();
+                if !signal.stops() {
+                    self.adopt_workers(&all);
+                }
+                self.of_job(all)
+            }
         };
         let (own, others): (Vec<&Process>, _) =
             running.iter().partition(|process| process.group == self.group);
@@ -226,10 +237,20 @@ impl Job {
     }
 
     fn of_job(&self, mut running: Vec<Process>) -> Vec<Process> {
-        // SAFETY: no memory is involved.
-        let session = unsafe { libc::getsid(0) };
-        running.retain(|process| self.includes_daemons || process.session == session);
+        running.retain(|process| self.includes_daemons || self.sessions.contains(&process.session));
         running
+    }
+
+    /// The signal may end a parent. Its worker in another session would look like a daemon after that.
+    fn adopt_workers(&mut self, all: &[Process]) {
+        let mut members = HashSet::new();
+        for process in all {
+            let is_known = self.sessions.contains(&process.session);
+            if is_known || process.id == self.command || members.contains(&process.parent) {
+                members.insert(process.id);
+                self.sessions.extend((!is_known).then_some(process.session));
+            }
+        }
     }
 }
 

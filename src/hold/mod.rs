@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::claim::Claim;
 use self::job::Job;
@@ -121,7 +121,7 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
         Ok(Answer::Taken(taken)) => taken,
         not_taken => {
             // Other holders would wait behind this place in the lock's queue.
-            let _best_effort = briefly(lock.release()).await;
+            let _best_effort = within(ANSWER_MAX, lock.release()).await;
             return Err(why_not_taken(lock, options, &not_taken?).await);
         }
     };
@@ -129,7 +129,7 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     if outcome.as_ref().is_err_and(|stop| stop.keeps_lock) {
         return outcome;
     }
-    if let Err(trouble) = briefly(lock.release()).await {
+    if let Err(trouble) = within(RELEASE_MAX, lock.release()).await {
         if !outcome.as_ref().is_err_and(|stop| stop.exit_code == LOST) {
             say!("the lock can't be released, and ends with its ttl: {trouble}");
         }
@@ -141,13 +141,17 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
 
 /// Takes the lock, unless another process has it for too long.
 async fn take(lock: &mut dyn Lock, options: &Options, signals: &mut Signals) -> Result<Answer, Stop> {
-    let wait = !options.once;
+    let (wait, began) = (!options.once, Instant::now());
     let taking = async {
         loop {
             match lock.take(wait).await {
                 Err(Trouble::Away(reason) | Trouble::Lost(reason)) if wait => {
                     say!("the lock service doesn't answer; trying again: {reason}");
                     sleep(RETRY).await;
+                }
+                // The service may be electing a leader. Else all machines would skip this run of a job.
+                Err(Trouble::Away(_) | Trouble::Lost(_)) if began.elapsed() < TRY_FOR => {
+                    sleep(RETRY / 4).await
                 }
                 taken => return taken,
             }
@@ -168,7 +172,7 @@ async fn why_not_taken(lock: &mut dyn Lock, options: &Options, answer: &Answer) 
     if options.parties.is_some() {
         return Stop::new(BUSY, "not all parties have reached the barrier");
     }
-    match briefly(lock.holder()).await {
+    match within(ANSWER_MAX, lock.holder()).await {
         Ok(Some(number)) => {
             let message = format!("another process has the lock; its number is {number}");
             Stop::new(BUSY, message)
@@ -180,9 +184,9 @@ async fn why_not_taken(lock: &mut dyn Lock, options: &Options, answer: &Answer) 
     }
 }
 
-/// Limits a call to the lock service to a few seconds.
-async fn briefly<T>(call: Doing<'_, T>) -> Result<T, Trouble> {
-    timeout(ANSWER_MAX, call)
+/// Limits the time of a call to the lock service.
+async fn within<T>(limit: Duration, call: Doing<'_, T>) -> Result<T, Trouble> {
+    timeout(limit, call)
         .await
         .unwrap_or_else(|_late| Err(Trouble::Away("no answer".into())))
 }
@@ -347,8 +351,10 @@ const BUSY: u8 = 75;
 const LOST: u8 = 76;
 /// `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
+const TRY_FOR: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 /// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
-const ANSWER_MAX: Duration = Duration::from_secs(6);
+const RELEASE_MAX: Duration = Duration::from_secs(6);
+const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// After this time, a message gives the reason for a wait.
 const SILENT_MAX: Duration = Duration::from_secs(2);

@@ -6,12 +6,13 @@ use std::fs::{self, DirEntry};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Process {
     pub(super) id: i32,
+    pub(super) parent: i32,
     pub(super) group: i32,
     pub(super) session: i32,
     pub(super) is_stopped: bool,
 }
 
-/// All processes below this one that still run.
+/// All processes below this one that still run, each after its parent.
 pub(super) fn descendants() -> Vec<Process> {
     descendants_through(|_| true)
 }
@@ -66,9 +67,10 @@ fn parse(stat: &str) -> Option<Process> {
     if matches!(state, "Z" | "X") {
         return None;
     }
-    let mut numbers = words.skip(1).map_while(|word| word.parse().ok());
+    let mut numbers = words.map_while(|word| word.parse().ok());
     Some(Process {
         id,
+        parent: numbers.next()?,
         group: numbers.next()?,
         session: numbers.next()?,
         is_stopped: state == "T",
@@ -83,6 +85,7 @@ mod tests {
     fn a_process_is_read_whatever_its_name_is() {
         let process = Process {
             id: 7,
+            parent: 1,
             group: 5,
             session: 3,
             is_stopped: false,

@@ -264,11 +264,16 @@ impl Port {
 
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
     async fn deny(&self, mut client: Endpoint, denied: &Denied) {
+        let is_closed = *denied == Denied::Closed;
+        // A client that has sent nothing only looked whether the port is open.
+        if is_closed && client.peek(1).await.is_err() {
+            return;
+        }
         say!(
             "a connection to the local port {} was refused: {denied}",
             self.number
         );
-        if *denied != Denied::Closed || client.peek(1).await.is_err() {
+        if !is_closed {
             return;
         }
         let what = match self.gate.protocol {

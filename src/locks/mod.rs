@@ -35,7 +35,7 @@ pub use self::observer::{Changes, LockState, Observer};
 pub use self::postgres::Server as PostgresServer;
 pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};
-use crate::base::url::{Parts, is_secret};
+use crate::base::url::{Doubtful, Parts, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 
 /// One lock at some service.
@@ -315,7 +315,8 @@ impl ServiceUrl {
             password: None,
             format,
         };
-        url.observer().map(|_| url)
+        let hide = |error: String| Doubtful::of(text).hidden_in(&error);
+        url.observer().map(|_| url).map_err(hide)
     }
 
     /// A new client. It connects when it is first asked.

@@ -5,7 +5,7 @@
 //! a spelling that earlier versions refuse: `--name`, another scheme, or another option.
 
 use crate::base::Secret;
-use crate::base::url::{Host, Parts};
+use crate::base::url::{Host, Parts, has_secret_inside, is_secret};
 
 /// The parts of a lock's URL, decoded.
 #[derive(Clone)]
@@ -112,6 +112,16 @@ impl Url {
             let plus = if is_form && name != "lock" { " " } else { "+" };
             url.options
                 .push((decoded(name)?, decoded(&value.replace('+', plus))?));
+        }
+        // Messages would repeat such a part.
+        let is_mistyped = |(name, value): &(String, String)| {
+            has_secret_inside(name) || !is_secret(name) && name != "lock" && has_secret_inside(value)
+        };
+        if has_secret_inside(&url.database) || url.options.iter().any(is_mistyped) {
+            return Err("the lock's URL has a password inside another part; write its options as ?NAME=VALUE&NAME=VALUE".into());
+        }
+        if url.options.iter().filter(|(key, _)| key == "lock").count() > 1 {
+            return Err("the lock's URL has the option lock twice".into());
         }
         let mut options = url.options.iter();
         if let Some(at) = options.position(|(key, name)| key == "lock" && !name.is_empty()) {

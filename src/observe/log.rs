@@ -13,7 +13,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, filter_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
@@ -76,7 +76,13 @@ pub fn start(options: Options) -> io::Result<Log> {
         // The library would write its errors to standard error, which may be closed or full.
         .log_internal_errors(false)
         .event_format(options.style);
-    tracing_subscriber::registry().with(level).with(lines).init();
+    // This library logs each attempt to connect, without the service's name. The watcher reports the outcome.
+    let useful = filter_fn(|source| !source.target().starts_with("zookeeper_client"));
+    tracing_subscriber::registry()
+        .with(level)
+        .with(useful)
+        .with(lines)
+        .init();
     // The standard hook writes to standard error, and would wait for a reader that has stalled.
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(tracing::field::display);

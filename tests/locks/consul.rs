@@ -29,6 +29,11 @@ fn hold_and_consul_lock_wait_for_each_other() {
     theirs.token();
     assert_says(&["--lock", &url("nightly/.lock"), "--try"], 75, "another process");
     assert_says(&["--lock", &url("nightly")], 0, "add /.lock to the name");
+    assert_says(
+        &["--lock", &url("a//b"), "--wait", "20s"],
+        125,
+        "can't begin with a /",
+    );
     let mut ours = Job::start(&["--lock", &url("nightly/.lock")]);
     theirs.finish();
     ours.token();

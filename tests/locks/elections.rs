@@ -61,6 +61,14 @@ fn without_any_answer_the_job_gets_term_and_may_clean_up() {
 }
 
 #[test]
+fn a_try_outlasts_a_short_time_without_answers() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = hold("exec:mkdir asked 2>&- && exit 75; echo 7", &["--try"], "true");
+    command.current_dir(folder.path());
+    assert_eq!(run(command), (0, String::new()));
+}
+
+#[test]
 fn a_question_that_hangs_leaves_no_process_behind() {
     let folder = tempfile::tempdir().unwrap();
     let left = folder.path().join("left");

@@ -70,6 +70,17 @@ fn programs_that_a_job_starts_after_a_signal_do_not_get_it() {
 }
 
 #[test]
+fn a_worker_in_its_own_session_gets_the_signal_and_is_waited_for() {
+    let folder = tempfile::tempdir().unwrap();
+    let worker = r#"trap "sleep 0.5; : > cleaned; exit" TERM; echo > began; sleep 20 & wait"#;
+    let script = format!("setsid -w sh -c '{worker}'; true");
+    let (mut held, _) = start("exec:echo 7", &[], &folder, &script);
+    signal(&held, libc::SIGTERM);
+    held.wait().unwrap();
+    assert!(folder.path().join("cleaned").exists());
+}
+
+#[test]
 fn neither_the_job_nor_the_command_of_an_election_has_blocked_signals() {
     let blocked = "exec awk '/^SigBlk/ { print $2 ~ /^0+$/ ? 7 : 8 }' /proc/self/status";
     let mut command = Command::new(program());

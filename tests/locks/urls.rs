@@ -76,6 +76,17 @@ fn the_warning_of_a_doubtful_url_offers_a_form_that_takes_the_meant_lock() {
 }
 
 #[test]
+fn the_gate_shows_no_piece_of_a_password_either() {
+    for url in [
+        "redis://me:1?hunter/swordfish@h/0",
+        "postgres://me:1/hunter?swordfish=x@h/app",
+    ] {
+        let said = fencegate::locks::ServiceUrl::parse(url).unwrap_err();
+        assert!(!said.contains("hunter") && !said.contains("swordfish"), "{said}");
+    }
+}
+
+#[test]
 fn no_piece_of_a_password_with_a_plain_slash_is_shown() {
     // Up to the slash, the last two look like a host and a port on this machine.
     for login in [

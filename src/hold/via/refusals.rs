@@ -123,7 +123,7 @@ pub(super) fn summary<'r>(ports: impl Iterator<Item = &'r Refusals>) -> Option<S
         reset.extend(state.reset.iter().map(|(what, at)| {
             let what = printable(what);
             let message = format!(
-                "the gate reset the connection of {what} at ${variable}, as it does for a stale token; its log has the reason"
+                "the gate reset the connection of {what} at ${variable}, as it does for a stale token or a failed backend; its log has the reason"
             );
             (*at, message)
         }));

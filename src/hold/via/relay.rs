@@ -140,14 +140,15 @@ impl<'p, N> Session<'p, N> {
     /// The gate has ended the connection.
     fn note_end(&self, gate: &Health) {
         let (refusals, is_opaque) = (&self.port.refusals, self.is_opaque.load(Relaxed));
-        if gate.is_broken() {
+        // The gate also resets a client that has left while its command waits.
+        let may_be_cut = is_opaque || !self.all_is_sent.load(Relaxed);
+        if gate.is_broken() && may_be_cut {
             refusals.warn_once(
                 "the gate broke a connection",
                 "; it may have refused a write, or received only a part of it",
             );
         }
-        // The gate also resets a client that has left while its command waits.
-        let is_cut = gate.is_reset() && (is_opaque || !self.all_is_sent.load(Relaxed));
+        let is_cut = gate.is_reset() && may_be_cut;
         for request in self.waiting.lock().drain(..).filter(|request| request.is_write) {
             if is_cut {
                 refusals.note_reset(request);

@@ -163,6 +163,7 @@ impl Agent {
             _ if said.contains("Missing node registration") && self.datacenter.is_some() => {
                 "a lock needs an agent of the datacenter that dc names"
             }
+            StatusCode::MOVED_PERMANENTLY => "a key can't begin with a /, nor have //, /./ or /../ in it",
             _ if status.is_client_error() => return Err(Trouble::Refused(text)),
             _ => return Err(Trouble::Away(text)),
         };

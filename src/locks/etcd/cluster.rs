@@ -77,11 +77,17 @@ impl Cluster {
             .hosts
             .iter()
             .map(|host| (format!("{kind}://{host}"), RefCell::default()));
+        let login = login(url);
         Ok(Cluster {
             members: Members::new(members.collect(), ttl),
-            silence_max: (ttl / 8).min(PATIENCE),
+            // A new connection needs a new login. These would keep an etcd busy that is slow already.
+            silence_max: if login.is_some() {
+                ttl
+            } else {
+                (ttl / 8).min(PATIENCE)
+            },
             options,
-            login: login(url),
+            login,
             connections: Cell::new(0),
             last_connection: Cell::new(0),
             is_checked: Cell::new(false),

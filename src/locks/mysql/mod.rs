@@ -21,7 +21,7 @@ use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
 
 pub(super) const SERVICE: Service = Service {
-    schemes: &["mysql", "mariadb"],
+    schemes: &["mysql", "mariadb", "mysql2"],
     port: 3306,
     form: Form::Database,
     example: "mysql://USER@HOST/DATABASE?lock=NAME",

@@ -18,7 +18,7 @@ use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
 
 pub(super) const SERVICE: Service = Service {
-    schemes: &["postgres", "postgresql"],
+    schemes: &["postgres", "postgresql", "postgis"],
     port: 5432,
     form: Form::Database,
     example: "postgres://USER@HOST/DATABASE?lock=NAME",

@@ -109,6 +109,10 @@ fn errors_never_show_the_password() {
         "rediss://me:12/secret@h/x",
         "redis://me:secret%@h/x",
         "postgres://me:secret/secret@h/db?lock=x",
+        "postgres://h/db?lock=x&sslmode=disable?password=secret",
+        "postgres://h/db?lock=x&password:secret",
+        "postgres://h/db;user=me;Password=secret?lock=x",
+        "postgres://h/db?lock=x&lock=y",
         "etcd://h/%2",
         "etcd://h/%ff",
     ] {

@@ -51,7 +51,7 @@ impl Settings {
             options: Options::read(&url.options, &KNOWN)?,
             variables,
             my_cnf: password::private(&password::at_home(".my.cnf", variables), warnings).unwrap_or_default(),
-            is_original: options::is_original(url, SERVICE.schemes, ORIGINAL),
+            is_original: options::is_original(url, &["mysql", "mariadb"], ORIGINAL),
         };
         let option = |names| sources.options.get(names).map(str::to_owned);
         let database = option("database db").or(Some(url.database.clone()).filter(|name| !name.is_empty()));
@@ -144,7 +144,12 @@ impl Sources<'_> {
     fn doubt(&self) -> Option<String> {
         let lacks_port = self.url.written.iter().any(|host| host.port.is_none())
             && self.options.get("port").or(self.options.get(SOCKET)).is_none();
+        // The `mysql` program takes this name for its socket, but drivers with URLs don't.
+        let is_local = self.url.written.iter().any(|host| host.name == "localhost");
         let port = self.filed_or("port", "MYSQL_TCP_PORT");
+        if lacks_port && is_local && port.is_none() && self.filed_or("socket", "MYSQL_UNIX_PORT").is_some() {
+            return Some(NOT_THE_SOCKET.into());
+        }
         let port = port.filter(|port| options::is_fixed(self.url) && lacks_port && port != "3306")?;
         let source = match self.filed("port") {
             Some(_) => format!("port={port} in ~/.my.cnf"),
@@ -270,6 +275,8 @@ const KNOWN: Known = Known {
         serverversion",
     examples: "socket, user, ssl-mode, ssl-ca, ssl-cert, ssl-key, connect_timeout, charset",
 };
+const NOT_THE_SOCKET: &str = "the lock is at TCP port 3306, and not at the socket in MYSQL_UNIX_PORT or ~/.my.cnf. \
+    To leave no doubt, write localhost:3306 or socket=PATH in the URL";
 
 #[cfg(test)]
 mod tests;

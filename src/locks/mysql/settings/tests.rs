@@ -35,6 +35,20 @@ fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
 }
 
 #[test]
+fn localhost_means_tcp_and_an_unused_socket_gets_a_warning() {
+    let url = Url::of_lock(
+        "mysql2://me@localhost/db",
+        Some("x"),
+        (SERVICE.port, SERVICE.form),
+        &mut Vec::new(),
+    );
+    let variables = |name: &str| (name == "MYSQL_UNIX_PORT").then(|| "/a".to_owned());
+    let settings = Settings::read(&url.unwrap(), &variables, &mut Vec::new()).unwrap();
+    assert_eq!(settings.places, [Place::Tcp("localhost".into(), 3306)]);
+    assert!(settings.doubt.unwrap().contains("socket=PATH"));
+}
+
+#[test]
 fn each_driver_has_its_words_for_tls() {
     for (options, mode) in [
         ("", Mode::Prefer),

@@ -96,8 +96,16 @@ impl<'a> Sources<'a> {
     /// As in libpq, an option goes before the rest of the URL, then comes the service file, then a variable.
     fn gather(url: &'a Url, variables: Variables<'a>) -> Result<Sources<'a>, String> {
         let is_fixed = options::is_fixed(url);
-        let is_original = options::is_original(url, SERVICE.schemes, ORIGINAL);
+        let is_original = options::is_original(url, &["postgres", "postgresql"], ORIGINAL);
         let mut options = Options::read(&url.options, &KNOWN)?;
+        // pg8000 names the socket itself.
+        if let Some(socket) = options.get("unixsock").map(str::to_owned) {
+            let (folder, port) = socket
+                .rsplit_once("/.s.PGSQL.")
+                .ok_or("unix_sock must be FOLDER/.s.PGSQL.PORT")?;
+            options.complete("host", Some(folder.to_owned()));
+            options.complete("port", Some(port.to_owned()));
+        }
         let (hosts, ports) = hosts_and_ports(url, &options);
         options.complete("host", Some(hosts));
         options.complete("port", Some(ports));

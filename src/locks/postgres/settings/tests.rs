@@ -67,6 +67,12 @@ fn a_url_with_a_host_keeps_its_server_and_database_whatever_the_variables_say() 
 fn other_urls_are_completed_as_libpq_does_it() {
     for (text, variables, wanted) in [
         ("postgres://me@h", "PGPORT=7 PGDATABASE=db PGHOST=g", "h:7 db"),
+        (
+            "postgresql+pg8000://me@/db?unix_sock=/a/.s.PGSQL.9",
+            "PGPORT=7",
+            "/a/.s.PGSQL.9 db",
+        ),
+        ("postgis://me@h/db", "PGPORT=7", "h:7 db"),
         ("postgres://me@h:1/db", "PGPORT=7 PGHOSTADDR=::1", "[::1]:1 db"),
         ("postgres://me@a,b/db", "PGPORT=7", "a:5432,b:5432 db"),
         (

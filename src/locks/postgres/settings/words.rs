@@ -97,7 +97,7 @@ pub(super) const KNOWN: Known = Known {
     used: "host hostaddr port dbname database user password passfile service options applicationname \
         connecttimeout logintimeout schema currentschema searchpath ssl sslmode sslrootcert sslcert sslkey \
         sslaccept sslfactory sslnegotiation sslminprotocolversion sslcrl sslcrldir channelbinding gssencmode \
-        requireauth requirepeer targetsessionattrs targetservertype pgbouncer",
+        requireauth requirepeer targetsessionattrs targetservertype pgbouncer unixsock",
     // Pools, caches and the formats of values; time limits and keepalives, for which the ttl stands; the order
     // of the hosts, since all are asked.
     ignored: "pool* maxpool* minpool* connectionlimit maxconnectionlifetime maxidleconnectionlifetime \
