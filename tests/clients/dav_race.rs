@@ -12,7 +12,7 @@ use crate::harness::gate::{self, Conn, Setup, ask, head};
 /// `None` if `FENCEGATE_SKIP_DAV` is set.
 fn apache() -> Option<Apache> {
     if std::env::var_os("FENCEGATE_SKIP_DAV").is_some_and(|value| value == "1") {
-        eprintln!("FENCEGATE_SKIP_DAV=1: this test is skipped");
+        crate::harness::skip("FENCEGATE_SKIP_DAV is 1");
         return None;
     }
     Some(Apache::start())

@@ -126,7 +126,7 @@ attempt('10.0.0.5')
     let allowed = run(unshare().args(["-rn", installed("/usr/sbin/nft"), "add table inet empty"]));
     if allowed.code != Some(0) {
         // Many containers forbid this.
-        return eprintln!("skipped: no nftables in a network namespace: {}", allowed.err);
+        return crate::harness::skip(&format!("no nftables in a network namespace: {}", allowed.err));
     }
     fs::write(folder.path().join("rules"), recipe("nftables", 0, GATE)).unwrap();
     let output = run(unshare()
