@@ -18,15 +18,15 @@ mod serve;
 mod store;
 mod text;
 
-use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::error::ContextValue;
 use clap::{CommandFactory, Parser, Subcommand};
-use regex::Regex;
 use tokio::runtime::Runtime;
 
 use self::failed::Failed;
+use crate::base::url::Parts;
 use crate::config::Problem;
 use crate::gate::Config;
 use crate::{protocols, server};
@@ -130,19 +130,29 @@ fn refuse_arguments(error: &clap::Error) -> ExitCode {
         drop(error.print());
         return ExitCode::SUCCESS;
     }
-    match without_logins(&error.to_string()) {
+    match without_secrets(error) {
         // With colours.
-        Cow::Borrowed(_) => drop(error.print()),
-        Cow::Owned(text) => eprint!("{text}"),
+        text if text == error.to_string() => drop(error.print()),
+        text => eprint!("{text}"),
     }
     let is_hold = std::env::args_os().nth(1).is_some_and(|verb| verb == "hold");
     ExitCode::from(if is_hold { crate::hold::FAILED } else { WRONG })
 }
 
-/// Replaces the user and the password of each URL in the text by `…`.
-fn without_logins(text: &str) -> Cow<'_, str> {
-    let login = Regex::new(r#"://[^\s/'"]*@"#).expect("the pattern is valid");
-    login.replace_all(text, "://…@")
+/// The error's text, with `…` for each argument that may have a password.
+fn without_secrets(error: &clap::Error) -> String {
+    let mut text = error.to_string();
+    for (_, value) in error.context() {
+        if let ContextValue::String(argument) = value
+            && (argument.contains('@') || argument.contains(":/") && argument.contains(['=', ' ', '%']))
+        {
+            let shown = Parts::split(argument).map_or("…".into(), |url| format!("{}://…", url.scheme));
+            for spelling in [argument.clone(), argument.escape_debug().to_string()] {
+                text = text.replace(&spelling, &shown);
+            }
+        }
+    }
+    text
 }
 
 /// Loads a configuration, with its warnings.

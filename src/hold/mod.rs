@@ -129,8 +129,10 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     if outcome.as_ref().is_err_and(|stop| stop.keeps_lock) {
         return outcome;
     }
-    if let Err(trouble) = within(RELEASE_MAX, lock.release()).await {
-        if !outcome.as_ref().is_err_and(|stop| stop.exit_code == LOST) {
+    let is_lost = outcome.as_ref().is_err_and(|stop| stop.exit_code == LOST);
+    let patience = if is_lost { Duration::ZERO } else { TRY_FOR };
+    if let Err(trouble) = within(RELEASE_MAX, Box::pin(release(lock, patience))).await {
+        if !is_lost {
             say!("the lock can't be released, and ends with its ttl: {trouble}");
         }
         return outcome;
@@ -181,6 +183,17 @@ async fn why_not_taken(lock: &mut dyn Lock, options: &Options, answer: &Answer) 
             Stop::failed(format!("the lock can't be taken: {trouble}"))
         }
         Ok(None) | Err(_) => Stop::new(BUSY, "another process has the lock"),
+    }
+}
+
+/// Releases the lock. It tries again for a while, because the service may be electing a leader.
+async fn release(lock: &mut dyn Lock, patience: Duration) -> Result<(), Trouble> {
+    let began = Instant::now();
+    loop {
+        match lock.release().await {
+            Err(Trouble::Away(_)) if began.elapsed() < patience => sleep(RETRY / 4).await,
+            released => return released,
+        }
     }
 }
 

@@ -18,6 +18,27 @@ fn a_new_role_ends_no_job_no_barrier_and_no_confirmation() {
 }
 
 #[test]
+#[ignore = "the election must end within seconds, so the machine must not be busy"]
+fn a_try_and_a_release_outlast_an_election() {
+    let mut etcd = Setup::members(3).start();
+    let url = |name| {
+        format!(
+            "etcd://{}/{name}",
+            etcd.endpoints().join(",").replace("http://", "")
+        )
+    };
+    let (held, free) = (url("held"), url("free"));
+    let mut job = Job::start(&["--lock", &held, "--ttl", "60s"]);
+    job.token();
+    etcd.kill(etcd.leader());
+    std::thread::scope(|threads| {
+        threads.spawn(|| assert_says(&["--lock", &free, "--try"], 0, ""));
+        job.finish();
+    });
+    assert_says(&["--lock", &held, "--try"], 0, "");
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn expired_logins_and_a_restart_end_nothing() {
     let keys = tempfile::tempdir().unwrap();

@@ -51,6 +51,8 @@ struct ConsulLock {
     session: Option<String>,
     /// The client has asked for the key, so the session may have it.
     may_hold: bool,
+    /// The session whose release has not ended yet, and its `may_hold`. It is not used again.
+    given_up: Option<(String, bool)>,
 }
 
 /// What a renewal has shown.
@@ -81,6 +83,7 @@ impl ConsulLock {
             ttl,
             session: None,
             may_hold: false,
+            given_up: None,
         })
     }
 
@@ -234,13 +237,17 @@ impl LockClient for ConsulLock {
     }
 
     async fn release(&mut self) -> Result<(), Trouble> {
-        let Some(session) = self.session.take() else {
+        if let Some(session) = self.session.take() {
+            self.given_up = Some((session, std::mem::take(&mut self.may_hold)));
+        }
+        let Some((session, may_hold)) = self.given_up.clone() else {
             return Ok(());
         };
         // The end of a session that still has the key would begin the lock delay.
-        if std::mem::take(&mut self.may_hold) {
+        if may_hold {
             self.write("release", &session).await?;
         }
+        self.given_up = None;
         let path = format!("/v1/session/destroy/{session}");
         let _or_it_runs_out = timeout(PATIENCE * 3 / 4, self.agents.ask("PUT", &path, "")).await;
         Ok(())

@@ -60,6 +60,8 @@ struct EtcdLock {
     /// The leases that may have this client's key. Each is noted before the client asks for it: a call that was
     /// dropped may have got it.
     leases: Vec<Grant>,
+    /// The leases that are not revoked yet, and whether each is known to exist. None is used again.
+    given_up: Vec<(i64, bool)>,
     /// This client's place in the queue.
     place: Option<Place>,
 }
@@ -90,6 +92,7 @@ impl EtcdLock {
             prefix: format!("{}/", url.name),
             ttl,
             leases: Vec::new(),
+            given_up: Vec::new(),
             place: None,
         })
     }
@@ -271,8 +274,11 @@ impl LockClient for EtcdLock {
 
     async fn release(&mut self) -> Result<(), Trouble> {
         let is_made = self.place.take().is_some();
-        for lease in std::mem::take(&mut self.leases) {
-            self.revoke(lease.id, is_made).await?;
+        self.given_up
+            .extend(self.leases.drain(..).map(|lease| (lease.id, is_made)));
+        while let Some(&(lease, is_made)) = self.given_up.last() {
+            self.revoke(lease, is_made).await?;
+            self.given_up.pop();
         }
         Ok(())
     }
