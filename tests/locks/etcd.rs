@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Certificate, TlsOptions};
 
-use crate::harness::etcd::{Etcd, PASSWORD, Setup, far_away};
+use crate::harness::etcd::{Etcd, Forwarder, Mode, PASSWORD, Setup, far_away};
 use crate::harness::gate::{self, Gate, Pki, RULE, Stub, ask, program, sleep_until, start_with, wait_until};
 
 #[test]
@@ -18,24 +18,23 @@ fn a_new_role_ends_no_job_no_barrier_and_no_confirmation() {
 }
 
 #[test]
-#[ignore = "the election must end within seconds, so the machine must not be busy"]
-fn a_try_and_a_release_outlast_an_election() {
-    let mut etcd = Setup::members(3).start();
-    let url = |name| {
-        format!(
-            "etcd://{}/{name}",
-            etcd.endpoints().join(",").replace("http://", "")
-        )
-    };
-    let (held, free) = (url("held"), url("free"));
-    let mut job = Job::start(&["--lock", &held, "--ttl", "60s"]);
+fn a_release_outlasts_a_moment_without_etcd() {
+    let etcd = Etcd::one();
+    let port = etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap();
+    let forwarder = Forwarder::before(port);
+    let url = forwarder.endpoint().replace("http://", "etcd://") + "/nightly";
+    let mut job = Job::start(&["--lock", &url, "--ttl", "10m"]);
     job.token();
-    etcd.kill(etcd.leader());
+    forwarder.set(Mode::Cut);
     std::thread::scope(|threads| {
-        threads.spawn(|| assert_says(&["--lock", &free, "--try"], 0, ""));
+        threads.spawn(|| {
+            // The length of the outage is the subject.
+            std::thread::sleep(Duration::from_millis(500));
+            forwarder.set(Mode::Pass);
+        });
         job.finish();
     });
-    assert_says(&["--lock", &held, "--try"], 0, "");
+    assert_eq!(etcd.control().count("nightly/"), 0);
 }
 
 #[test]
