@@ -194,16 +194,15 @@ impl Job {
 
     /// Sends the signals that were held back, where the leader of the group has ended.
     fn send_owed(&mut self, running: &[Process]) {
-        self.owed.retain(
-            |&(id, signal)| match running.iter().find(|process| process.id == id) {
-                Some(process) if is_led(process, running) => true,
-                Some(_) => {
-                    send(id, signal);
-                    false
-                }
-                None => false,
-            },
-        );
+        // The list may lack a process whose parent has just ended, so each one is looked up.
+        self.owed.retain(|&(id, signal)| match processes::find(id) {
+            Some(process) if is_led(&process, running) => true,
+            Some(_) => {
+                send(id, signal);
+                false
+            }
+            None => false,
+        });
     }
 
     /// Says once that the command has ended and others of its processes still run.

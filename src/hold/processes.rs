@@ -1,5 +1,6 @@
 //! The processes that this process has started, directly or not, as the kernel lists them in `/proc`.
 
+use std::collections::HashSet;
 use std::fs::{self, DirEntry};
 
 /// A process that runs.
@@ -29,17 +30,27 @@ pub(super) fn descendants_without_inner_jobs() -> Vec<Process> {
 
 /// Only the children of processes that pass `is_open` are listed.
 fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
-    let mut ids = children(std::process::id());
-    let mut at = 0;
-    while let Some(&id) = ids.get(at) {
-        if is_open(id) {
-            ids.extend(children(id));
+    let (mut ids, mut seen, mut at) = (Vec::new(), HashSet::new(), 0);
+    // A process whose parent ends during the first round has moved below this one.
+    for _ in 0..2 {
+        ids.extend(
+            children(std::process::id())
+                .into_iter()
+                .filter(|id| seen.insert(*id)),
+        );
+        while let Some(&id) = ids.get(at) {
+            if is_open(id) {
+                ids.extend(children(id).into_iter().filter(|id| seen.insert(*id)));
+            }
+            at += 1;
         }
-        at += 1;
     }
-    ids.into_iter()
-        .filter_map(|id| parse(&fs::read_to_string(format!("/proc/{id}/stat")).ok()?))
-        .collect()
+    ids.into_iter().filter_map(|id| find(id.cast_signed())).collect()
+}
+
+/// The process with this id, unless it has ended.
+pub(super) fn find(id: i32) -> Option<Process> {
+    parse(&fs::read_to_string(format!("/proc/{id}/stat")).ok()?)
 }
 
 /// The children of a process, also zombies.

@@ -1,6 +1,7 @@
 //! No signal that can be caught leaves a job running without `hold`, and the job gets each signal once.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
@@ -142,4 +143,28 @@ print(got.si_pid == os.getppid(), signal.sigtimedwait([signal.SIGRTMIN], 0.5))
     let (held, _) = start("exec:echo 7", &[], &folder, &script);
     signal(&held, libc::SIGRTMIN());
     assert_eq!(held.wait_with_output().unwrap().stdout, b"True None\n");
+}
+
+/// A worker moves below `hold` when its parent ends, so a list of the processes can miss it just then.
+#[test]
+fn a_worker_gets_its_signal_whenever_the_leader_of_its_group_ends() {
+    let script =
+        r#"exec 3<&0; bash -c 'set -m; bash -c "(echo; read -rt 9 -u 3; echo missed) & wait" & wait'"#;
+    let try_it = || {
+        let mut command = hold("exec:echo 7", &[], script);
+        let mut held = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let _open = held.stdin.take();
+        held.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        signal(&held, libc::SIGTERM);
+        assert_eq!(held.wait_with_output().unwrap().stdout, b"");
+    };
+    std::thread::scope(|threads| {
+        for _ in 0..4 {
+            threads.spawn(|| (0..50).for_each(|_| try_it()));
+        }
+    });
 }
