@@ -504,7 +504,9 @@ fn a_command_or_a_transaction_on_more_than_10000_resources_is_refused() {
     // On a busy machine, so many raises can take longer than `drain_timeout`. They then go on in the background.
     let reply = (0..6).find_map(|_| {
         client.send_bytes(&mset(10_000));
-        Some(client.reply()).filter(|reply| !reply.starts_with("-FENCED draining"))
+        let is_late =
+            |reply: &str| reply.starts_with("-FENCED draining") || reply.ends_with("saved the token yet");
+        Some(client.reply()).filter(|reply| !is_late(reply))
     });
     assert_eq!(reply.as_deref(), Some("+OK"));
     assert_eq!(server.client().ask("DBSIZE"), ":10000");
