@@ -1,9 +1,11 @@
 //! Checks the rules of all listeners against each other. If two rules can name the same resource, it has one
 //! mark, and so the rules need the same token format and the same mode.
 
+use std::collections::HashMap;
+
 use super::problem::At;
 use super::reader::Reader;
-use crate::rules::Fenced;
+use crate::rules::{Fenced, Namesakes};
 
 /// A fence, and its place in the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -12,23 +14,31 @@ pub(super) struct Origin<'f> {
     pub(super) fence: &'f Fenced,
 }
 
-/// Compares all fences with each other.
+/// Compares each fence with the first one of each other sort that can name the same resource.
 pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
-    for (index, second) in origins.iter().enumerate() {
-        for first in &origins[..index] {
-            check_pair(reader, *first, *second);
+    let sort = |origin: &Origin<'_>| (origin.fence.format, origin.fence.mode, origin.fence.fold_case);
+    let mut sorts: HashMap<_, Vec<usize>> = HashMap::new();
+    for (at, origin) in origins.iter().enumerate() {
+        sorts.entry(sort(origin)).or_default().push(at);
+    }
+    if sorts.len() < 2 {
+        return;
+    }
+    for (own, places) in sorts {
+        let namesakes = Namesakes::of(places.iter().map(|at| origins[*at].fence.clone()));
+        let others = origins.iter().enumerate().filter(|(_, other)| sort(other) != own);
+        for (at, second) in others {
+            let first = namesakes.first_like(second.fence).map(|(first, _)| places[first]);
+            if let Some(first) = first.filter(|first| *first < at) {
+                report(reader, origins[first], *second);
+            }
         }
     }
 }
 
-fn check_pair(reader: &mut Reader, first: Origin<'_>, second: Origin<'_>) {
+fn report(reader: &mut Reader, first: Origin<'_>, second: Origin<'_>) {
     let (at, first_at) = (second.at, first.at);
     let (first, second) = (first.fence, second.fence);
-    let terms = |fence: &Fenced| (fence.format, fence.mode, fence.fold_case);
-    let fold_case = first.fold_case || second.fold_case;
-    if terms(first) == terms(second) || !first.shape.overlaps(&second.shape, fold_case) {
-        return;
-    }
     let both = format!(
         "the resource {:?} of rule {:?} can have the same name as {:?} of rule {:?} ({first_at})",
         second.shape.as_str(),

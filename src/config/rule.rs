@@ -1,5 +1,6 @@
 //! The keys that the rules of all protocols have, and how rules are made of them.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -14,7 +15,7 @@ use super::values::{Name, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::rules::{
     Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, TokenPattern,
-    Unmatched,
+    Unmatched, covered,
 };
 use crate::{scalars, section, words};
 
@@ -207,25 +208,27 @@ pub fn build_rules<K, F: Clone, R: AnyRule>(
         reader.warn(listener.places.at, message);
     }
     let (mut rules, mut fences) = (Vec::<R>::new(), Vec::new());
+    let mut named = HashMap::new();
     for (index, one) in read.iter().enumerate() {
         let terms = &one.terms;
         terms.check_certificates(reader, listener);
-        if let Some(first) = read[..index].iter().find(|first| first.terms.name == terms.name) {
-            let at = first.terms.places.value("name");
+        let first = *named.entry(&terms.name).or_insert(index);
+        if first != index {
+            let at = read[first].terms.places.value("name");
             let message = format!("two rules are named {:?}; the first is at {at}", terms.name);
             reader.problem(terms.places.value("name"), message);
         }
         let values = one.fences.iter().map(|fence| fence.value.clone()).collect();
         let rule = build(&one.keys, values, terms.build(reader, index, settle_after));
-        if let Some(first) = rules.iter().find(|first| first.covers(&rule)) {
-            let message = format!(
-                "rule {:?} never matches: rule {:?} before it takes all of its requests",
-                rule.name, first.name
-            );
-            reader.warn(terms.places.at, message);
-        }
         fences.extend(one.fences.iter().map(|fence| fence.at).zip(rule.fences()));
         rules.push(rule);
+    }
+    for (rule, first) in covered(&rules) {
+        let message = format!(
+            "rule {:?} never matches: rule {:?} before it takes all of its requests",
+            rule.name, first.name
+        );
+        reader.warn(read[rule.index].terms.places.at, message);
     }
     (rules, fences)
 }

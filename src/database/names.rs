@@ -25,7 +25,7 @@ impl SessionNames {
     pub fn new<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> SessionNames {
         let rules = &holder.gate().settings.rules;
         let own = holder.rule().into_iter().flat_map(sources);
-        let of_others = rules.rules.iter().flat_map(sources);
+        let of_others = rules.samples().flat_map(sources);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
         SessionNames {
             names: Names::new(names.map(|(name, _)| name).chain([reserved])),
@@ -108,7 +108,7 @@ pub(crate) fn shown(name: &[u8]) -> String {
 /// Whether the name can only be meant for the gate. Clients also set `application_name` and the like for other
 /// reasons, so these belong to the gate only in the sessions of a rule that reads them.
 fn has_one_purpose(rules: &DatabaseRules, name: &str, source: &LoginSource) -> bool {
-    let mut fences = rules.rules.iter().flat_map(|rule| &rule.fences);
+    let mut fences = rules.samples().flat_map(|rule| &rule.fences);
     let is_bare_token = source.pattern.is_none() && fences.any(|fence| fence.token == *source);
     name.contains('.') || is_bare_token && !matches!(name, "application_name" | "program_name")
 }

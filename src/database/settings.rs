@@ -283,7 +283,8 @@ pub fn check<O>(
         rules: rules.into(),
         unmatched: session.unmatched.writes,
         former: Former::default(),
-    };
+    }
+    .with_shortcuts();
     Some(Configured {
         listener: listener.listener(reader, alpn, &server.shared, &server.url, server.settle_after)?,
         rules: rules.rules.len(),

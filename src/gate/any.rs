@@ -82,6 +82,9 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
         0
     }
+    /// Compares the rules with those of an earlier gate in advance. Its sessions ask for the result, and must not
+    /// stop their core to work it out.
+    fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
     /// How many sessions have commands at the store that could write past the rules of the last `rivals`.
     fn loose_sessions(&self) -> usize {
         0
@@ -201,6 +204,12 @@ impl<P: Protocol> AnyGate for Gate<P> {
             }
         });
         self.sessions.end_outdated(stricter.collect(), follows)
+    }
+
+    fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {
+        if let Some(earlier) = typed::<P>(earlier) {
+            P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
+        }
     }
 
     fn loose_sessions(&self) -> usize {

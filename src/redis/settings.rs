@@ -251,19 +251,20 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
             .iter_mut()
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
-    let all = rules.iter_mut().flat_map(|rule| &mut rule.fences);
-    all.enumerate().for_each(|(slot, fence)| fence.slot = slot);
     Some(Configured {
         listener,
         rules: rules.len(),
         fences,
         settings: Settings {
             control_user,
-            rules: Arc::new(RedisRules {
-                rules: rules.into(),
-                unmatched: keys.unmatched,
-                former: Former::default(),
-            }),
+            rules: Arc::new(
+                RedisRules {
+                    rules: rules.into(),
+                    unmatched: keys.unmatched,
+                    former: Former::default(),
+                }
+                .with_shortcuts(),
+            ),
             keys,
         },
     })

@@ -4,13 +4,15 @@ use std::ops::Deref;
 
 use super::fold::{fold, folded};
 use super::glob::fits;
+use super::index::{Field, Seen, Sketch};
 use super::pieces::{Piece, split};
 use super::scratch::{Scratch, Unfit};
 use super::sent::only;
+use super::shortcuts::Comparison;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
 use super::{
-    AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
-    TokenPattern, Unmatched, former, overlap,
+    AnyRule, Demands, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
+    TokenPattern, Unmatched, overlap,
 };
 use crate::base::{Reason, TokenFormat};
 
@@ -65,7 +67,7 @@ pub enum Naming {
 }
 
 /// Where a client sends a token or the name of a resource.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct LoginSource {
     /// The part of the login.
     pub field: LoginField,
@@ -74,7 +76,7 @@ pub struct LoginSource {
 }
 
 /// A part of a login.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum LoginField {
     /// A startup option of PostgreSQL, or a connection attribute of MySQL.
     Setting(String),
@@ -114,7 +116,36 @@ impl DatabaseRules {
     /// The rule that takes this login.
     #[must_use]
     pub fn rule_of(&self, login: &Login) -> Option<&DatabaseRule> {
-        self.rules.iter().find(|rule| rule.matches(login))
+        let see = |field: &Field| match field {
+            Field::User => Seen::folded(&login.user),
+            _ => Seen::folded(&login.database),
+        };
+        self.former
+            .shortcuts
+            .first(&self.rules, see, |rule| rule.matches(login).then_some(rule))
+    }
+
+    /// Makes a long list of rules fast. The rules must not change after this.
+    pub(crate) fn with_shortcuts(self) -> DatabaseRules {
+        self.former.shortcuts.make(&self.rules, |rule| {
+            let sources = rule.fences.iter().map(|fence| match &fence.resource {
+                Naming::Client(source) => (&fence.token, Some(source)),
+                Naming::Template(_) => (&fence.token, None),
+            });
+            (rule.mode, sources.collect::<Vec<_>>())
+        });
+        self
+    }
+
+    /// Rules that together read all the parts of a login that any rule reads, in each mode.
+    pub(crate) fn samples(&self) -> impl Iterator<Item = &DatabaseRule> {
+        self.former.shortcuts.samples(&self.rules)
+    }
+
+    fn compare(&self, before: &Self) -> Comparison {
+        self.former.shortcuts.compare(&before.former.shortcuts, || {
+            overlap::compare((&self.rules, self.unmatched), (&before.rules, before.unmatched))
+        })
     }
 
     /// Reads the resources and tokens of a session into the scratch.
@@ -180,7 +211,7 @@ impl DatabaseRules {
 
     /// Whether some enforcing rule would find a token in this login.
     fn finds_token(&self, login: &Login) -> bool {
-        let enforcing = self.rules.iter().filter(|rule| rule.mode == super::Mode::Enforce);
+        let enforcing = self.samples().filter(|rule| rule.mode == super::Mode::Enforce);
         enforcing
             .flat_map(|rule| rule.tokens(login))
             .any(|token| token != Sent::Nothing)
@@ -217,11 +248,11 @@ impl Rules for DatabaseRules {
     }
 
     fn renaming(&self, before: &Self) -> Renaming {
-        former::renaming(&self.rules, &before.rules)
+        self.compare(before).renaming
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        overlap::is_stricter((&self.rules, self.unmatched), (&before.rules, before.unmatched))
+        self.compare(before).is_stricter
     }
 }
 
@@ -249,6 +280,16 @@ impl AnyRule for DatabaseRule {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
         (self.fold_case || other.fold_case || meet(&self.database, &other.database))
             && meet(&self.user, &other.user)
+    }
+
+    fn demands(&self) -> Demands {
+        let mut demands = Demands::default();
+        demands.one_of(&Field::Whole, &[Sketch::glob(&self.database)]);
+        // Otherwise the pattern is for what is left of the user's name without the token.
+        if !self.fences.iter().any(|fence| fence.strip) {
+            demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);
+        }
+        demands
     }
 
     fn naming(&self) -> impl PartialEq {

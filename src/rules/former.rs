@@ -6,13 +6,18 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::overlap::Overlaps;
-use super::{AnyRule, Rules};
+use super::Rules;
+use super::shortcuts::Shortcuts;
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
 /// first request.
 #[derive(Debug)]
-pub struct Former<R>(OnceLock<Vec<(Arc<R>, Renaming)>>);
+pub struct Former<R> {
+    earlier: OnceLock<Vec<(Arc<R>, Renaming)>>,
+    /// Those of the present rules. They are here because other crates build lists of rules field by field, so
+    /// these types can't get another field.
+    pub(super) shortcuts: Shortcuts,
+}
 
 /// What new rules do with the requests that earlier rules fenced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +32,10 @@ pub enum Renaming {
 
 impl<R> Default for Former<R> {
     fn default() -> Self {
-        Former(OnceLock::new())
+        Former {
+            earlier: OnceLock::new(),
+            shortcuts: Shortcuts::default(),
+        }
     }
 }
 
@@ -45,7 +53,7 @@ impl<R> Former<R> {
     }
 
     fn all(&self) -> &[(Arc<R>, Renaming)] {
-        self.0.get().map_or(&[], Vec::as_slice)
+        self.earlier.get().map_or(&[], Vec::as_slice)
     }
 }
 
@@ -73,24 +81,5 @@ pub(crate) fn take_over_all<'r, R: Rules + 'r>(rules: &R, replaced: impl IntoIte
         .into_iter()
         .map(|earlier| (Arc::clone(earlier), rules.renaming(earlier)));
     // This fails only if the same rules replace themselves. Then their earlier rules are set already.
-    let _same_rules = rules.former().0.set(all.collect());
-}
-
-/// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
-pub(super) fn renaming<R: AnyRule>(after: &[R], before: &[R]) -> Renaming {
-    let overlaps = Overlaps::new(before, after);
-    let mut found = Renaming::Same;
-    for old in before.iter().filter(|old| old.enforces()) {
-        if !overlaps.is_covered(old) {
-            found = Renaming::Fewer;
-        }
-        for new in overlaps.takers(old) {
-            if !new.enforces() {
-                found = Renaming::Fewer;
-            } else if new.naming() != old.naming() {
-                return Renaming::Renamed;
-            }
-        }
-    }
-    found
+    let _same_rules = rules.former().earlier.set(all.collect());
 }

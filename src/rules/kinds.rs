@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
-use super::{Mode, Shape};
+use super::{Mode, Namesakes, Shape};
 use crate::base::TokenFormat;
 
 /// The fences of all rules that enforce. Rules that only observe have marks of their own.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
-    fences: Vec<Fenced>,
+    numbers: Namesakes,
+    pairs: Namesakes,
 }
 
 /// One fence of a rule of any protocol.
@@ -42,18 +43,32 @@ impl Kinds {
     #[must_use]
     pub fn of(fences: impl IntoIterator<Item = Fenced>) -> Kinds {
         let enforced = fences.into_iter().filter(|fence| fence.mode == Mode::Enforce);
+        let (pairs, numbers): (Vec<_>, Vec<_>) =
+            enforced.partition(|fence| fence.format == TokenFormat::Pair);
         Kinds {
-            fences: enforced.collect(),
+            numbers: Namesakes::of(numbers),
+            pairs: Namesakes::of(pairs),
         }
     }
 
     /// The first fence that could name this resource and has tokens of another kind than `format`.
     #[must_use]
     pub fn other(&self, resource: &str, format: TokenFormat) -> Option<&Fenced> {
-        self.fences.iter().find(|fence| {
-            // Formats are compared first, because that is faster and nearly always enough.
-            !fence.format.same_kind(format) && fence.shape.could_name(resource, fence.fold_case)
-        })
+        self.unlike(format).first_naming(resource)
+    }
+
+    /// The first fence that could name a resource of `fence`, and has tokens of another kind.
+    pub(crate) fn rival(&self, fence: &Fenced) -> Option<&Fenced> {
+        self.unlike(fence.format)
+            .first_like(fence)
+            .map(|(_, rival)| rival)
+    }
+
+    fn unlike(&self, format: TokenFormat) -> &Namesakes {
+        match format.same_kind(TokenFormat::Pair) {
+            true => &self.numbers,
+            false => &self.pairs,
+        }
     }
 }
 

@@ -12,13 +12,16 @@ mod former;
 mod glob;
 mod guard;
 mod http;
+mod index;
 mod kinds;
+mod namesakes;
 mod overlap;
 mod pieces;
 pub mod redis;
 mod scratch;
 mod sent;
 mod shape;
+mod shortcuts;
 mod tcp;
 pub(crate) mod verdict;
 
@@ -34,7 +37,10 @@ pub use self::http::{
     Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule, RuleSet,
     SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
+pub use self::index::Demands;
 pub use self::kinds::{Fenced, Kinds, Misfits};
+pub(crate) use self::namesakes::Namesakes;
+pub(crate) use self::overlap::covered;
 pub use self::scratch::{Claim, Scratch, Unfit};
 pub use self::sent::{Sent, TokenPattern};
 pub use self::shape::{Shape, ShapePart};
@@ -113,6 +119,12 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
     /// False only if no request can match both rules.
     fn may_meet(&self, _other: &Self) -> bool {
         true
+    }
+
+    /// What a request must have, so that this rule can take it. With this, a long list of rules needs no
+    /// comparison of each rule with each other.
+    fn demands(&self) -> Demands {
+        Demands::default()
     }
 
     /// Two rules with an equal naming give a request the same resources.

@@ -1,53 +1,110 @@
-//! Compares two lists of rules: which rules of one list could get the requests of a rule of the other, and
-//! whether one list stops a write that the other lets through.
+//! Compares rules with each other: which rule covers another, which rules of one list could get the requests of a
+//! rule of another list, and whether one list stops a write that the other lets through.
 
-use super::{Action, AnyRule, Mode, Policy};
+use super::index::{Demands, Index};
+use super::shortcuts::Comparison;
+use super::{Action, AnyRule, Mode, Policy, Renaming};
 
-/// Two lists of rules for the same requests.
-pub(super) struct Overlaps<'r, R> {
-    others: &'r [R],
-    /// For each of the others, the first of our own rules that covers it.
+/// A list of rules with its index.
+struct Indexed<'r, R> {
+    rules: &'r [R],
+    demands: Vec<Demands>,
+    index: Index,
+}
+
+/// One of two lists of rules for the same requests.
+struct Side<'r, R> {
+    list: Indexed<'r, R>,
+    /// For each rule, the first rule of the other list that covers it. No request of the rule gets past that one.
     covers: Vec<Option<usize>>,
 }
 
-impl<'r, R: AnyRule> Overlaps<'r, R> {
-    pub(super) fn new(own: &[R], others: &'r [R]) -> Self {
-        let covers = others.iter().map(|other| cover_in(own, other)).collect();
-        Overlaps { others, covers }
-    }
+/// Each rule that can never match, with the rule before it that takes all of its requests.
+pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
+    let list = Indexed::new(rules);
+    let found = rules.iter().enumerate().filter_map(|(at, rule)| {
+        let covers = |first: usize| first < at && rules[first].covers(rule);
+        Some((rule, &rules[list.index.first_cover(&list.demands[at], covers)?]))
+    });
+    found.collect()
+}
 
-    /// Whether the other rules take all requests of this one of our own.
-    pub(super) fn is_covered(&self, rule: &R) -> bool {
-        cover_in(self.others, rule).is_some()
-    }
-
-    /// The other rules that could get a request of this one of our own.
-    pub(super) fn takers(&self, rule: &R) -> impl Iterator<Item = &'r R> {
-        let cover = cover_in(self.others, rule);
-        self.others.iter().filter(move |other| {
-            cover.is_none_or(|last| other.index <= last)
-                && self.covers[other.index].is_none_or(|last| rule.index <= last)
-                && other.may_meet(rule)
-        })
+/// Compares two lists. Each comes with its policy for writes that no rule takes.
+pub(super) fn compare<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy)) -> Comparison {
+    let (new, old) = (Indexed::new(after.0), Indexed::new(before.0));
+    let covers = (new.covers_in(&old), old.covers_in(&new));
+    let [new, old] = [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side { list, covers });
+    Comparison {
+        renaming: renaming(&new, &old),
+        is_stricter: is_stricter((&new, after.1), (&old, before.1)),
     }
 }
 
-/// No request of a rule gets past the first rule of the other list that covers it.
-fn cover_in<R: AnyRule>(rules: &[R], rule: &R) -> Option<usize> {
-    rules.iter().position(|other| other.covers(rule))
+/// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
+fn renaming<R: AnyRule>(after: &Side<'_, R>, before: &Side<'_, R>) -> Renaming {
+    let mut found = Renaming::Same;
+    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
+        if before.shares_with(at, after, |new| new.enforces() && new.naming() != old.naming()) {
+            return Renaming::Renamed;
+        }
+        if before.covers[at].is_none() || before.shares_with(at, after, |new| !new.enforces()) {
+            found = Renaming::Fewer;
+        }
+    }
+    found
 }
 
 /// False only if `before` refuses every write that `after` refuses, and fences the others under the same
-/// names. Each list comes with its policy for writes that no rule takes.
-pub(super) fn is_stricter<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy)) -> bool {
-    let (new_rules, old_rules) = (Overlaps::new(after.0, before.0), Overlaps::new(before.0, after.0));
-    let enforces_more = after.0.iter().filter(|new| new.mode == Mode::Enforce).any(|new| {
-        before.1 == Policy::Pass && !new_rules.is_covered(new)
-            || new_rules.takers(new).any(|old| !holds_like(old, new))
+/// names.
+fn is_stricter<R: AnyRule>(after: (&Side<'_, R>, Policy), before: (&Side<'_, R>, Policy)) -> bool {
+    let mut enforcing = after.0.rules().filter(|(_, new)| new.mode == Mode::Enforce);
+    let enforces_more = enforcing.any(|(at, new)| {
+        before.1 == Policy::Pass && after.0.covers[at].is_none()
+            || after.0.shares_with(at, before.0, |old| !holds_like(old, new))
     });
-    let passes_uncovered = |old: &R| !denies(old) && !old_rules.is_covered(old);
+    let passes_uncovered = |(at, old): (usize, &R)| !denies(old) && before.0.covers[at].is_none();
     enforces_more
-        || after.1 == Policy::Deny && (before.1 == Policy::Pass || before.0.iter().any(passes_uncovered))
+        || after.1 == Policy::Deny && (before.1 == Policy::Pass || before.0.rules().any(passes_uncovered))
+}
+
+impl<'r, R: AnyRule> Indexed<'r, R> {
+    fn new(rules: &'r [R]) -> Self {
+        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect();
+        Indexed {
+            index: Index::new(&demands),
+            rules,
+            demands,
+        }
+    }
+
+    fn covers_in(&self, other: &Self) -> Vec<Option<usize>> {
+        let own = self.rules.iter().zip(&self.demands);
+        own.map(|(rule, demands)| {
+            other
+                .index
+                .first_cover(demands, |at| other.rules[at].covers(rule))
+        })
+        .collect()
+    }
+}
+
+impl<R: AnyRule> Side<'_, R> {
+    fn rules(&self) -> impl Iterator<Item = (usize, &R)> {
+        self.list.rules.iter().enumerate()
+    }
+
+    /// Whether a `wanted` rule of the other list could get a request of the rule at this place.
+    fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
+        let (rule, demands) = (&self.list.rules[own], &self.list.demands[own]);
+        let shares = |at: usize| {
+            self.covers[own].is_none_or(|last| at <= last)
+                && other.covers[at].is_none_or(|last| own <= last)
+                && other.list.demands[at].may_meet(demands)
+                && other.list.rules[at].may_meet(rule)
+                && wanted(&other.list.rules[at])
+        };
+        other.list.index.first_meeting(demands, shares).is_some()
+    }
 }
 
 /// Whether `old` holds a write at least as tightly as `new`, which enforces.

@@ -1,6 +1,7 @@
 //! The text that a client sends in the place of a token, and how a token is found in a longer text.
 
 use std::borrow::Cow;
+use std::hash::{Hash, Hasher};
 
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -109,6 +110,14 @@ impl TokenPattern {
 impl PartialEq for TokenPattern {
     fn eq(&self, other: &Self) -> bool {
         self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for TokenPattern {}
+
+impl Hash for TokenPattern {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
     }
 }
 

@@ -3,6 +3,7 @@
 //! configuration, not for requests.
 
 use super::fold::folded;
+use super::index::Sketch;
 
 /// The names that a rule can give to resources.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,6 +51,17 @@ impl Shape {
     pub fn could_name(&self, name: &str, fold_case: bool) -> bool {
         let name: Vec<Atom> = name.chars().map(Atom::one).collect();
         some_text_fits(&self.atoms(fold_case), &name)
+    }
+
+    /// The shape for the index. Its separator is the slash.
+    pub(super) fn sketch(&self) -> Sketch {
+        self.parts
+            .iter()
+            .fold(Sketch::default(), |sketch, part| match part {
+                ShapePart::Text(text) => sketch.folded(text),
+                ShapePart::Segment => sketch.gap(),
+                ShapePart::Any => sketch.any(),
+            })
     }
 
     fn atoms(&self, fold_case: bool) -> Vec<Atom> {

@@ -9,10 +9,9 @@ use std::{iter, slice};
 
 use super::scratch::{Scratch, Unfit};
 use super::sent::Sent;
+use super::shortcuts::Comparison;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
-use super::{
-    AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, former, overlap,
-};
+use super::{AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, overlap};
 use crate::base::{Reason, TokenFormat};
 
 /// The rule that all sessions of a listener fall under.
@@ -108,15 +107,17 @@ impl Rules for TcpRule {
     }
 
     fn renaming(&self, before: &Self) -> Renaming {
-        former::renaming(slice::from_ref(self), slice::from_ref(before))
+        compare(self, before).renaming
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        overlap::is_stricter(
-            (slice::from_ref(self), Policy::Deny),
-            (slice::from_ref(before), Policy::Deny),
-        )
+        compare(self, before).is_stricter
     }
+}
+
+fn compare(after: &TcpRule, before: &TcpRule) -> Comparison {
+    let [after, before] = [after, before].map(|rule| (slice::from_ref(rule), Policy::Deny));
+    overlap::compare(after, before)
 }
 
 impl TcpRule {

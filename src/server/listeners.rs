@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::Failure;
 use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
-use super::succession::{One, may_share_data, predecessors, replaced_by};
+use super::succession::{One, heirs, may_share_data};
 use crate::config::Listener;
 use crate::gate::{AnyGate, GateContext, Phase};
 use crate::keeper::CurrentKeeper;
@@ -100,13 +100,11 @@ impl Listeners {
         let fresh = self.listen_anew(all)?;
         let before = std::mem::take(&mut self.open);
         let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
-        for one in all {
-            let gates = predecessors(&one.listener, all, &listeners).into_iter();
-            let gates: Vec<_> = gates.map(|at| &*before[at].gate).collect();
-            let earlier = replaced_by(&one.listener, all, listeners.iter().map(|(old, _)| *old));
+        for (one, heir) in all.iter().zip(heirs(all, &listeners)) {
+            let gates: Vec<_> = heir.predecessors.iter().map(|at| &*before[*at].gate).collect();
             let open = self.open(
                 one,
-                earlier.map(|at| &before[at]),
+                heir.replaced.map(|at| &before[at]),
                 &gates,
                 shutdown_timeout,
                 forget_old_names,
@@ -220,6 +218,11 @@ impl Listeners {
         let gate = one.settings.merged_gate(&one.listener, &context, predecessors);
         let id = match before {
             Some(open) => {
+                let retired = self.retired.iter().filter(|retired| retired.id == open.id);
+                let retired = retired.filter_map(|retired| retired.gate.upgrade());
+                for earlier in retired.chain([Arc::clone(&open.gate)]) {
+                    gate.prepare_for_sessions_of(&*earlier);
+                }
                 self.cores.tell(|| Message::Replace(open.id, Arc::clone(&gate)));
                 open.id
             }

@@ -1,33 +1,33 @@
 //! Checks whether a running gate can take a new configuration, and logs what has changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap};
 use std::iter;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::succession::{predecessors, replaced_by};
+use super::succession::{heirs, replaced_by};
 use crate::admin::{NotReloaded, Reloaded};
 use crate::gate::Config;
 use crate::keeper::Keeper;
-use crate::ledger::{SettleAfter, StoreError};
+use crate::ledger::SettleAfter;
 use crate::observe::record;
-use crate::rules::{Kinds, Misfits, Mode};
+use crate::rules::{Kinds, Misfits, Mode, Namesakes};
 
 /// Keys that can't change while the process runs.
 const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
 
 /// The keys whose values differ, as `listeners[0].bind`.
 pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
-    let by_key = |shown: &[(String, Value)]| shown.iter().cloned().collect::<BTreeMap<_, _>>();
+    fn by_key(shown: &[(String, Value)]) -> HashMap<&String, &Value> {
+        shown.iter().map(|(key, value)| (key, value)).collect()
+    }
     let (before, after) = (by_key(before), by_key(after));
-    let mut keys: Vec<String> = before.keys().chain(after.keys()).cloned().collect();
-    keys.sort();
-    keys.dedup();
-    keys.retain(|key| before.get(key) != after.get(key));
-    keys
+    let keys = before.keys().chain(after.keys()).copied();
+    let changed: BTreeSet<&String> = keys.filter(|key| before.get(key) != after.get(key)).collect();
+    changed.into_iter().cloned().collect()
 }
 
 /// Refuses changes of keys that can't change while the process runs.
@@ -53,7 +53,7 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
     let refused = check_fixed(&changed)
         .err()
         .into_iter()
-        .chain(check_kinds(before, after).err());
+        .chain(check_kinds(before, &Kinds::of(after.fences())).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
     lines.extend(warnings(before, after));
     let listeners: Vec<_> = before
@@ -61,19 +61,15 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .iter()
         .map(|old| (&*old.listener, old.rules))
         .collect();
-    for one in &after.listeners {
-        let replaced = replaced_by(
-            &one.listener,
-            &after.listeners,
-            listeners.iter().map(|(old, _)| *old),
-        );
+    for (one, heir) in after.listeners.iter().zip(heirs(&after.listeners, &listeners)) {
+        let replaced = heir.replaced;
         if replaced.is_some_and(|at| one.settings.is_stricter_than(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: the rules get stricter. A reload ends the open sessions that could write past them",
                 one.listener.name
             ));
         }
-        let mut earlier = predecessors(&one.listener, &after.listeners, &listeners).into_iter();
+        let mut earlier = heir.predecessors.into_iter();
         if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload, requests are fenced under the earlier names too, until \
@@ -105,11 +101,10 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
 
 /// A warning for each rule that only observes a resource which was protected before.
 fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
-    let weakened = after.fences().filter(|new| {
-        let mut enforced = before.fences().filter(|old| old.mode == Mode::Enforce);
-        new.mode == Mode::Observe
-            && enforced.any(|old| old.shape.overlaps(&new.shape, old.fold_case || new.fold_case))
-    });
+    let enforced = LazyCell::new(|| Namesakes::of(before.fences().filter(|old| old.mode == Mode::Enforce)));
+    let weakened = after
+        .fences()
+        .filter(|new| new.mode == Mode::Observe && enforced.first_like(new).is_some());
     weakened
         .map(|new| {
             format!(
@@ -122,63 +117,41 @@ fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
 }
 
 /// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.
-pub fn check_kinds(before: &Config, after: &Config) -> Result<(), NotReloaded> {
+pub fn check_kinds(before: &Config, after: &Kinds) -> Result<(), NotReloaded> {
     for old in before.fences().filter(|fence| fence.mode == Mode::Enforce) {
-        for new in after.fences().filter(|fence| fence.mode == Mode::Enforce) {
-            let fold_case = old.fold_case || new.fold_case;
-            if !old.format.same_kind(new.format) && old.shape.overlaps(&new.shape, fold_case) {
-                return Err(NotReloaded(format!(
-                    "the resource {:?} of rule {:?} had {} tokens, and now would have {} ones, which can't be compared with them; give it another name",
-                    new.shape.as_str(),
-                    new.rule,
-                    old.format.as_str(),
-                    new.format.as_str()
-                )));
-            }
+        if let Some(new) = after.rival(&old) {
+            return Err(NotReloaded(format!(
+                "the resource {:?} of rule {:?} had {} tokens, and now would have {} ones, which can't be compared with them; give it another name",
+                new.shape.as_str(),
+                new.rule,
+                old.format.as_str(),
+                new.format.as_str()
+            )));
         }
     }
     Ok(())
 }
 
-/// Refuses rules whose tokens can't be compared with the stored marks.
-pub async fn check_marks(keeper: &Arc<Keeper>, config: &Config) -> Result<(), NotReloaded> {
+/// Refuses rules whose tokens can't be compared with the stored marks. It waits for the store.
+pub fn check_marks(keeper: &Keeper, kinds: &Kinds) -> Result<(), NotReloaded> {
     const PAGE: usize = 1000;
-    let kinds = Kinds::of(config.fences());
-    let complaint = ask(keeper, "the stored marks can't be read", move |keeper| {
-        let (mut misfits, mut after) = (Misfits::default(), None);
-        loop {
-            let page = keeper.list("", after.as_deref(), PAGE)?;
-            for fence in &page.fences {
-                misfits.look(&kinds, &fence.resource, fence.format);
-            }
-            after = page.next;
-            if after.is_none() {
-                return Ok(misfits.complaint());
-            }
+    let (mut misfits, mut after) = (Misfits::default(), None);
+    loop {
+        let page = keeper.list("", after.as_deref(), PAGE);
+        let page = page.map_err(|error| NotReloaded(format!("the stored marks can't be read: {error}")))?;
+        for fence in &page.fences {
+            misfits.look(kinds, &fence.resource, fence.format);
         }
-    });
-    match complaint.await? {
-        None => Ok(()),
-        Some(complaint) => Err(NotReloaded(complaint)),
+        after = page.next;
+        if after.is_none() {
+            return misfits.complaint().map(NotReloaded).map_or(Ok(()), Err);
+        }
     }
 }
 
-/// Asks the keeper on a thread that may wait for the disk. `trouble` says what an error means.
-async fn ask<T: Send + 'static>(
-    keeper: &Arc<Keeper>,
-    trouble: &str,
-    ask: impl FnOnce(&Keeper) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, NotReloaded> {
-    let keeper = Arc::clone(keeper);
-    match tokio::task::spawn_blocking(move || ask(&keeper)).await {
-        Ok(answer) => answer.map_err(|error| NotReloaded(format!("{trouble}: {error}"))),
-        Err(error) => Err(NotReloaded(error.to_string())),
-    }
-}
-
-/// Stores a larger `settle_after` before the first request that may need it.
-pub async fn grow_settle_after(
-    keeper: &Arc<Keeper>,
+/// Stores a larger `settle_after` before the first request that may need it. It waits for the store.
+pub fn grow_settle_after(
+    keeper: &Keeper,
     largest: &SettleAfter,
     settle_after: Duration,
 ) -> Result<(), NotReloaded> {
@@ -193,11 +166,8 @@ pub async fn grow_settle_after(
             left.as_secs() + 1
         )));
     }
-    let trouble = "the larger settle_after can't be stored";
-    ask(keeper, trouble, move |keeper| {
-        keeper.note_settle_after(settle_after)
-    })
-    .await?;
+    let noted = keeper.note_settle_after(settle_after);
+    noted.map_err(|error| NotReloaded(format!("the larger settle_after can't be stored: {error}")))?;
     largest.grow(settle_after);
     Ok(())
 }

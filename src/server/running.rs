@@ -1,10 +1,12 @@
 //! The running process: its parts, how it takes a new configuration, and how it stops.
 
+use std::panic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -177,37 +179,49 @@ impl Running {
             .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
         let outcome = loop {
             // No branch loses anything if another one wins.
-            tokio::select! {
+            let order = tokio::select! {
                 intent = signals.next() => match intent {
                     Intent::Stop => break Ok(()),
-                    Intent::Reload => drop(self.reload(false).await),
+                    Intent::Reload => None,
                 },
-                Some(order) = self.reloads.recv() => {
-                    let outcome = self.reload(order.forget_old_names).await;
-                    let _nobody_waits = order.reply.send(outcome);
-                }
-                () = watch.changed(), if self.config.reload_on_change => drop(self.reload(false).await),
+                Some(order) = self.reloads.recv() => Some(order),
+                () = watch.changed(), if self.config.reload_on_change => None,
                 failure = failed(&mut self.tenures) => break Err(failure),
-            }
+            };
+            self = self.reload_aside(order).await;
         };
         // During a stop, systemd uses its timeout in place of the watchdog.
         heartbeat.abort();
         self.stop(&mut signals, outcome, closer).await
     }
 
+    /// Reloads on a thread of its own. That takes long with many rules or marks, and this thread must go on taking
+    /// connections and answering at the admin address.
+    async fn reload_aside(mut self, order: Option<Reload>) -> Running {
+        let runtime = Handle::current();
+        let reloading = tokio::task::spawn_blocking(move || {
+            let forget_old_names = order.as_ref().is_some_and(|order| order.forget_old_names);
+            let outcome = self.reload(&runtime, forget_old_names);
+            let _nobody_waits = order.map(|order| order.reply.send(outcome));
+            self
+        });
+        let reloaded = reloading.await;
+        reloaded.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
+    }
+
     /// Reads the configuration again, and takes it if it is valid. Otherwise nothing changes.
-    async fn reload(&mut self, forget_old_names: bool) -> Result<Reloaded, NotReloaded> {
-        self.systemd.reloading().await;
-        let source = self.source.clone();
-        let loaded = tokio::task::spawn_blocking(move || (source.load)(&source.path)).await;
-        let outcome = match loaded {
+    fn reload(&mut self, runtime: &Handle, forget_old_names: bool) -> Result<Reloaded, NotReloaded> {
+        runtime.block_on(self.systemd.reloading());
+        let outcome = match panic::catch_unwind(|| (self.source.load)(&self.source.path)) {
             Ok(Ok((config, warnings))) => {
                 let warnings = warnings.iter().map(ToString::to_string);
                 let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
-                self.take(config, warnings, forget_old_names).await
+                self.take(runtime, config, warnings, forget_old_names)
             }
             Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
-            Err(error) => Err(NotReloaded(error.to_string())),
+            Err(_panic) => Err(NotReloaded(
+                "fencegate has failed while it read the file; its log says where".into(),
+            )),
         };
         self.metrics.reloaded(outcome.is_ok());
         match &outcome {
@@ -216,26 +230,27 @@ impl Running {
                 tracing::error!(file = %self.source.path.display(), %why, "{}", record::NOT_RELOADED);
             }
         }
-        self.systemd.ready(&self.current_keeper.get()).await;
+        runtime.block_on(self.systemd.ready(&self.current_keeper.get()));
         outcome
     }
 
-    async fn take(
+    fn take(
         &mut self,
+        runtime: &Handle,
         config: Config,
         mut warnings: Vec<String>,
         forget_old_names: bool,
     ) -> Result<Reloaded, NotReloaded> {
         let changed = reload::changed(&self.config.shown, &config.shown);
         reload::check_fixed(&changed)?;
-        reload::check_kinds(&self.config, &config)?;
-        reload::check_marks(&self.current_keeper.get(), &config).await?;
+        let effective = Effective::of(&config);
+        reload::check_kinds(&self.config, &effective.kinds)?;
+        reload::check_marks(&self.current_keeper.get(), &effective.kinds)?;
         reload::grow_settle_after(
             &self.current_keeper.get(),
             &self.settle_after,
             config.settle_after_max(),
-        )
-        .await?;
+        )?;
         let watcher = (config.locks != self.config.locks)
             .then(|| Watcher::new(&config.locks, &self.current_keeper, &self.metrics));
         let watcher = watcher
@@ -254,16 +269,17 @@ impl Running {
         self.log.set_level(config.log.level);
         self.certificates.abort();
         self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
-        self.effective.store(Arc::new(Effective::of(&config)));
+        self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
-        self.config = config;
-        // A core answers after it has taken its new gates. A core that hangs must not hang this task too.
-        let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
-        warnings.extend(
+        // This keeps the old rules until the cores have let go of them, so that no core has to free them.
+        let _before = std::mem::replace(&mut self.config, config);
+        warnings.extend(runtime.block_on(async {
+            // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
+            let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
             self.listeners
                 .wait_for_loose_sessions(Duration::from_secs(2))
-                .await,
-        );
+                .await
+        }));
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,

@@ -1,8 +1,10 @@
 //! Which listeners of a new configuration take the place of the old ones, and get their clients.
 
+use std::cell::LazyCell;
+
 use crate::config::{Configured, Listener, Target};
 use crate::gate::Settings;
-use crate::rules::Fenced;
+use crate::rules::{Fenced, Namesakes};
 
 /// A listener of a configuration.
 pub type One = Configured<Box<dyn Settings>>;
@@ -26,22 +28,35 @@ pub fn replaced_by<'l>(
         })
 }
 
-/// Which of the old listeners `before`, each with the number of its rules, hand their names for resources over
-/// to `listener`. The replaced one comes first. The others have the same backend, and were removed or have
-/// lost rules: their clients may come to `listener` now.
-pub fn predecessors(listener: &Listener, all: &[One], before: &[(&Listener, usize)]) -> Vec<usize> {
-    let replaced = replaced_by(listener, all, before.iter().map(|(old, _)| *old));
-    let merged = (0..before.len()).filter(|at| {
-        let (old, rules) = before[*at];
-        let keeps_its_rules = |one: &One| {
-            replaced_by(&one.listener, all, before.iter().map(|(old, _)| *old)) == Some(*at)
-                && one.rules >= rules
-        };
-        Some(*at) != replaced
-            && (old.protocol, &old.upstream.url) == (listener.protocol, &listener.upstream.url)
-            && !all.iter().any(keeps_its_rules)
-    });
-    replaced.into_iter().chain(merged).collect()
+/// What a new listener takes over from the old ones.
+pub struct Heir {
+    /// The one that it replaces.
+    pub replaced: Option<usize>,
+    /// Those that hand their names for resources over to it. The replaced one comes first. The others have the
+    /// same backend, and were removed or have lost rules: their clients may come to the new one.
+    pub predecessors: Vec<usize>,
+}
+
+/// The [`Heir`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
+pub fn heirs(all: &[One], before: &[(&Listener, usize)]) -> Vec<Heir> {
+    let replaces = |one: &One| replaced_by(&one.listener, all, before.iter().map(|(old, _)| *old));
+    let replaced: Vec<Option<usize>> = all.iter().map(replaces).collect();
+    let keeps_its_rules = |at: usize| {
+        let mut all = all.iter().zip(&replaced);
+        all.any(|(one, replaced)| *replaced == Some(at) && one.rules >= before[at].1)
+    };
+    let losers: Vec<usize> = (0..before.len()).filter(|at| !keeps_its_rules(*at)).collect();
+    let heir = |(one, replaced): (&One, &Option<usize>)| {
+        let merged = losers.iter().copied().filter(|at| {
+            let (old, new) = (before[*at].0, &one.listener);
+            Some(*at) != *replaced && (old.protocol, &old.upstream.url) == (new.protocol, &new.upstream.url)
+        });
+        Heir {
+            replaced: *replaced,
+            predecessors: replaced.iter().copied().chain(merged).collect(),
+        }
+    };
+    all.iter().zip(&replaced).map(heir).collect()
 }
 
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.
@@ -51,15 +66,10 @@ pub fn may_share_data(old: &Listener, fences: &[Fenced], new: &One) -> bool {
         (Target::Tcp { port, .. }, Target::Tcp { port: other, .. }) => port == other,
         (target, other) => target == other,
     };
-    let is_shared = |fence: &Fenced| {
-        let mut others = new.fences.iter().map(|(_, other)| other);
-        others.any(|other| {
-            fence
-                .shape
-                .overlaps(&other.shape, fence.fold_case || other.fold_case)
-        })
-    };
-    is_same_server || old.bind == new.listener.bind || fences.iter().any(is_shared)
+    let others = LazyCell::new(|| Namesakes::of(new.fences.iter().map(|(_, other)| other.clone())));
+    is_same_server
+        || old.bind == new.listener.bind
+        || fences.iter().any(|fence| others.first_like(fence).is_some())
 }
 
 fn is_gone(old: &Listener, all: &[One]) -> bool {

@@ -199,13 +199,16 @@ pub fn check(reader: &mut Reader, keys: HttpKeys) -> Option<Configured<Settings>
         rules: rules.len(),
         fences,
         settings: Settings {
-            rules: Arc::new(RuleSet {
-                rules: rules.into(),
-                safe_methods: safe_methods.collect(),
-                paths: keys.paths,
-                unmatched: keys.unmatched,
-                former: Former::default(),
-            }),
+            rules: Arc::new(
+                RuleSet {
+                    rules: rules.into(),
+                    safe_methods: safe_methods.collect(),
+                    paths: keys.paths,
+                    unmatched: keys.unmatched,
+                    former: Former::default(),
+                }
+                .with_shortcuts(),
+            ),
             keys,
         },
     })

@@ -1,6 +1,7 @@
 //! Hosts, compared as backends do it: letter case and the final dot don't matter, and the port may be left
 //! out.
 
+use std::borrow::Cow;
 use std::net::Ipv6Addr;
 
 use httparse::Header;
@@ -78,12 +79,17 @@ impl<'a> Host<'a> {
             })
     }
 
+    /// The name without the final dot and the port, in the letter case in which it was written.
+    pub(super) fn name(&self) -> Cow<'a, str> {
+        match self.name {
+            Name::Plain(name) => name.into(),
+            Name::V6(address) => format!("[{address}]").into(),
+        }
+    }
+
     /// Appends the name in lower case, without the port.
     pub(super) fn push(&self, into: &mut String) {
-        match self.name {
-            Name::Plain(name) => into.extend(name.chars().map(|c| c.to_ascii_lowercase())),
-            Name::V6(address) => into.push_str(&format!("[{address}]")),
-        }
+        into.extend(self.name().chars().map(|c| c.to_ascii_lowercase()));
     }
 }
 

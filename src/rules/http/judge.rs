@@ -9,8 +9,9 @@ use super::claims::deny;
 use super::path::{self, Segments, Tail};
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
-use super::{Rule, RuleSet};
+use super::{Rule, RuleSet, demands};
 use crate::base::Reason;
+use crate::rules::index::Field;
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::rules::{Policy, Scratch, Sent};
 
@@ -171,18 +172,22 @@ impl RuleSet {
         asked: &Asked<'_>,
         segments: &Segments,
     ) -> Result<Option<&'r Rule>, Objection> {
-        for rule in &self.rules {
-            let (reason, detail) = match rule.try_on(asked, segments) {
-                Tried::Matches => return Ok(Some(rule)),
-                tried if tried.is_ruled_out() => continue,
-                Tried::Parameters => (Reason::AmbiguousPath, PARAMETERS),
-                Tried::Shifted => (Reason::AmbiguousPath, SHIFTED),
-                Tried::Unclear(detail) => (Reason::BadRequest, detail),
-                _ => (Reason::BadRequest, METHOD_CASE),
-            };
-            return Err(Objection::new(Fault::Uncertain(reason, detail), Some(rule)));
-        }
-        Ok(None)
+        let see = |field: &Field| demands::see(asked, segments, field);
+        let found = self.former.shortcuts.first(&self.rules, see, |rule| {
+            let tried = rule.try_on(asked, segments);
+            (!tried.is_ruled_out()).then_some((rule, tried))
+        });
+        let Some((rule, tried)) = found else {
+            return Ok(None);
+        };
+        let (reason, detail) = match tried {
+            Tried::Matches => return Ok(Some(rule)),
+            Tried::Parameters => (Reason::AmbiguousPath, PARAMETERS),
+            Tried::Shifted => (Reason::AmbiguousPath, SHIFTED),
+            Tried::Unclear(detail) => (Reason::BadRequest, detail),
+            _ => (Reason::BadRequest, METHOD_CASE),
+        };
+        Err(Objection::new(Fault::Uncertain(reason, detail), Some(rule)))
     }
 
     /// Checks a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
@@ -214,7 +219,7 @@ impl RuleSet {
 
     /// Whether the request carries the token of some rule.
     fn has_token(&self, request: &Request<'_>) -> bool {
-        let mut fences = self.rules.iter().flat_map(|rule| &rule.fences);
+        let mut fences = self.samples().flat_map(|rule| &rule.fences);
         fences.any(|fence| fence.token.look(request) != Sent::Nothing)
     }
 
@@ -228,7 +233,7 @@ impl RuleSet {
             .filter_map(|name| std::str::from_utf8(name.trim_ascii()).ok())
             .any(|name| {
                 found.is_some_and(|rule| rule.reads_header(name))
-                    || self.rules.iter().any(|rule| rule.conditions.reads_header(name))
+                    || self.samples().any(|rule| rule.conditions.reads_header(name))
             })
     }
 

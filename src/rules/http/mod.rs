@@ -6,6 +6,7 @@
 
 mod claims;
 mod condition;
+mod demands;
 mod destination;
 mod host;
 mod judge;
@@ -21,6 +22,7 @@ mod template;
 pub(super) mod tests;
 pub mod why;
 
+use std::hash::Hash;
 use std::ops::Deref;
 
 pub use self::condition::{Conditions, HostPattern, ValuePattern};
@@ -30,7 +32,8 @@ pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
-use super::{AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, former, include, overlap};
+use super::shortcuts::Comparison;
+use super::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, include, overlap};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -102,7 +105,27 @@ impl RuleSet {
     #[must_use]
     pub fn reads_header(&self, name: &str) -> bool {
         let reads = |rule: &Rule| rule.reads_header(name) || rule.conditions.reads_header(name);
-        self.rules.iter().any(reads)
+        self.samples().any(reads)
+    }
+
+    /// Makes a long list of rules fast. The rules must not change after this.
+    pub(crate) fn with_shortcuts(self) -> RuleSet {
+        self.former.shortcuts.make(&self.rules, Rule::fields_read);
+        self
+    }
+
+    /// Rules that together read all the fields that any rule reads.
+    fn samples(&self) -> impl Iterator<Item = &Rule> {
+        self.former.shortcuts.samples(&self.rules)
+    }
+
+    fn compare(&self, before: &Self) -> Comparison {
+        self.former.shortcuts.compare(&before.former.shortcuts, || {
+            overlap::compare(
+                (&self.rules, self.unmatched.writes),
+                (&before.rules, before.unmatched.writes),
+            )
+        })
     }
 }
 
@@ -116,14 +139,11 @@ impl Rules for RuleSet {
     }
 
     fn renaming(&self, before: &Self) -> Renaming {
-        former::renaming(&self.rules, &before.rules)
+        self.compare(before).renaming
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        overlap::is_stricter(
-            (&self.rules, self.unmatched.writes),
-            (&before.rules, before.unmatched.writes),
-        )
+        self.compare(before).is_stricter
     }
 }
 
@@ -153,6 +173,10 @@ impl AnyRule for Rule {
         self.path.meets(&other.path)
     }
 
+    fn demands(&self) -> Demands {
+        demands::of(self)
+    }
+
     fn naming(&self) -> impl PartialEq {
         let fences = self.fences.iter();
         let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
@@ -175,6 +199,20 @@ impl Rule {
                 || fence.resource.uses_header(name)
                 || path_from.is_some_and(|from| from.eq_ignore_ascii_case(name))
         })
+    }
+
+    /// Where the rule looks for tokens, and all other header fields that it reads.
+    fn fields_read(&self) -> impl Hash + Eq {
+        let fences = self.fences.iter().map(|fence| {
+            let token = (&fence.token.carrier, &fence.token.pattern);
+            (
+                token,
+                &fence.path_from,
+                fence.resource.headers().collect::<Vec<_>>(),
+            )
+        });
+        let conditions = self.conditions.headers.iter().map(|(name, _)| name);
+        (fences.collect::<Vec<_>>(), conditions.collect::<Vec<_>>())
     }
 
     fn has_second_path(&self) -> bool {

@@ -4,6 +4,7 @@
 use super::path::{Segments, Tail};
 use super::request::Tried;
 use crate::rules::fold::folds_to_same;
+use crate::rules::index::Sketch;
 
 /// A path pattern as the configuration writes it.
 #[derive(Clone, Debug)]
@@ -110,6 +111,22 @@ impl Pattern {
                 .iter()
                 .zip(&other.segments)
                 .all(|(m, t)| matches!(m, Segment::Capture(_)) || m == t)
+    }
+
+    /// The pattern without its first slash, for the index.
+    pub(super) fn sketch(&self) -> Sketch {
+        let mut sketch = Sketch::default();
+        for (index, segment) in self.segments.iter().enumerate() {
+            sketch = sketch.text(if index == 0 { "" } else { "/" });
+            sketch = match segment {
+                Segment::Literal(text) => sketch.folded(text),
+                Segment::Capture(_) => sketch.gap(),
+            };
+        }
+        match self.takes_rest || self.segments.is_empty() {
+            true => sketch.any(),
+            false => sketch,
+        }
     }
 
     /// Whether some path could match both patterns.

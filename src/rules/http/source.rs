@@ -19,7 +19,7 @@ pub struct TokenSource {
 }
 
 /// The field or cookie with a token.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Carrier {
     /// A header field with one of these names. There is at least one name.
     Header(Box<[Box<str>]>),

@@ -75,9 +75,15 @@ impl Template {
 
     /// Whether the value of this header field is a part of the resource's name.
     pub(super) fn uses_header(&self, name: &str) -> bool {
-        self.parts
-            .iter()
-            .any(|part| matches!(part, Part::Header(header) if header.eq_ignore_ascii_case(name)))
+        self.headers().any(|header| header.eq_ignore_ascii_case(name))
+    }
+
+    /// The header fields whose values are parts of the resource's name.
+    pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Header(header) => Some(&**header),
+            _ => None,
+        })
     }
 
     /// Appends the resource's name to `into`. After an error, `into` can have a part of the name.

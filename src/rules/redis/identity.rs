@@ -18,7 +18,7 @@ pub enum Carrier {
     Fence,
 }
 
-/// The tokens of a connection. There is one for each fence of the rules, because each fence can read the same
+/// The tokens of a connection. There is one for each slot of the rules, because each fence can read the same
 /// text in its own way.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
@@ -47,7 +47,7 @@ pub enum Presented {
 pub struct Change {
     carrier: Carrier,
     text: Box<[u8]>,
-    /// What the text presents for each fence.
+    /// What the text presents for each slot.
     found: Vec<Presented>,
 }
 
@@ -154,19 +154,22 @@ impl RedisRules {
     }
 
     fn read_text(&self, carrier: Carrier, text: &[u8]) -> Result<Change, NoToken> {
-        let fences = self.rules.iter().flat_map(|rule| &rule.fences);
-        let found = fences.map(|fence| match find(carrier, fence.pattern.as_ref(), text) {
-            Sent::Nothing => Presented::Nothing,
-            Sent::One(text) => match fence.format.parse(&text) {
-                Ok(token) => Presented::Token(token, carrier),
-                Err(_) => Presented::Malformed(carrier),
-            },
-            Sent::Odd(_) => Presented::Malformed(carrier),
-        });
+        let mut found = Vec::new();
+        for fence in self.samples().flat_map(|rule| &rule.fences) {
+            found.resize(found.len().max(fence.slot + 1), Presented::Nothing);
+            found[fence.slot] = match find(carrier, fence.pattern.as_ref(), text) {
+                Sent::Nothing => Presented::Nothing,
+                Sent::One(text) => match fence.format.parse(&text) {
+                    Ok(token) => Presented::Token(token, carrier),
+                    Err(_) => Presented::Malformed(carrier),
+                },
+                Sent::Odd(_) => Presented::Malformed(carrier),
+            };
+        }
         let change = Change {
             carrier,
             text: text.into(),
-            found: found.collect(),
+            found,
         };
         match change.found.contains(&Presented::Malformed(carrier)) && !change.has_token() {
             true => Err(NoToken),

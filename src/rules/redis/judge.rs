@@ -7,6 +7,7 @@ use super::keys::Captured;
 use super::notes::{Claimed, Notes, Verdict};
 use super::{RedisRule, RedisRules};
 use crate::base::TokenFormat;
+use crate::rules::index::{Field, Seen};
 use crate::rules::sent::malformed;
 use crate::rules::verdict::{self, Extracted};
 use crate::rules::{Action, Sender};
@@ -82,8 +83,16 @@ impl RedisRules {
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
     #[inline]
     pub(super) fn taker(&self, act: &Act<'_>, key: Key<'_>, captured: &mut Captured) -> Option<&RedisRule> {
-        self.rules.iter().find(|rule| {
-            (key.write || rule.action == Action::Fence) && rule.takes_key(act.name, key.name, captured)
+        let see = |field: &Field| {
+            let value = match field {
+                Field::Part(index) => key.name.split(|byte| *byte == b':').nth(*index),
+                _ => Some(key.name),
+            };
+            value.map_or(Seen::Absent, |value| Seen::Value(value.into()))
+        };
+        self.former.shortcuts.first(&self.rules, see, |rule| {
+            let looks = key.write || rule.action == Action::Fence;
+            (looks && rule.takes_key(act.name, key.name, captured)).then_some(rule)
         })
     }
 
@@ -100,14 +109,14 @@ impl RedisRules {
     /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
     pub(super) fn keyless_taker(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
         captured.clear();
-        self.rules.iter().find(|rule| {
+        self.samples().find(|rule| {
             rule.takes_command(act.name) && (rule.takes_by_name() || act.undeclared && rule.undeclared_keys)
         })
     }
 
     /// Whether a rule for commands without keys has this name among its commands.
     pub(crate) fn names_keyless(&self, name: &str) -> bool {
-        let by_name = self.rules.iter().filter(|rule| rule.takes_by_name());
+        let by_name = self.samples().filter(|rule| rule.takes_by_name());
         by_name
             .flat_map(|rule| rule.commands.iter().flatten())
             .any(|command| **command == *name)

@@ -5,6 +5,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::rules::fold::fold;
+use crate::rules::index::Sketch;
 use crate::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, split};
 use crate::rules::{Shape, ShapePart};
 
@@ -127,6 +128,18 @@ impl KeyPattern {
             true => starts_with(&later.parts, &self.parts),
             false => self.parts == later.parts && !later.is_open,
         }
+    }
+
+    /// The pattern for the index. Its separator is the colon.
+    pub(super) fn sketch(&self) -> Sketch {
+        let sketch = self
+            .parts
+            .iter()
+            .fold(Sketch::default(), |sketch, part| match part {
+                Part::Text(text) => sketch.text(text),
+                Part::Capture => sketch.gap(),
+            });
+        if self.is_open { sketch.any() } else { sketch }
     }
 
     /// False only if no key fits both patterns.

@@ -10,6 +10,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::ops::Deref;
 
 pub use self::identity::{Carrier, Change, Identity, NoToken, Presented};
@@ -17,9 +18,10 @@ pub use self::judge::{Act, Key};
 pub use self::keys::{KeyPattern, KeyTemplate};
 pub use self::notes::{Claimed, Denial, Notes, Verdict};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
+use super::shortcuts::Comparison;
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
-    Action, AnyRule, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, former, include,
+    Action, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, include,
     overlap,
 };
 use crate::base::TokenFormat;
@@ -35,6 +37,37 @@ pub struct RedisRules {
     pub former: Former<RedisRules>,
 }
 
+impl RedisRules {
+    /// Gives the fences their slots, and makes a long list of rules fast. The rules must not change after this.
+    pub(crate) fn with_shortcuts(mut self) -> RedisRules {
+        let mut slots = HashMap::new();
+        for fence in self.rules.iter_mut().flat_map(|rule| &mut rule.fences) {
+            let (pattern, next) = (fence.pattern.as_ref().map(TokenPattern::as_str), slots.len());
+            fence.slot = *slots.entry((pattern, fence.format)).or_insert(next);
+        }
+        self.former.shortcuts.make(&self.rules, |rule| {
+            let slots: Vec<usize> = rule.fences.iter().map(|fence| fence.slot).collect();
+            let is_keyless = rule.keys.is_none() || rule.undeclared_keys;
+            (slots, is_keyless.then_some(rule.index))
+        });
+        self
+    }
+
+    /// All rules that can take a write without keys, and rules that together have all slots.
+    fn samples(&self) -> impl Iterator<Item = &RedisRule> {
+        self.former.shortcuts.samples(&self.rules)
+    }
+
+    fn compare(&self, before: &Self) -> Comparison {
+        self.former.shortcuts.compare(&before.former.shortcuts, || {
+            overlap::compare(
+                (&self.rules, self.unmatched.writes),
+                (&before.rules, before.unmatched.writes),
+            )
+        })
+    }
+}
+
 impl Rules for RedisRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         self.rules.iter().map(|rule| &rule.terms)
@@ -45,14 +78,11 @@ impl Rules for RedisRules {
     }
 
     fn renaming(&self, before: &Self) -> Renaming {
-        former::renaming(&self.rules, &before.rules)
+        self.compare(before).renaming
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        overlap::is_stricter(
-            (&self.rules, self.unmatched.writes),
-            (&before.rules, before.unmatched.writes),
-        )
+        self.compare(before).is_stricter
     }
 }
 
@@ -83,7 +113,8 @@ pub struct RedisFence {
     pub format: TokenFormat,
     /// The largest step by which a token may raise the mark; `None` for no limit.
     pub max_step: Option<u64>,
-    /// The place among all fences of the listener's rules, from 0.
+    /// Where a connection keeps its token for this fence, from 0. Fences with the same pattern and format can
+    /// have the same slot.
     pub slot: usize,
 }
 
@@ -116,6 +147,11 @@ impl AnyRule for RedisRule {
     fn may_meet(&self, other: &RedisRule) -> bool {
         let patterns = self.keys.as_ref().zip(other.keys.as_ref());
         patterns.is_none_or(|(mine, theirs)| mine.may_meet(theirs))
+    }
+
+    fn demands(&self) -> Demands {
+        let of_keys = |keys: &KeyPattern| Demands::in_parts(&keys.sketch(), b':');
+        self.keys.as_ref().map(of_keys).unwrap_or_default()
     }
 
     fn naming(&self) -> impl PartialEq {

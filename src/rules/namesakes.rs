@@ -1,0 +1,54 @@
+//! Finds among many fences those that could give a resource the same name as another fence.
+
+use super::index::{Demands, Field, Index, Seen};
+use super::{Fenced, Shape};
+
+/// A list of fences with an index of their names.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Namesakes {
+    fences: Vec<Fenced>,
+    index: Index,
+}
+
+impl Namesakes {
+    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> Namesakes {
+        let fences: Vec<Fenced> = fences.into_iter().collect();
+        let demands: Vec<Demands> = fences.iter().map(|fence| demands(&fence.shape)).collect();
+        Namesakes {
+            index: Index::new(&demands),
+            fences,
+        }
+    }
+
+    /// The first fence that could give one of the names of `other`, and its place in the list.
+    pub(crate) fn first_like(&self, other: &Fenced) -> Option<(usize, &Fenced)> {
+        if self.fences.is_empty() {
+            return None;
+        }
+        let at = self.index.first_meeting(&demands(&other.shape), |at| {
+            let fence = &self.fences[at];
+            fence
+                .shape
+                .overlaps(&other.shape, fence.fold_case || other.fold_case)
+        })?;
+        Some((at, &self.fences[at]))
+    }
+
+    /// The first fence that could give this name.
+    pub(super) fn first_naming(&self, resource: &str) -> Option<&Fenced> {
+        let see = |field: &Field| match field {
+            Field::Part(index) => resource.split('/').nth(*index).map_or(Seen::Absent, Seen::folded),
+            _ => Seen::folded(resource),
+        };
+        let names = |at: usize| {
+            self.fences[at]
+                .shape
+                .could_name(resource, self.fences[at].fold_case)
+        };
+        self.index.first(see, names).map(|at| &self.fences[at])
+    }
+}
+
+fn demands(shape: &Shape) -> Demands {
+    Demands::in_parts(&shape.sketch(), b'/')
+}

@@ -1,0 +1,101 @@
+//! What is worked out once for a long list of rules, so that no request has to look at all of them. A list
+//! without shortcuts gives the same answers.
+
+use std::collections::HashSet;
+use std::hash::Hash;
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
+
+use super::index::{FEW, Field, Index, Seen};
+use super::{AnyRule, Renaming};
+
+/// The shortcuts of one list of rules. Each method must get that list.
+#[derive(Debug, Default)]
+pub(super) struct Shortcuts(OnceLock<Arc<Known>>);
+
+#[derive(Debug)]
+struct Known {
+    index: Index,
+    samples: Vec<usize>,
+    /// Comparisons with earlier lists. Each open session asks for one after a reload.
+    comparisons: Mutex<Vec<(Weak<Known>, Comparison)>>,
+}
+
+/// What a list of rules does with the requests of an earlier list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    pub(super) renaming: Renaming,
+    pub(super) is_stricter: bool,
+}
+
+impl Shortcuts {
+    /// Works them out. Of the rules with an equal `kind`, the first becomes a sample.
+    pub(super) fn make<'r, R: AnyRule, K: Hash + Eq>(&self, rules: &'r [R], kind: impl Fn(&'r R) -> K) {
+        if rules.len() <= FEW {
+            return;
+        }
+        self.0.get_or_init(|| {
+            let demands: Vec<_> = rules.iter().map(AnyRule::demands).collect();
+            let mut kinds = HashSet::new();
+            Arc::new(Known {
+                index: Index::new(&demands),
+                samples: (0..rules.len())
+                    .filter(|at| kinds.insert(kind(&rules[*at])))
+                    .collect(),
+                comparisons: Mutex::default(),
+            })
+        });
+    }
+
+    /// What `try_on` says about the first rule that it doesn't pass over. `see` says what the request has in a
+    /// field. The last call of `try_on` is for that rule.
+    #[inline]
+    pub(super) fn first<'r, 'a, R, T>(
+        &self,
+        rules: &'r [R],
+        see: impl Fn(&Field) -> Seen<'a>,
+        mut try_on: impl FnMut(&'r R) -> Option<T>,
+    ) -> Option<T> {
+        let Some(known) = self.0.get() else {
+            return rules.iter().find_map(try_on);
+        };
+        let mut last = None;
+        let first = known.index.first(see, |at| {
+            last = try_on(&rules[at]);
+            last.is_some()
+        })?;
+        last.or_else(|| try_on(&rules[first]))
+    }
+
+    /// At least one rule of each kind, in order.
+    pub(super) fn samples<'r, R>(&'r self, rules: &'r [R]) -> impl Iterator<Item = &'r R> + Clone {
+        let (samples, all) = match self.0.get() {
+            Some(known) => (&known.samples[..], &[][..]),
+            None => (&[][..], rules),
+        };
+        samples.iter().map(|at| &rules[*at]).chain(all)
+    }
+
+    /// The result of `compare`, which runs only once for the list with the shortcuts `before`.
+    pub(super) fn compare(&self, before: &Shortcuts, compare: impl FnOnce() -> Comparison) -> Comparison {
+        let (Some(known), Some(before)) = (self.0.get(), before.0.get()) else {
+            return compare();
+        };
+        let before = Arc::downgrade(before);
+        if let Some((_, comparison)) = known
+            .comparisons
+            .lock()
+            .iter()
+            .find(|(one, _)| one.ptr_eq(&before))
+        {
+            return *comparison;
+        }
+        // Without the lock, because sessions ask for other comparisons meanwhile.
+        let comparison = compare();
+        let mut comparisons = known.comparisons.lock();
+        comparisons.retain(|(earlier, _)| earlier.strong_count() > 0);
+        comparisons.push((before, comparison));
+        comparison
+    }
+}
