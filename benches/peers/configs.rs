@@ -13,9 +13,12 @@ use crate::proxy::Setup;
 pub fn fencegate(setup: Setup, port: u16, folder: &Path) -> String {
     let (backend, admin) = (setup.backend, free_port());
     let store = setup.store.unwrap_or(folder).display();
-    let (scheme, listener) = setup
-        .listener
-        .map_or(("http", HTTP_RULES), |lines| ("tcp", lines));
+    let listener = setup.listener.unwrap_or(HTTP_RULES);
+    let scheme = if listener.contains("protocol:") {
+        "tcp"
+    } else {
+        "http"
+    };
     let tls = if_tls(setup, |cert| {
         format!("tls: {{ cert_file: '{cert}', key_file: '{cert}.key' }}")
     });

@@ -22,6 +22,7 @@ mod options;
 mod process;
 mod proxy;
 mod redis;
+mod rules;
 mod store;
 mod table;
 mod tcp;
@@ -34,6 +35,7 @@ fn main() {
     tcp::measure(&mut table);
     databases::measure(&mut table);
     http::measure_cores(&mut table);
+    rules::measure(&mut table);
     store::measure(&mut table);
     table.print();
 }

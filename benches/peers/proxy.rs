@@ -1,7 +1,7 @@
 //! Starts the proxies of a case.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
@@ -14,8 +14,18 @@ pub struct Proxy {
     pub candidate: Candidate,
     pub port: u16,
     pub process: Process,
-    _folder: TempDir,
+    folder: TempDir,
 }
+
+impl Proxy {
+    /// Its configuration file.
+    pub fn config(&self) -> PathBuf {
+        self.folder.path().join(CONFIG)
+    }
+}
+
+/// Envoy needs this ending. The others ignore it.
+const CONFIG: &str = "config.yaml";
 
 /// The settings that all proxies of a case share.
 #[derive(Clone, Copy)]
@@ -78,8 +88,7 @@ impl<'a> Setup<'a> {
             Product::Pgbouncer if is_root() => ("-u nobody", configs::pgbouncer(self, port)),
             Product::Pgbouncer => ("", configs::pgbouncer(self, port)),
         };
-        // Envoy needs this ending. The others ignore it.
-        let config = folder.path().join("config.yaml");
+        let config = folder.path().join(CONFIG);
         fs::write(&config, text).unwrap();
         let mut command = cores::command(&cores::last(self.cores), &candidate.program);
         let process = Process::listening(command.args(options.split_whitespace()).arg(config), port);
@@ -87,7 +96,7 @@ impl<'a> Setup<'a> {
             candidate: candidate.clone(),
             port,
             process,
-            _folder: folder,
+            folder,
         }
     }
 }

@@ -16,7 +16,7 @@ const LISTENER: &str = r#"    protocol: redis
 "#;
 
 /// The name, the user, the command, the bytes of its value, and the length of a pipeline.
-type Case = (&'static str, &'static str, &'static str, usize, usize);
+type Case<'a> = (&'a str, &'a str, &'a str, usize, usize);
 
 const CASES: [Case; 6] = [
     ("redis-p1-set", "holder-34", "set key", 3, 1),
@@ -52,6 +52,11 @@ pub fn measure(table: &mut Table) {
     }
 }
 
+/// Sets keys that begin with `prefix` and a colon, in pipelines and with a token.
+pub fn set(port: u16, prefix: &str, commands: usize) {
+    benchmark(port, ("", "holder-34", &format!("set {prefix}"), 3, 16), commands);
+}
+
 fn benchmark(port: u16, (_, user, command, len, pipeline): Case, commands: usize) {
     let value = "x".repeat(len);
     let options = format!("-c 50 -q -r 1000 -n {commands} -P {pipeline} {command}:__rand_int__ {value}");
@@ -68,7 +73,7 @@ fn client(program: &str, port: u16, user: &str) -> Command {
     command
 }
 
-fn server(port: u16) -> Process {
+pub fn server(port: u16) -> Process {
     let mut command = Command::new("redis-server");
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
     for user in ["holder-33", "holder-34", "guest"] {
