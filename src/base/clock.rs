@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use rustix::time::{ClockId, clock_gettime};
+
 /// A point in time, in nanoseconds since the start of its clock. Pure code gets it as an argument.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Moment(pub u64);
@@ -60,13 +62,7 @@ impl Clock {
 /// them also during that time. Never compare it with the moments of a [`Clock`].
 #[must_use]
 pub fn boot_now() -> Moment {
-    let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
-    // SAFETY: the pointer leads to one timespec, and that is read only after the call has filled it.
-    let time = unsafe {
-        let failed = libc::clock_gettime(libc::CLOCK_BOOTTIME, time.as_mut_ptr());
-        assert_eq!(failed, 0, "Linux has had this clock since 2.6.39");
-        time.assume_init()
-    };
+    let time = clock_gettime(ClockId::Boottime);
     let (seconds, nanos) = (time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs());
     Moment(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }

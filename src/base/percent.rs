@@ -1,45 +1,45 @@
 //! Percent-encoding for URLs.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Encodes every byte except letters, digits and `-._~`.
 #[must_use]
 pub fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                encoded.push(char::from(byte));
-            }
-            _ => {
-                let _to_a_string = write!(encoded, "%{byte:02X}");
-            }
-        }
-    }
-    encoded
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, ENCODED).collect()
 }
 
 /// Decodes each `%` with its two hex digits. `None` if a `%` lacks them.
 #[must_use]
 pub fn decoded(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        let mut digit = || char::from(rest.next()?).to_digit(16);
-        bytes.push(match byte {
-            b'%' => u8::try_from(digit()? * 16 + digit()?).expect("two hex digits are a byte"),
-            _ => byte,
-        });
-    }
-    Some(bytes)
+    let bytes: Vec<u8> = percent_decode_str(text).collect();
+    // The crate leaves a broken `%` as it is. Each sound one makes the text two bytes shorter.
+    (text.len() - bytes.len() == 2 * text.matches('%').count()).then_some(bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::encoded;
+    use super::{decoded, encoded};
 
     #[test]
     fn a_name_survives_the_query() {
         assert_eq!(encoded("bucket/a b&c=+é"), "bucket%2Fa%20b%26c%3D%2B%C3%A9");
+        assert_eq!(encoded("aZ0-._~*%"), "aZ0-._~%2A%25");
+    }
+
+    #[test]
+    fn a_text_is_decoded_once() {
+        assert_eq!(decoded("a+%2f%2F%2541%ff").unwrap(), b"a+//%41\xff");
+    }
+
+    #[test]
+    fn a_percent_sign_without_two_hex_digits_is_refused() {
+        for text in ["%", "a%4", "%4g", "%g4", "%+4", "%%41", "%41%", "%4%41", "%é"] {
+            assert_eq!(decoded(text), None, "{text}");
+        }
     }
 }

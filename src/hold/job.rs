@@ -13,6 +13,9 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use rustix::process::{self as system, Pid, WaitOptions};
+use rustix::stdio::stdin;
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -39,7 +42,7 @@ pub(super) struct Job {
     includes_daemons: bool,
     has_told_of_rest: bool,
     /// The settings that the terminal had before the command, if there is a terminal.
-    terminal: Option<libc::termios>,
+    terminal: Option<Termios>,
     /// Receives a signal when a child process has ended.
     children: unix::Signal,
 }
@@ -50,9 +53,8 @@ impl Job {
         let children = signal(SignalKind::child())
             .map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
         // A process whose parent has ended becomes a child of this process, which can still find it then.
-        // SAFETY: no memory is involved.
-        unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1) };
-        let own_id = std::process::id();
+        let own_id = system::getpid();
+        let _since_linux_3_4 = system::set_child_subreaper(Some(own_id));
         let mut process = Command::new(&command[0]);
         process.args(&command[1..]).envs(variables);
         let terminal = terminal_settings();
@@ -73,14 +75,12 @@ impl Job {
             command,
             status: None,
             group: match terminal {
-                // SAFETY: no memory is involved.
-                Some(_) => unsafe { libc::getpgrp() },
+                Some(_) => own_group(),
                 None => command,
             },
             owed: Vec::new(),
             was_asked_to_end: false,
-            // SAFETY: no memory is involved.
-            sessions: vec![unsafe { libc::getsid(0) }],
+            sessions: vec![own_session()],
             includes_daemons: false,
             has_told_of_rest: false,
             terminal,
@@ -187,8 +187,7 @@ impl Job {
         }
         if let Some(settings) = self.terminal.as_ref().filter(|_| is_in_foreground()) {
             // A command that was killed could not restore them itself.
-            // SAFETY: the settings live through the call.
-            unsafe { libc::tcsetattr(0, libc::TCSADRAIN, settings) };
+            let _terminal_may_be_gone = tcsetattr(stdin(), OptionalActions::Drain, settings);
         }
     }
 
@@ -218,14 +217,13 @@ impl Job {
     fn reap(&mut self) -> Vec<u32> {
         let children = own_children();
         for &child in &children {
-            if child == locks::asked() {
+            let Some(id) = Pid::from_raw(child.cast_signed()).filter(|_| child != locks::asked()) else {
                 continue;
-            }
-            let mut status = 0;
-            // SAFETY: `status` outlives the call.
-            let ended = unsafe { libc::waitpid(child.cast_signed(), &raw mut status, libc::WNOHANG) };
-            if ended == self.command {
-                self.status = Some(ExitStatus::from_raw(status));
+            };
+            if let Ok(Some((_, status))) = system::waitpid(Some(id), WaitOptions::NOHANG)
+                && child.cast_signed() == self.command
+            {
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
             }
         }
         children
@@ -253,7 +251,7 @@ impl Job {
     }
 }
 
-/// Sends a signal to a process, or to the group `-id`.
+/// Sends a signal to a process, or to the group `-id`. This uses libc, because rustix sends no real-time signals.
 fn send(id: i32, signal: i32) {
     // SAFETY: no memory is involved. The process ran a moment ago, and the kernel does not reuse its id so soon.
     unsafe {
@@ -290,15 +288,11 @@ fn own_children() -> Vec<u32> {
 }
 
 /// Runs in the new process, before the command replaces this program.
-fn prepare_command(parent: u32) -> io::Result<()> {
+fn prepare_command(parent: Pid) -> io::Result<()> {
     signals::reset();
-    // SAFETY: no memory is involved.
-    let present_parent = unsafe {
-        libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-        libc::getppid()
-    };
-    // If the parent had ended before the call of `prctl`, nothing would kill the command.
-    match present_parent.cast_unsigned() == parent {
+    let _the_signal_is_valid = system::set_parent_process_death_signal(Some(system::Signal::KILL));
+    // If the parent had ended before the call above, nothing would kill the command.
+    match system::getppid() == Some(parent) {
         true => Ok(()),
         false => Err(ErrorKind::NotConnected.into()),
     }
@@ -307,18 +301,27 @@ fn prepare_command(parent: u32) -> io::Result<()> {
 /// Whether this process is in the foreground of the terminal that it reads from.
 pub(super) fn is_in_foreground() -> bool {
     // SAFETY: no memory is involved.
-    unsafe { libc::tcgetpgrp(0) == libc::getpgrp() }
+    unsafe { libc::tcgetpgrp(0) == own_group() }
 }
 
 /// The settings of this session's terminal, if this process reads from it. That also counts in the
 /// background, because the shell may bring the process to the foreground.
-fn terminal_settings() -> Option<libc::termios> {
-    // SAFETY: all zeros is a valid `termios`, and the call only fills it.
-    unsafe {
-        let mut settings: libc::termios = std::mem::zeroed();
-        let is_own = libc::tcgetsid(0) == libc::getsid(0);
-        (is_own && libc::tcgetattr(0, &raw mut settings) == 0).then_some(settings)
-    }
+fn terminal_settings() -> Option<Termios> {
+    // SAFETY: no memory is involved.
+    let is_own = unsafe { libc::tcgetsid(0) } == own_session();
+    tcgetattr(stdin()).ok().filter(|_| is_own)
+}
+
+/// In a container, a group or session whose leader is outside has the id 0. rustix's ids can't be 0, so all
+/// questions for groups and sessions use libc.
+fn own_group() -> i32 {
+    // SAFETY: no memory is involved.
+    unsafe { libc::getpgrp() }
+}
+
+fn own_session() -> i32 {
+    // SAFETY: no memory is involved.
+    unsafe { libc::getsid(0) }
 }
 
 const LOOK_AGAIN: Duration = Duration::from_millis(200);

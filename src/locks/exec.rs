@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -42,10 +43,10 @@ impl Asked {
 impl Drop for Asked {
     fn drop(&mut self) {
         ASKED.store(0, Ordering::Relaxed);
-        if let Some(group) = self.running {
-            // Else each question that hangs would leave its programs behind.
-            // SAFETY: no memory is involved. The id is still taken, because nobody has waited for the process.
-            unsafe { libc::kill(-group.cast_signed(), libc::SIGKILL) };
+        if let Some(group) = self.running.and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // Else each question that hangs would leave its programs behind. The id is still taken, because
+            // nobody has waited for the process.
+            let _may_have_ended = kill_process_group(group, Signal::KILL);
         }
     }
 }
@@ -85,7 +86,7 @@ impl Leadership {
         // the job. SAFETY: `setsid` may be called between fork and exec.
         unsafe {
             command.pre_exec(|| {
-                libc::setsid();
+                setsid()?;
                 unblock_signals();
                 Ok(())
             });

@@ -21,7 +21,7 @@ impl Account {
         // end with a zero and lie in `room`.
         unsafe {
             libc::getpwuid_r(
-                libc::geteuid(),
+                rustix::process::geteuid().as_raw(),
                 entry.as_mut_ptr(),
                 room.as_mut_ptr(),
                 room.len(),

@@ -5,26 +5,18 @@
 //! clients is used up, new clients wait.
 
 use std::io;
-use std::mem::MaybeUninit;
+
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Raises the limit on open files as far as the system allows, and returns it. Many systems start a process
 /// with 1024, which is too few.
 pub fn raise_limit() -> io::Result<u64> {
-    let mut limit = MaybeUninit::<libc::rlimit>::uninit();
-    // SAFETY: the call writes the whole of `limit`, or fails.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, limit.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.current != limit.maximum {
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit)?;
     }
-    // SAFETY: the call above has not failed.
-    let mut limit = unsafe { limit.assume_init() };
-    if limit.rlim_cur < limit.rlim_max {
-        limit.rlim_cur = limit.rlim_max;
-        // SAFETY: `limit` outlives the call.
-        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-    }
-    Ok(limit.rlim_cur)
+    Ok(limit.current.unwrap_or(u64::MAX))
 }
 
 /// How many open files each part of the process may have.

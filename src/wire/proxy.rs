@@ -192,21 +192,13 @@ fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), Malformed> {
 fn check_sum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), Malformed> {
     let wanted = <[u8; 4]>::try_from(value)
         .map_err(|_| Malformed("a PROXY header's checksum must have four bytes"))?;
-    let found = crc32c(whole[..at].iter().chain(&[0; 4]).chain(&whole[at + 4..]));
+    let found = [&whole[..at], &[0; 4], &whole[at + 4..]]
+        .into_iter()
+        .fold(0, crc32c::crc32c_append);
     match found == u32::from_be_bytes(wanted) {
         true => Ok(()),
         false => Err(Malformed("a PROXY header's checksum is wrong")),
     }
-}
-
-/// CRC-32C, computed bit by bit: headers are short, and few have a checksum.
-fn crc32c<'b>(bytes: impl Iterator<Item = &'b u8>) -> u32 {
-    let sum = bytes.fold(u32::MAX, |sum, byte| {
-        (0..8).fold(sum ^ u32::from(*byte), |sum, _| {
-            (sum >> 1) ^ (0x82f6_3b78 & (sum & 1).wrapping_neg())
-        })
-    });
-    !sum
 }
 
 fn split_tlv(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {

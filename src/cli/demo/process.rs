@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{
+    Pid, Signal, WaitOptions, getppid, kill_process, set_parent_process_death_signal, wait,
+};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
@@ -27,18 +30,15 @@ pub fn this_program() -> Result<Command, Failed> {
 
 /// Starts a process. It is killed when its [`Child`] is dropped, and when the demo dies.
 pub fn start(command: &mut Command) -> Result<Child, Failed> {
-    let demo = std::process::id();
+    let demo = rustix::process::getpid();
     // In a group of its own, Ctrl-C in the terminal doesn't reach it: the demo ends its processes itself.
     command.process_group(0).kill_on_drop(true);
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
     unsafe {
         command.pre_exec(move || {
-            #[cfg(target_os = "linux")]
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(std::io::Error::last_os_error());
-            }
+            set_parent_process_death_signal(Some(Signal::KILL))?;
             // If the demo died before the call above, no signal will come.
-            match u32::try_from(libc::getppid()) == Ok(demo) {
+            match getppid() == Some(demo) {
                 true => Ok(()),
                 false => Err(std::io::ErrorKind::BrokenPipe.into()),
             }
@@ -57,11 +57,11 @@ pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, Failed> 
 }
 
 /// Sends a signal: SIGSTOP stops a process where it stands, SIGCONT lets it go on.
-pub fn signal(process: &Child, signal: libc::c_int) -> Result<(), Failed> {
-    let id = process.id().and_then(|id| libc::pid_t::try_from(id).ok());
-    // SAFETY: no memory is involved. The child has not been waited for, so no other process can have its id.
-    match id.map(|id| unsafe { libc::kill(id, signal) }) {
-        Some(0) => Ok(()),
+pub fn signal(process: &Child, signal: Signal) -> Result<(), Failed> {
+    // The child has not been waited for, so no other process can have its id.
+    let id = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    match id.map(|id| kill_process(id, signal)) {
+        Some(Ok(())) => Ok(()),
         _ => Err(Failed::now("a process of the demo has ended too early")),
     }
 }
@@ -102,6 +102,5 @@ pub fn make_folder() -> Result<PathBuf, Failed> {
 
 /// Waits until all children have ended. Each was killed when its [`Child`] was dropped.
 pub fn wait_for_the_end() {
-    // SAFETY: a null pointer says that nobody wants the status.
-    while unsafe { libc::waitpid(-1, std::ptr::null_mut(), 0) } > 0 {}
+    while wait(WaitOptions::empty()).is_ok() {}
 }

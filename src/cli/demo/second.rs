@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
@@ -52,7 +53,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
         "A",
         &format!("has the lock, its number is {number}, and works on its report"),
     );
-    old.signal(libc::SIGSTOP)?;
+    old.signal(Signal::STOP)?;
     step("--", "A's machine freezes: the lock's lease runs out.");
     let mut new = Job::start(folder, gate, clients, "B").await?;
     step(
@@ -64,7 +65,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
 
     step("--", "A's machine goes on, and the script wants to write.");
     write_file(&folder.join("A.end"), "")?;
-    old.signal(libc::SIGCONT)?;
+    old.signal(Signal::CONT)?;
     old.ends_with(76).await?;
     step(
         "A",
@@ -94,7 +95,7 @@ struct Job {
     /// The lock's number.
     number: u64,
     /// The script's process, which leads its group.
-    script: libc::pid_t,
+    script: Pid,
 }
 
 impl Job {
@@ -113,7 +114,7 @@ impl Job {
         let numbers = async || {
             let text = std::fs::read_to_string(&began).ok()?;
             let (number, script) = text.strip_suffix('\n')?.split_once(' ')?;
-            Some((number.parse().ok()?, script.parse().ok()?))
+            Some((number.parse().ok()?, Pid::from_raw(script.parse().ok()?)?))
         };
         let (number, script) = wait_for("the job", &mut hold, &log, numbers).await?;
         Ok(Job {
@@ -125,11 +126,10 @@ impl Job {
     }
 
     /// Stops all of it where it stands, or lets it go on.
-    fn signal(&self, number: libc::c_int) -> Result<(), Failed> {
+    fn signal(&self, number: Signal) -> Result<(), Failed> {
         signal(&self.hold, number)?;
-        // SAFETY: no memory is involved. The group is the script's for as long as `hold` has not waited for
-        // it.
-        unsafe { libc::kill(-self.script, number) };
+        // The group is the script's for as long as `hold` has not waited for it.
+        let _may_have_ended = kill_process_group(self.script, number);
         Ok(())
     }
 

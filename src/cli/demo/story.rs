@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::process::signal;
@@ -97,7 +98,7 @@ impl Story {
 
         // The line is in the pipe before A is resumed, so A goes on at once.
         a.go_on("yes").await?;
-        signal(&a.process, libc::SIGCONT)?;
+        signal(&a.process, Signal::CONT)?;
         let text = "A is resumed (SIGCONT). To A no time has passed: it believes that it holds the lock.";
         step("--", text);
         if !act.in_upload {
@@ -290,7 +291,7 @@ impl Story {
 
 /// Stops A where it stands.
 fn stop(a: &Worker, act: &Act) -> Result<(), Failed> {
-    signal(&a.process, libc::SIGSTOP)?;
+    signal(&a.process, Signal::STOP)?;
     let place = match act.in_upload {
         true => "in the middle of its upload",
         false => "right here, before its write",

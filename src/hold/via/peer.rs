@@ -66,8 +66,7 @@ impl Guard {
     pub(super) fn admit(&self, peer: SocketAddr, port: u16) -> Result<(), Denied> {
         let socket = find(peer, port).map_err(|error| Denied::Unchecked(error.to_string()))?;
         let socket = socket.ok_or(Denied::Closed)?;
-        // SAFETY: no memory is involved.
-        if socket.user != unsafe { libc::geteuid() } {
+        if socket.user != rustix::process::geteuid().as_raw() {
             return Err(Denied::OtherUser);
         }
         match self.find_stranger(socket.inode) {

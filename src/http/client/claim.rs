@@ -2,9 +2,8 @@
 //! names the method of that work. The gate judges the request as if it had that method, and waits for older
 //! writes. The request never reaches the store.
 
-use std::fmt::Write as _;
-
 use http::StatusCode;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::Client;
 use crate::http::answer::Reply;
@@ -57,16 +56,8 @@ impl<S: ClientSide> Client<'_, S> {
 
 /// The name of a resource as one element of a field's value.
 fn encoded(name: &str) -> String {
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'%' | b',' | 0..=0x20 | 0x7f.. => {
-                let _ = write!(encoded, "%{byte:02X}");
-            }
-            _ => encoded.push(char::from(byte)),
-        }
-    }
-    encoded
+    const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b',');
+    utf8_percent_encode(name, ENCODED).collect()
 }
 
 const FIELD: &str = "fencegate-claim";

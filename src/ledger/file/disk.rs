@@ -15,7 +15,6 @@
 
 use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -214,8 +213,7 @@ impl Disk {
 /// Lets the kernel drop its cache of the file, so that the next read comes from the disk.
 pub(super) fn forget_cache(path: &Path) {
     if let Ok(file) = File::open(path) {
-        // SAFETY: a plain system call on an open descriptor. It is only advice, so its result doesn't matter.
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        let _only_advice = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 

@@ -1,10 +1,8 @@
 //! The store's folder: its lock, the sign that it was used before, and the names of its files. A file gets
 //! its final name only when it is complete and on the disk.
 
-use std::ffi::CString;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -204,16 +202,10 @@ fn warn_if_remote(path: &Path) {
 }
 
 fn remote_kind(path: &Path) -> Option<&'static str> {
-    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    let mut stat = std::mem::MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: the path is a C string, and the kernel fills the struct that it is given.
-    let known = unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) } == 0;
     // The field has another width on other targets.
     #[allow(clippy::unnecessary_cast)]
-    // SAFETY: all fields are integers, and the struct was filled with zeros.
-    let magic = unsafe { stat.assume_init() }.f_type as i64 & 0xffff_ffff;
+    let magic = rustix::fs::statfs(path).ok()?.f_type as i64 & 0xffff_ffff;
     match magic {
-        _ if !known => None,
         0x6969 => Some("nfs"),
         0x517b => Some("smb"),
         0xff53_4d42 => Some("cifs"),

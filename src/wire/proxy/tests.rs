@@ -2,7 +2,7 @@
 
 use proxy_header::{ParseConfig, ProxiedAddress, ProxyHeader, Tlv};
 
-use super::{Addresses, Header, Malformed, crc32c, wanted, write};
+use super::{Addresses, Header, Malformed, wanted, write};
 
 const MAX: usize = 64 * 1024;
 
@@ -214,9 +214,8 @@ fn a_tlv_that_is_there_twice_is_malformed_for_whoever_reads_it() {
 
 #[test]
 fn a_checksum_must_be_right() {
-    assert_eq!(crc32c(b"123456789".iter()), 0xe306_9283);
     let mut bytes = other(None, &[(0xe1, b"34"), (super::CRC32C, &[0; 4])]);
-    let sum = crc32c(bytes.iter());
+    let sum = crc32c::crc32c(&bytes);
     let at = bytes.len() - 4;
     bytes[at..].copy_from_slice(&sum.to_be_bytes());
     assert!(Header::parse(&bytes, MAX).unwrap().is_some());
