@@ -8,14 +8,11 @@
 # `bind` to "0.0.0.0:8080", so that clients outside the container can connect.
 
 FROM rust:1.95.0-slim-bookworm AS build
-# The build generates the etcd client from .proto files. .ci/setup installs the same packages.
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends libprotobuf-dev protobuf-compiler \
-    && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 # Cargo needs the benches, because Cargo.toml names them. It builds neither them nor the tests.
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
+COPY packaging/without-protoc packaging/without-protoc
 COPY tests tests
 COPY src src
 # For `fencegate --version`: --build-arg FENCEGATE_COMMIT=$(git rev-parse --short=12 HEAD)

@@ -14,6 +14,7 @@ mod demo;
 mod documents;
 mod examples;
 mod history;
+mod install;
 mod schema;
 mod service;
 mod stale_holder;
