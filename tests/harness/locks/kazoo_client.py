@@ -3,7 +3,7 @@
 import sys
 
 from kazoo.client import KazooClient
-from kazoo.security import make_acl, make_digest_acl
+from kazoo.security import make_acl, make_digest_acl  # noqa: F401 (for the expressions)
 
 
 def oldest(path):
