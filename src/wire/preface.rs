@@ -1,8 +1,9 @@
 //! The line that a client can put in front of a plain connection: `FENCE resource token\n`, or `FENCE
 //! resource\n` if the client holds no token. The result is the same however the bytes are split.
 //!
-//! There is one space between the words, none around them, and no carriage return. So a resource whose name
-//! has a space or a control character can't be named here. Bytes that begin in another way are no preface.
+//! There is one space between the words, and none around them. So a resource whose name has a space or a
+//! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
+//! are no preface.
 
 use super::Malformed;
 
@@ -45,6 +46,7 @@ pub fn parse(bytes: &[u8], max: usize) -> Result<Begins<'_>, Malformed> {
         };
     };
     let words = window.get(WORD.len()..end).ok_or(WRONG)?;
+    let words = words.strip_suffix(b"\r").unwrap_or(words);
     let words = std::str::from_utf8(words).map_err(|_| Malformed("the preface is not UTF-8"))?;
     let (resource, token) = words
         .split_once(' ')
@@ -69,6 +71,8 @@ mod tests {
             ("FENCE orders/1 34\n", "orders/1", Some("34")),
             ("FENCE ö 1.2\n", "ö", Some("1.2")),
             ("FENCE orders/1\n", "orders/1", None),
+            ("FENCE orders/1 34\r\n", "orders/1", Some("34")),
+            ("FENCE orders/1\r\n", "orders/1", None),
         ] {
             let long = [text.as_bytes(), b"FENCE x 1\n"].concat();
             for cut in 0..text.len() {
@@ -104,7 +108,9 @@ mod tests {
             "FENCE a  1\n",
             "FENCE a 1 \n",
             "FENCE a b 1\n",
-            "FENCE a 1\r\n",
+            "FENCE a 1\r\r\n",
+            "FENCE a\r 1\n",
+            "FENCE \r\n",
             "FENCE a\0b 1\n",
         ] {
             assert!(parse(text.as_bytes(), 64).is_err(), "{text:?}");

@@ -6,6 +6,7 @@ mod harness;
 
 mod own_protocol;
 mod paused_store;
+mod preface;
 mod random_sessions;
 mod real_programs;
 mod sessions;

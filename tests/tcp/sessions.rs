@@ -381,7 +381,7 @@ fn a_first_line_names_resource_and_token_and_is_not_passed_on() {
         &b"FENCE a 1\n"[..],
         b"FENCE a\n",
         b"FENCE a x\n",
-        b"FENCE a 3\r\n",
+        b"FENCE a 3\r\r\n",
         b"hello\n",
         b"fence a 3\n",
     ] {

@@ -91,9 +91,14 @@ fn check_preface(data: &[u8]) {
     let Ok(Begins::With(line, len)) = complete else {
         return;
     };
+    let end = if data[..len].ends_with(b"\r\n") {
+        "\r\n"
+    } else {
+        "\n"
+    };
     let words = match line.token {
-        Some(token) => format!("FENCE {} {token}\n", line.resource),
-        None => format!("FENCE {}\n", line.resource),
+        Some(token) => format!("FENCE {} {token}{end}", line.resource),
+        None => format!("FENCE {}{end}", line.resource),
     };
     assert_eq!(words.as_bytes(), &data[..len], "{}", shown(data));
 }
