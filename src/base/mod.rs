@@ -5,6 +5,7 @@ pub mod buf;
 pub mod cert;
 pub mod clock;
 pub mod field;
+pub(crate) mod home;
 pub mod idle;
 pub mod json;
 pub mod per_thread;

@@ -107,7 +107,7 @@ impl SecretFiles<'_> {
     /// # Errors
     /// What is wrong with the file. It never shows the content.
     pub fn secret(&self, key: &'static str) -> Result<Secret, Unfit> {
-        let secret = Secret::of_file(self.0.bytes(key)?);
+        let secret = super::secret::of_file(self.0.bytes(key)?);
         secret.filter(|secret| secret.bytes() <= SECRET_BYTES_MAX).ok_or_else(|| {
             let what = format!("the file must hold one line of 1 to {SECRET_BYTES_MAX} visible ASCII characters, without spaces");
             self.0.unfit(key, what)

@@ -3,33 +3,82 @@
 //! Variables are replaced in the tree, never in the text, so what a variable holds can't become a key or
 //! begin a map. It is never shown in a problem.
 
-use super::tree::{Found, Node, Value};
+use std::sync::Arc;
+
+use super::findings::Mistakes;
+use super::tree::{Node, TEXT_MIB_MAX, Value};
 
 /// Looks a variable up.
-pub(super) type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
+type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
 
-/// Replaces the variables in all values below `node`. A value with a wrong variable becomes [`Value::Bad`].
-pub(super) fn expand(node: &mut Node, environment: Environment<'_>, found: &mut Vec<Found>) {
-    match &mut node.value {
-        Value::Text(text) if text.contains('$') => match expanded(text, environment) {
-            Ok(text) => node.value = Value::Text(text),
-            Err(message) => {
-                found.push((node.at, message));
-                node.value = Value::Bad;
-            }
-        },
-        Value::List(items) => items.iter_mut().for_each(|n| expand(n, environment, found)),
-        Value::Map(entries) => entries
-            .iter_mut()
-            .for_each(|e| expand(&mut e.node, environment, found)),
-        Value::Nothing | Value::Text(_) | Value::Bad => {}
+/// Replaces variables everywhere but below keys at the top that begin with `x-`. Such keys only hold anchors.
+/// A value with a wrong variable becomes [`Value::Bad`].
+pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut Mistakes) {
+    let mut expansion = Expansion {
+        environment,
+        found,
+        bytes_left: TEXT_MIB_MAX << 20,
+    };
+    let Value::Map(entries) = &mut root.value else {
+        return expansion.node(root);
+    };
+    for entry in Arc::make_mut(entries)
+        .iter_mut()
+        .filter(|entry| !entry.key.starts_with("x-"))
+    {
+        expansion.node(&mut entry.node);
     }
 }
 
-fn expanded(text: &str, environment: Environment<'_>) -> Result<String, String> {
+struct Expansion<'e> {
+    environment: Environment<'e>,
+    found: &'e mut Mistakes,
+    /// How much text the values may still have.
+    bytes_left: usize,
+}
+
+impl Expansion<'_> {
+    fn node(&mut self, node: &mut Node) {
+        if self.found.is_cut() {
+            node.value = Value::Bad;
+        }
+        match &mut node.value {
+            Value::Text(text) => match self.text(text) {
+                Ok(expanded) => *text = expanded,
+                Err(message) => {
+                    self.found.add(node.at, message);
+                    node.value = Value::Bad;
+                }
+            },
+            Value::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| self.node(item)),
+            Value::Map(entries) => Arc::make_mut(entries)
+                .iter_mut()
+                .for_each(|entry| self.node(&mut entry.node)),
+            Value::Nothing | Value::Bad => {}
+        }
+    }
+
+    fn text(&mut self, text: &Arc<str>) -> Result<Arc<str>, String> {
+        let text = match text.contains('$') {
+            true => expanded(text, self.environment, self.bytes_left)?.into(),
+            false => Arc::clone(text),
+        };
+        let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
+            self.found.give_up();
+            return Err(format!(
+                "with its variables, the configuration has more than {TEXT_MIB_MAX} MiB of text; use long variables less often"
+            ));
+        };
+        self.bytes_left = bytes_left;
+        Ok(text)
+    }
+}
+
+/// The text with its variables replaced. It stops early if the result gets longer than `bytes_max`.
+fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(at) = rest.find('$') {
+    while let Some(at) = rest.find('$').filter(|_| out.len() <= bytes_max) {
         out.push_str(&rest[..at]);
         rest = &rest[at + 1..];
         if let Some(tail) = rest.strip_prefix('$') {
@@ -76,11 +125,12 @@ mod tests {
     use super::expanded;
 
     fn with(text: &str) -> Result<String, String> {
-        expanded(text, &|name| match name {
+        let environment = |name: &str| match name {
             "HOST" => Some("store".into()),
             "EMPTY" => Some(String::new()),
             _ => None,
-        })
+        };
+        expanded(text, &environment, 100)
     }
 
     #[test]

@@ -68,6 +68,12 @@ fn near_or_all(what: &str, keys: &[Key], name: &str) -> String {
 
 /// The most similar of these words, as the end of a sentence. Empty if none is similar.
 pub(super) fn suggestion<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> String {
+    // No known word is nearly so long, and the comparison needs a table for each letter.
+    const BYTES_MAX: usize = 64;
+    if word.len() > BYTES_MAX {
+        return String::new();
+    }
+    let word = &word.to_ascii_lowercase();
     let nearest = known
         .map(|known| (strsim::damerau_levenshtein(word, known), known))
         .min()

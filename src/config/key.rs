@@ -40,6 +40,12 @@ pub trait Scalar {
     /// # Errors
     /// What is wrong with the text, and what would be right.
     fn parse(text: &str) -> Result<Self::Value, String>;
+
+    /// Reads it in a configuration. A kind overrides this to warn, or to note the clean spelling.
+    #[doc(hidden)]
+    fn parse_in(_reader: &mut Reader, _item: &Item<'_>, text: &str) -> Result<Self::Value, String> {
+        Self::parse(text)
+    }
 }
 
 impl Key {
@@ -88,8 +94,11 @@ impl Reader {
             (None, None) => return K::left_out(),
         };
         let item = Item::new(node, at, map.places.path(name));
-        let value = K::read(self, &item)?;
-        let shown = K::shape().show(node);
+        let value = K::read(self, &item);
+        // Taken also after a problem: the node of a default is dropped here, and its address is used again.
+        let respelled = std::mem::take(&mut self.respelled);
+        let value = value?;
+        let shown = K::shape().show(node, &respelled);
         self.shown.extend(shown.map(|json| (item.path, json)));
         Some(value)
     }
@@ -228,7 +237,7 @@ impl<S: Scalar> Kind for S {
 
     fn read(reader: &mut Reader, item: &Item<'_>) -> Option<S::Value> {
         let text = reader.text(item, S::WHAT)?;
-        S::parse(text)
+        S::parse_in(reader, item, text)
             .map_err(|message| reader.problem(item.node.at, format!("{}: {message}", item.path)))
             .ok()
     }

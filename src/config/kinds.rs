@@ -71,12 +71,14 @@ impl<K: Kind> Kind for List<K> {
         };
         let entries = reader.entries(item, &what)?;
         // Wrong entries were reported. The others are kept, so that more problems can be found.
-        Some(
-            entries
-                .iter()
-                .filter_map(|entry| K::read(reader, entry))
-                .collect(),
-        )
+        let mut values = Vec::new();
+        for entry in &entries {
+            if reader.problems.is_cut() {
+                return None;
+            }
+            values.extend(K::read(reader, entry));
+        }
+        Some(values)
     }
 }
 
@@ -129,7 +131,7 @@ impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
             }
         };
         let mut pairs = Vec::new();
-        for entry in entries {
+        for entry in entries.iter() {
             let path = format!("{}.{}", item.path, entry.key);
             let item = Item::new(&entry.node, entry.at, path.clone()).as_what("one value");
             let value = V::read(reader, &item);

@@ -1,7 +1,8 @@
 //! The listeners: the keys that all of them have. The keys of one protocol are in its own folder.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ section! {
     pub struct ListenerKeys = "a listener" {
         /// The name of the listener in metrics and logs.
         name: Name => "objects",
-        /// The IP address and port to listen on.
+        /// The IP address and port to listen on. localhost:PORT is 127.0.0.1, and :PORT is all IPv4 addresses.
         bind: Bind => "127.0.0.1:8080",
         /// TLS between the clients and fencegate. When the files change, new connections use the new ones.
         tls: Optional<ServerTlsKeys>,
@@ -140,14 +141,9 @@ impl ListenerKeys {
             None => None,
         };
         if let Target::Tcp { host, port } = &upstream.url.target
-            && host.parse() == Ok(self.bind.ip())
             && *port == self.bind.port()
         {
-            let message = format!(
-                "{}: the backend is the listener's own address",
-                self.places.path("upstream")
-            );
-            reader.problem(self.places.key("upstream"), message);
+            self.check_own_port(reader, host);
         }
         Some(Arc::new(Listener {
             name: self.name.as_str().into(),
@@ -157,6 +153,26 @@ impl ListenerKeys {
             upstream,
             places: self.places.clone(),
         }))
+    }
+
+    /// Checks the host of a backend that has the same port as the listener.
+    fn check_own_port(&self, reader: &mut Reader, host: &str) {
+        let (at, path, ip) = (
+            self.places.key("upstream"),
+            self.places.path("upstream"),
+            self.bind.ip(),
+        );
+        let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*host.to_ascii_lowercase());
+        if host.parse() == Ok(ip) {
+            reader.problem(at, format!("{path}: the backend is the listener's own address"));
+        } else if is_local && (ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST) {
+            let message = format!(
+                "{path}: the backend and the listener are both at localhost:{}, so the gate may reach itself, or a client the \
+                 backend; give one of them another port",
+                self.bind.port()
+            );
+            reader.warn(at, message);
+        }
     }
 }
 
@@ -225,6 +241,9 @@ pub(super) fn read<S>(
     let entries = reader.entries(&item, "a list")?;
     let mut listeners = Vec::new();
     for item in &entries {
+        if reader.problems.is_cut() {
+            return None;
+        }
         listeners.extend(read_one(reader, item, protocols));
         reader.protocols.present = None;
     }
@@ -259,7 +278,7 @@ fn protocol_of<'p, S>(
     protocols: &[&'p ProtocolEntry<S>],
 ) -> Option<&'p ProtocolEntry<S>> {
     let told = match &item.node.value {
-        Value::Map(entries) => entries.iter().find(|entry| entry.key == "protocol"),
+        Value::Map(entries) => entries.iter().find(|entry| &*entry.key == "protocol"),
         _ => None,
     };
     let Some(entry) = told else {
@@ -275,37 +294,34 @@ fn protocol_of<'p, S>(
 
 /// Two listeners with one name would share their metrics.
 fn check_names<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
-    for (index, second) in listeners.iter().enumerate() {
-        let second = &second.listener;
-        let first = listeners[..index]
-            .iter()
-            .find(|first| first.listener.name == second.name);
-        if let Some(first) = first {
-            let message = format!(
-                "two listeners are named {:?}; the first is at {}",
-                &*second.name,
-                first.listener.places.value("name")
+    let mut firsts = HashMap::new();
+    for (index, Listener { name, places, .. }) in listeners.iter().map(|one| &*one.listener).enumerate() {
+        let at = places.value("name");
+        let (first, first_at) = *firsts.entry(name).or_insert((index, at));
+        if first != index {
+            reader.problem(
+                at,
+                format!("two listeners are named {name:?}; the first is at {first_at}"),
             );
-            reader.problem(second.places.value("name"), message);
         }
     }
 }
 
 /// Two listeners can't share an address.
 fn check_addresses<S>(reader: &mut Reader, listeners: &[Configured<S>], admin: Option<SocketAddr>) {
-    let admin = admin.map(|address| (address, "admin.bind".to_owned()));
-    let mut taken: Vec<(SocketAddr, String)> = admin.into_iter().collect();
-    for Listener { bind, places, .. } in listeners.iter().map(|one| &*one.listener) {
+    let admin = admin.map(|address| (address.port(), vec![(address.ip(), "admin.bind".to_owned())]));
+    let mut by_port: HashMap<u16, Vec<(IpAddr, String)>> = admin.into_iter().collect();
+    let listeners = listeners.iter().map(|one| &*one.listener);
+    for Listener { bind, places, .. } in listeners.filter(|listener| listener.bind.port() != 0) {
         let (at, path) = (places.value("bind"), places.path("bind"));
-        if let Some((_, by)) = taken.iter().find(|(address, _)| collide(*address, *bind)) {
+        let taken = by_port.entry(bind.port()).or_default();
+        if let Some((_, by)) = taken.iter().find(|(ip, _)| collide(*ip, bind.ip())) {
             reader.problem(at, format!("{path}: {bind} is taken by {by}"));
         }
-        taken.push((*bind, format!("{path} at {at}")));
+        taken.push((bind.ip(), format!("{path} at {at}")));
     }
 }
 
-fn collide(a: SocketAddr, b: SocketAddr) -> bool {
-    let same_ip = a.ip() == b.ip()
-        || (a.is_ipv4() == b.is_ipv4() && (a.ip().is_unspecified() || b.ip().is_unspecified()));
-    a.port() != 0 && a.port() == b.port() && same_ip
+fn collide(a: IpAddr, b: IpAddr) -> bool {
+    a == b || (a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified()))
 }

@@ -69,8 +69,13 @@ scalars! {
 /// Checks the services against each other and against the fences of all rules.
 pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -> Vec<LockService> {
     let mut services: Vec<LockService> = Vec::new();
+    // After a problem, the fences of a listener or of a rule may be missing.
+    let has_all_fences = reader.problems.is_empty();
     for keys in all {
-        let Some(service) = keys.build(reader, fences) else {
+        if reader.problems.is_cut() {
+            break;
+        }
+        let Some(service) = keys.build(reader, fences, has_all_fences) else {
             continue;
         };
         for first in &services {
@@ -93,7 +98,7 @@ pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -
 }
 
 impl LockKeys {
-    fn build(&self, reader: &mut Reader, fences: &[&Fenced]) -> Option<LockService> {
+    fn build(&self, reader: &mut Reader, fences: &[&Fenced], has_all_fences: bool) -> Option<LockService> {
         let places = &self.places;
         let mut url = self.url.clone();
         reader.shown.push((places.path("url"), url.to_string().into()));
@@ -109,6 +114,9 @@ impl LockKeys {
             .filter(|fence| fence.shape.overlaps(&names.shape, false))
             .collect();
         let Some(format) = guarded.first().map(|fence| fence.format) else {
+            if !has_all_fences {
+                return None;
+            }
             let message = format!(
                 "no rule names a resource like {:?}; copy the resource of a rule",
                 self.resource

@@ -10,12 +10,16 @@
 
 mod across;
 mod credentials;
+mod encoding;
 mod expand;
+mod expressions;
+mod findings;
 mod hint;
 mod key;
 mod kinds;
 mod listener;
 mod locks;
+mod paths;
 mod problem;
 mod process;
 mod proxy;
@@ -25,9 +29,11 @@ mod rule;
 mod secret;
 mod shape;
 mod store;
+mod store_folder;
 mod syntax;
 mod tls;
 mod tree;
+mod units;
 mod url;
 mod values;
 
@@ -58,9 +64,12 @@ pub use self::tls::Alpn;
 pub use self::url::{HttpUrl, Target, TcpUrl, Url};
 pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
 
+pub(crate) use self::encoding::Encoding;
+pub(crate) use self::paths::file_named;
+pub(crate) use self::units::means_the_same;
+
 use self::hint::Protocols;
 use self::process::ProcessKeys;
-use self::tree::{Found, Value};
 use crate::rules::Fenced;
 
 /// A whole configuration, checked. `S` is what a protocol makes of a listener's own keys.
@@ -120,12 +129,24 @@ pub type Loaded<S> = Result<(Config<S>, Vec<Problem>), Problems>;
 /// # Errors
 /// All problems of the file.
 pub fn load<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
-    let file = path.display().to_string();
-    let text = match read_file(path) {
-        Ok(text) => text,
-        Err((at, message)) => return Err(Problems(vec![Problem { file, at, message }])),
+    load_with(Reader::default(), path, protocols)
+}
+
+/// The same for a program that opens neither the configured store nor the log, and so needn't find them.
+pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
+    let reader = Reader {
+        is_for_client: true,
+        ..Reader::default()
     };
-    parse(&file, &text, &|name| std::env::var(name).ok(), protocols)
+    load_with(reader, path, protocols)
+}
+
+fn load_with<S>(reader: Reader, path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
+    let file = path.display().to_string();
+    match read_file(path) {
+        Ok(text) => parse_with(reader, &file, &text, &|name| std::env::var(name).ok(), protocols),
+        Err((at, message)) => Err(Problems(vec![Problem { file, at, message }])),
+    }
 }
 
 /// Checks the text of a configuration. `environment` gives the values of variables, and problems name `file`.
@@ -138,22 +159,31 @@ pub fn parse<S>(
     environment: &dyn Fn(&str) -> Option<String>,
     protocols: &[&ProtocolEntry<S>],
 ) -> Loaded<S> {
-    let (root, mut found) = tree::read(text);
-    let mut reader = Reader {
-        protocols: Protocols {
-            all: protocols.iter().map(|one| (one.word, one.keys)).collect(),
-            present: None,
-        },
-        ..Reader::default()
+    parse_with(Reader::default(), file, text, environment, protocols)
+}
+
+fn parse_with<S>(
+    mut reader: Reader,
+    file: &str,
+    text: &str,
+    environment: &dyn Fn(&str) -> Option<String>,
+    protocols: &[&ProtocolEntry<S>],
+) -> Loaded<S> {
+    reader.protocols = Protocols {
+        all: protocols.iter().map(|one| (one.word, one.keys)).collect(),
+        present: None,
     };
-    let config = root.and_then(|mut root| {
-        expand_all(&mut root, environment, &mut found);
+    reader.file = file.into();
+    reader.home = environment("HOME").map(Into::into);
+    let config = tree::read(text, &mut reader.problems).and_then(|mut root| {
+        expand::expand(&mut root, environment, &mut reader.problems);
         read_root(&mut reader, &root, protocols)
     });
-    found.append(&mut reader.problems);
     match config {
-        Some(config) if found.is_empty() => Ok((config, in_order(file, reader.warnings))),
-        _ => Err(Problems(in_order(file, found))),
+        Some(config) if reader.problems.is_empty() => {
+            Ok((config, reader.warnings.in_order(file, "warnings")))
+        }
+        _ => Err(Problems(reader.problems.in_order(file, "problems"))),
     }
 }
 
@@ -203,45 +233,18 @@ fn root_keys() -> Vec<Key> {
     keys
 }
 
-/// Replaces variables everywhere but below keys that begin with `x-`. Such keys only hold anchors.
-fn expand_all(root: &mut tree::Node, environment: expand::Environment<'_>, found: &mut Vec<Found>) {
-    match &mut root.value {
-        Value::Map(entries) => {
-            for entry in entries.iter_mut().filter(|entry| !entry.key.starts_with("x-")) {
-                expand::expand(&mut entry.node, environment, found);
-            }
-        }
-        _ => expand::expand(root, environment, found),
-    }
-}
-
-fn in_order(file: &str, mut found: Vec<Found>) -> Vec<Problem> {
-    found.sort();
-    found.dedup();
-    let problem = |(at, message)| Problem {
-        file: file.to_string(),
-        at: Some(at),
-        message,
-    };
-    found.into_iter().map(problem).collect()
-}
-
 fn read_file(path: &Path) -> Result<String, (Option<At>, String)> {
     let bytes = secret::read_bounded(path, &"the configuration", FILE_BYTES_MAX);
     let bytes = bytes.map_err(|message| (None, message))?;
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let start = valid
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1);
-        let column = String::from_utf8_lossy(&valid[start..]).chars().count() + 1;
-        (
-            Some(At { line, column }),
-            "the configuration is not UTF-8 here".into(),
-        )
+    let encoding = Encoding::of(&bytes);
+    encoding.decode(&bytes).map_err(|before| {
+        let message = format!(
+            "the configuration is not {} here; save it as UTF-8",
+            encoding.name()
+        );
+        (Some(tree::end_of(&before)), message)
     })
 }
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Room for 7,000 rules of 1,000 bytes each.
+const FILE_BYTES_MAX: u64 = 8 << 20;

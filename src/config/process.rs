@@ -60,8 +60,8 @@ section! {
 section! {
     /// The admin address.
     pub struct AdminKeys = "admin" => Admin {
-        /// The IP address and port to listen on. It must be a loopback address, unless you set token_file, or
-        /// client_ca_file under tls.
+        /// The IP address and port to listen on. It must be a loopback address or localhost, unless you set
+        /// token_file, or client_ca_file under tls. :PORT is all IPv4 addresses.
         bind: Bind = "127.0.0.1:9901",
         /// A file with a secret token. If set, clients must send it as `Authorization: Bearer TOKEN`. Only
         /// health and readiness checks work without it.

@@ -1,12 +1,19 @@
 //! Walks through the tree and collects all problems. It also notes each value, with defaults filled in, so
 //! that the admin address can show them.
 
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use serde_json::Value as Json;
 
+use super::expressions::Expressions;
+use super::findings::{Mistakes, Warnings};
 use super::hint::{self, Protocols};
 use super::problem::At;
 use super::shape::Key;
-use super::tree::{Entry, Found, Node, Value};
+use super::tree::{Entry, Node, Value};
 
 /// What stands behind a key, or one entry of a list.
 #[derive(Clone, Debug)]
@@ -52,7 +59,7 @@ pub struct Map<'t> {
 
 impl Map<'_> {
     pub(super) fn entry(&self, name: &str) -> Option<&Entry> {
-        self.entries.iter().find(|entry| entry.key == name)
+        self.entries.iter().find(|entry| *entry.key == *name)
     }
 }
 
@@ -63,12 +70,12 @@ pub struct Places {
     what: &'static str,
     /// The place of the map's own key, or of the map itself in a list.
     pub at: At,
-    keys: Vec<(String, At, At)>,
+    keys: Arc<[(Arc<str>, At, At)]>,
 }
 
 impl Places {
-    fn find(&self, name: &str) -> Option<&(String, At, At)> {
-        self.keys.iter().find(|(key, ..)| key == name)
+    fn find(&self, name: &str) -> Option<&(Arc<str>, At, At)> {
+        self.keys.iter().find(|(key, ..)| **key == *name)
     }
 
     /// Whether the user wrote the key.
@@ -114,23 +121,39 @@ impl Places {
 /// What was found so far.
 #[derive(Debug, Default)]
 pub struct Reader {
-    pub(super) problems: Vec<Found>,
-    pub(super) warnings: Vec<Found>,
+    pub(super) problems: Mistakes,
+    pub(super) warnings: Warnings,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,
     /// For advice about a key of another protocol.
     pub(super) protocols: Protocols,
+    /// The clean spellings of the values behind the key that is being read, by the addresses of their nodes.
+    pub(super) respelled: HashMap<usize, String>,
+    pub(super) expressions: Expressions,
+    /// The configuration's file.
+    pub(super) file: PathBuf,
+    /// The value of `HOME`.
+    pub(super) home: Option<OsString>,
+    /// Whether the configuration is read by a program that doesn't open its store or its log. Such a program
+    /// may have another home folder and another working folder than the gate.
+    pub(super) is_for_client: bool,
 }
 
 impl Reader {
     /// Reports what is wrong, and what would be right.
     pub fn problem(&mut self, at: At, message: impl Into<String>) {
-        self.problems.push((at, message.into()));
+        self.problems.add(at, message.into());
     }
 
     /// Warns of a value that is allowed, but risky.
     pub fn warn(&mut self, at: At, message: impl Into<String>) {
-        self.warnings.push((at, message.into()));
+        self.warnings.add(at, message.into());
+    }
+
+    /// Notes the clean spelling of a value. The admin address shows it, and a reload compares it.
+    pub(crate) fn respell(&mut self, item: &Item<'_>, clean: impl Into<String>) {
+        self.respelled
+            .insert(std::ptr::from_ref(item.node).addr(), clean.into());
     }
 
     /// Notes a default that follows from other keys, if the user wrote no value.
@@ -153,18 +176,21 @@ impl Reader {
             Value::Bad => None,
             other => {
                 let (what, is) = (item.what.as_deref().unwrap_or(what), describe(other));
-                let message = format!("{} must be {what}, and this is {is}", item.path);
+                let mut message = format!("{} must be {what}, and this is {is}", item.path);
+                if what == "a folder" && matches!(other, Value::Nothing) {
+                    message += "; in YAML a lone ~ is empty too, and \"~\" is the home folder";
+                }
                 self.problem(item.node.at, message);
                 None
             }
         }
     }
 
-    /// Reads one of these words, and returns what it means.
+    /// Reads one of these words in any letter case, and returns what it means.
     pub(super) fn choose<T: Copy>(&mut self, item: &Item<'_>, words: &[(&str, T)]) -> Option<T> {
         let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
         let text = self.text(item, &format!("one of {}", all.join(", ")))?;
-        let found = words.iter().find(|(word, _)| *word == text);
+        let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
         if found.is_none() {
             let (hint, all) = (hint::suggestion(text, all.iter().copied()), all.join(", "));
             let message = format!(
@@ -173,12 +199,24 @@ impl Reader {
             );
             self.problem(item.node.at, message);
         }
-        found.map(|(_, value)| *value)
+        let (word, value) = found?;
+        if *word != text {
+            self.respell(item, *word);
+        }
+        Some(*value)
     }
 
     /// Reads the entries of a list. Anything else, or an empty list, is a problem.
     pub(super) fn entries<'t>(&mut self, item: &Item<'t>, what: &str) -> Option<Vec<Item<'t>>> {
         match &item.node.value {
+            Value::List(nodes) if repeated_names(nodes) > REPEATED_NAMES_MAX => {
+                let message = format!(
+                    "{}: more than {REPEATED_NAMES_MAX} entries have the name of an earlier one; give each its own name",
+                    item.path
+                );
+                self.problem(item.at, message);
+                None
+            }
             Value::List(nodes) if !nodes.is_empty() => {
                 let entry = |(index, node): (usize, &'t Node)| {
                     Item::new(node, node.at, format!("{}[{index}]", item.path)).as_what("one value")
@@ -218,10 +256,10 @@ impl Reader {
             at: item.at,
             keys: entries.iter().map(place).collect(),
         };
-        for entry in entries {
-            let is_known = keys.iter().any(|key| key.name == entry.key);
+        for entry in entries.iter() {
+            let is_known = keys.iter().any(|key| *key.name == *entry.key);
             let is_anchor = item.path.is_empty() && entry.key.starts_with("x-");
-            if !is_known && !is_anchor {
+            if !is_known && !is_anchor && !self.problems.is_cut() {
                 let hint = hint::of_key(&self.protocols, what, &keys, &entry.key);
                 self.problem(
                     entry.at,
@@ -253,6 +291,21 @@ impl Reader {
             self.missing(places, key);
         }
     }
+}
+
+/// Aliases can repeat a rule a hundred thousand times. Such a list is refused before its entries are read.
+const REPEATED_NAMES_MAX: usize = 100;
+
+/// How many entries of a list have the `name` of an earlier one.
+fn repeated_names(nodes: &[Node]) -> usize {
+    let keys = nodes.iter().flat_map(|node| match &node.value {
+        Value::Map(entries) => &entries[..],
+        _ => &[],
+    });
+    let mut seen = HashSet::new();
+    keys.filter(|entry| &*entry.key == "name")
+        .filter(|entry| matches!(&entry.node.value, Value::Text(name) if !seen.insert(name)))
+        .count()
 }
 
 /// What the value is, as in "this is a list".

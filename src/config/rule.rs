@@ -80,7 +80,8 @@ scalars! {
     /// A name in a certificate.
     CertName(CertPattern): "a name as \"CN=orders-*\"", "names", Form::Text, CertPattern::parse;
     /// What takes a token out of a longer value.
-    TokenExpression(TokenPattern): "a regular expression", "regular expressions", Form::Text, TokenPattern::parse;
+    TokenExpression(TokenPattern): "a regular expression", "regular expressions", Form::Text, TokenPattern::parse
+        => |reader, _, text| reader.expressions.read(text, &mut reader.problems);
     /// By how much a token may raise.
     Step(u64): "a number", "numbers", Form::Number(1, u64::MAX, "[0-9]+"), step;
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
+use super::encoding::text_of;
 use super::reader::{Places, Reader};
 use super::shape::Form;
 use crate::base::Secret;
@@ -43,8 +44,11 @@ pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) ->
 pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
     let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
-    let text = str::from_utf8(bytes.trim_ascii()).ok();
-    let line = text.filter(|text| !text.contains(char::is_control));
+    let text = text_of(&bytes);
+    let line = text
+        .as_deref()
+        .map(str::trim_ascii)
+        .filter(|line| !line.contains(char::is_control));
     line.and_then(|line| Secret::of_password(line.trim_start_matches('\u{feff}')))
         .ok_or_else(|| format!("{shown} must hold the password as one line of UTF-8 text, and nothing else"))
 }
@@ -56,12 +60,17 @@ pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
 pub fn read_secret(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
     let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
-    if bytes.trim_ascii().is_empty() {
+    if text_of(&bytes).is_some_and(|text| text.trim_ascii().is_empty()) {
         return Err(format!("{shown} is empty; it must hold the secret"));
     }
-    Secret::of_file(&bytes).ok_or_else(|| {
+    of_file(&bytes).ok_or_else(|| {
         format!("{shown} must hold one line of visible ASCII characters, without spaces, and nothing else")
     })
+}
+
+/// The secret in a file with these bytes, in any encoding of Unicode.
+pub(super) fn of_file(bytes: &[u8]) -> Option<Secret> {
+    Secret::of_file(text_of(bytes)?.as_bytes())
 }
 
 /// Reads a whole file, unless it is too large. A problem calls it `name`.
@@ -82,7 +91,7 @@ const BYTES_FEW: usize = 16;
 /// Reports a file that can't be read.
 pub(super) fn check_readable(reader: &mut Reader, places: &Places, name: &str, path: Option<&Path>) {
     if let Some(path) = path
-        && let Err(error) = std::fs::read(path)
+        && let Err(error) = std::fs::File::open(path).and_then(|mut file| file.read(&mut [0]))
     {
         let (key, file) = (places.path(name), path.display());
         reader.problem(

@@ -1,5 +1,7 @@
 //! Describes what can stand behind a key. The schema, the reference and the admin address need it.
 
+use std::collections::HashMap;
+
 use super::tree::{Node, Value};
 
 /// How a single value is written, as far as an editor can check it.
@@ -56,22 +58,29 @@ pub struct Key {
 }
 
 impl Shape {
-    /// The value as JSON. `None` for a map: its keys are noted one by one.
-    pub(super) fn show(&self, node: &Node) -> Option<serde_json::Value> {
-        let all = |below: &Shape, nodes: &[Node]| nodes.iter().map(|node| below.show(node)).collect();
+    /// The value as JSON. `None` for a map: its keys are noted one by one. `respelled` has clean spellings by
+    /// the addresses of their nodes.
+    pub(super) fn show(&self, node: &Node, respelled: &HashMap<usize, String>) -> Option<serde_json::Value> {
+        let all =
+            |below: &Shape, nodes: &[Node]| nodes.iter().map(|node| below.show(node, respelled)).collect();
+        let clean = respelled
+            .get(&std::ptr::from_ref(node).addr())
+            .map(String::as_str);
         match (self, &node.value) {
             (Shape::Scalar(_, _, Form::Secret), _) => Some("(redacted)".into()),
-            (Shape::Scalar(_, _, form), Value::Text(text)) => Some(form.show(text)),
-            (Shape::Words(_), Value::Text(text)) => Some(text.clone().into()),
+            (Shape::Scalar(_, _, form), Value::Text(text)) => Some(form.show(clean.unwrap_or(text))),
+            (Shape::Words(_), Value::Text(text)) => Some(clean.unwrap_or(text).into()),
             (Shape::List(below) | Shape::OneOrMore(below), Value::List(nodes)) => all(below, nodes),
-            (Shape::OneOrMore(below), _) => below.show(node),
-            (Shape::Either(value, _), Value::Text(_)) => value.show(node),
+            (Shape::OneOrMore(below), _) => below.show(node, respelled),
+            (Shape::Either(value, _), Value::Text(_)) => value.show(node, respelled),
             (Shape::Pairs, Value::Map(entries)) => {
                 let text = |node: &Node| match &node.value {
-                    Value::Text(text) => text.clone().into(),
+                    Value::Text(text) => (**text).into(),
                     _ => serde_json::Value::Null,
                 };
-                let pairs = entries.iter().map(|entry| (entry.key.clone(), text(&entry.node)));
+                let pairs = entries
+                    .iter()
+                    .map(|entry| (entry.key.to_string(), text(&entry.node)));
                 Some(serde_json::Value::Object(pairs.collect()))
             }
             _ => None,

@@ -1,5 +1,6 @@
 //! The keys under `store`: where the marks are durable.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::secret::{self, Inline};
 use super::shape::Form;
 use super::tls::ClientTlsKeys;
 use super::url::HttpUrl;
-use super::values::{File, Folder, Text, some_duration};
+use super::values::{File, Folder, Text, clean_duration, some_duration};
+use super::{store_folder, units};
 use crate::base::Secret;
 use crate::{scalars, section, words};
 
@@ -78,7 +80,8 @@ section! {
         /// file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that
         /// share the marks; one instance at a time is active. memory loses the marks when fencegate stops.
         kind: Choice<StoreKind> = "file",
-        /// The folder for `kind: file`. A relative path begins at the folder in which you start fencegate.
+        /// The folder for `kind: file`. A relative path begins at the folder in which you start fencegate,
+        /// and ~/ at the home folder.
         path: Folder = "./fencegate-data",
         /// The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
         endpoints: Optional<List<WithPlace<Endpoint>>> => "[\"http://127.0.0.1:2379\"]",
@@ -121,7 +124,7 @@ scalars! {
     /// What keys in etcd start with.
     Prefix(String): "a prefix", "prefixes", Form::Like("/.+/"), prefix;
     /// The length of a lease.
-    Lease(Duration): "a duration", "durations", Form::Like("[0-9]+(ms|s|m|h)"), lease;
+    Lease(Duration): "a duration", "durations", Form::Like(units::DURATION), lease => clean_duration::<Lease>;
 }
 
 /// The keys that only one kind of store has.
@@ -141,7 +144,9 @@ impl StoreKeys {
         self.check_kind(reader, OF_FILE, StoreKind::File, "file");
         self.check_kind(reader, OF_ETCD, StoreKind::Etcd, "etcd");
         match self.kind {
-            StoreKind::File => Some(Store::File { path: self.path }),
+            StoreKind::File => {
+                store_folder::choose(reader, &self.places, self.path).map(|path| Store::File { path })
+            }
             StoreKind::Etcd => self.etcd(reader).map(Store::Etcd),
             StoreKind::Memory => {
                 reader.warn(self.places.at, "store: with kind: memory the marks are lost when fencegate stops; after that, old tokens are accepted again");
@@ -195,8 +200,9 @@ impl StoreKeys {
             let message = "store.endpoints: use http:// for all or https:// for all; otherwise secrets could be sent without encryption";
             reader.problem(other.at, message);
         }
-        for (index, url) in placed.iter().enumerate() {
-            if placed[..index].iter().any(|before| before.value == url.value) {
+        let mut seen = HashSet::new();
+        for url in placed {
+            if !seen.insert(&url.value) {
                 let message = format!("store.endpoints has {} twice", url.value);
                 reader.problem(url.at, message);
             }
@@ -262,6 +268,7 @@ fn etcd_tls(reader: &mut Reader, keys: &ClientTlsKeys) -> Option<EtcdTls> {
 
 const RIGHT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
 
+/// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn endpoint(text: &str) -> Result<String, String> {
     use super::key::Scalar;
     use super::url::Target;
@@ -275,13 +282,13 @@ fn endpoint(text: &str) -> Result<String, String> {
     match HttpUrl::parse(text) {
         Ok(url) if matches!(url.target, Target::Tcp { .. }) && has_port() => Ok(url.to_string()),
         Ok(url) if matches!(url.target, Target::Tcp { .. }) => {
-            Err(format!("{text:?} has no port; etcd's is usually 2379; {RIGHT}"))
+            Err(format!("the URL has no port; etcd's is usually 2379; {RIGHT}"))
         }
         Ok(_) | Err(_) if text.contains('@') => Err(format!(
             "the URL of a member can't have a user or a password; use store.username and store.password_file; {RIGHT}"
         )),
         Ok(_) | Err(_) => Err(format!(
-            "{text:?} is not the URL of one member of etcd; {RIGHT}, each as an entry of its own"
+            "this is not the URL of one member of etcd; {RIGHT}, each as an entry of its own"
         )),
     }
 }

@@ -98,13 +98,15 @@ fn indent(line: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use super::super::findings::Mistakes;
     use super::super::tree;
 
     /// The first complaint about a text, with its line.
     fn complaint(text: &str) -> (usize, String) {
-        let (_, found) = tree::read(text);
-        let (at, message) = found.into_iter().next().expect("the text is wrong");
-        (at.line, message)
+        let mut found = Mistakes::default();
+        tree::read(text, &mut found);
+        let first = found.in_order("f", "problems").remove(0);
+        (first.at.unwrap().line, first.message)
     }
 
     #[test]

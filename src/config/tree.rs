@@ -1,13 +1,15 @@
 //! YAML text to a tree in which every node knows its line and column.
 //!
 //! All values stay texts: `no`, `010` and `1e3` are not converted, and each key decides how to read its
-//! value. Tags, merge keys and second documents are refused. Anchors and aliases are allowed, but their
-//! number is limited, so that a small file can't become a huge tree.
+//! value. Tags and second documents are refused. An alias shares the nodes of its anchor, but counts in full
+//! towards the limits, so that a small file can't become a huge configuration.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, StrInput};
 
+use super::findings::Mistakes;
 use super::problem::At;
 use super::syntax;
 
@@ -22,9 +24,9 @@ pub(super) struct Node {
 pub(super) enum Value {
     /// A key without a value, or `null`.
     Nothing,
-    Text(String),
-    List(Vec<Node>),
-    Map(Vec<Entry>),
+    Text(Arc<str>),
+    List(Arc<[Node]>),
+    Map(Arc<[Entry]>),
     /// A problem was reported already.
     Bad,
 }
@@ -32,48 +34,52 @@ pub(super) enum Value {
 /// One key of a map.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    pub(super) key: String,
+    pub(super) key: Arc<str>,
     pub(super) at: At,
     pub(super) node: Node,
 }
 
-/// A problem, still without the name of the file.
-pub(super) type Found = (At, String);
+/// A problem after which the text can't be read on.
+type Fatal = (At, String);
 
 /// Reads a default. All its nodes get the place of the map that lacks the key.
 pub(super) fn implied(text: &str, at: At) -> Node {
     fn place(node: &mut Node, at: At) {
         node.at = at;
         match &mut node.value {
-            Value::List(items) => items.iter_mut().for_each(|item| place(item, at)),
-            Value::Map(entries) => entries.iter_mut().for_each(|entry| place(&mut entry.node, at)),
+            Value::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| place(item, at)),
+            Value::Map(entries) => Arc::make_mut(entries)
+                .iter_mut()
+                .for_each(|entry| place(&mut entry.node, at)),
             Value::Nothing | Value::Text(_) | Value::Bad => {}
         }
     }
-    let (node, _) = read(text);
-    let mut node = node.expect("a default is YAML");
+    // Each rule has several defaults, and most are one word, which needs no parser.
+    if text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    {
+        let value = scalar(text, ScalarStyle::Plain);
+        return Node { at, value };
+    }
+    let mut node = read(text, &mut Mistakes::default()).expect("a default is YAML");
     place(&mut node, at);
     node
 }
 
-/// Reads a text. There is no tree if the text is not YAML.
-pub(super) fn read(text: &str) -> (Option<Node>, Vec<Found>) {
+/// Reads a text. There is no tree if the text is not YAML, or too large.
+pub(super) fn read(text: &str, found: &mut Mistakes) -> Option<Node> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = TreeReader {
         text,
         parser: Parser::new_from_str(text),
         end: end_of(text),
         anchors: HashMap::new(),
-        nodes: 0,
-        found: Vec::new(),
+        size: Size::default(),
+        found,
     };
-    match reader.document() {
-        Ok(node) => (Some(node), reader.found),
-        Err(fatal) => {
-            reader.found.push(fatal);
-            (None, reader.found)
-        }
-    }
+    let root = check_punctuation(text).and_then(|()| reader.document());
+    root.map_err(|(at, message)| found.add(at, message)).ok()
 }
 
 struct TreeReader<'t> {
@@ -81,48 +87,42 @@ struct TreeReader<'t> {
     parser: Parser<'t, StrInput<'t>>,
     /// The last place of the text. If the last line has no line feed, the parser counts one line too many.
     end: At,
-    anchors: HashMap<usize, Node>,
+    anchors: HashMap<usize, (Node, Size)>,
+    /// The size of all that was read.
+    size: Size,
+    found: &'t mut Mistakes,
+}
+
+/// The size of a tree, with aliases counted in full.
+#[derive(Clone, Copy, Default)]
+struct Size {
     nodes: usize,
-    found: Vec<Found>,
+    bytes: usize,
 }
 
 impl<'t> TreeReader<'t> {
-    fn document(&mut self) -> Result<Node, Found> {
-        loop {
-            let (event, span) = self.next()?;
-            match event {
-                Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
-                Event::StreamEnd => {
-                    return Err((
-                        self.place(span.start),
-                        "the file is empty; it needs at least version and listeners".into(),
-                    ));
-                }
-                event => {
-                    let node = self.node(event, span, 0)?;
-                    self.end()?;
-                    return Ok(node);
-                }
-            }
-        }
-    }
-
-    fn end(&mut self) -> Result<(), Found> {
+    /// Reads the one document. Empty ones, as a lone `---` makes them, don't count.
+    fn document(&mut self) -> Result<Node, Fatal> {
+        let (mut root, mut start) = (None, self.end);
         loop {
             match self.next()? {
-                (Event::StreamEnd, _) => return Ok(()),
-                (Event::DocumentStart(_), span) => {
-                    return Err((
-                        self.place(span.start),
-                        "a second document starts here; a configuration is one document".into(),
-                    ));
+                (Event::StreamStart | Event::DocumentEnd | Event::Nothing, _) => {}
+                (Event::DocumentStart(_), span) => start = self.place(span.start),
+                (Event::StreamEnd, span) => {
+                    let message = "the file is empty; it needs at least version and listeners";
+                    return root.ok_or_else(|| (self.place(span.start), message.into()));
                 }
-                _ => {}
+                (Event::Scalar(text, style, ..), _) if matches!(scalar(&text, style), Value::Nothing) => {}
+                _ if root.is_some() => {
+                    let message = "a second document starts here; a configuration is one document";
+                    return Err((start, message.into()));
+                }
+                (event, span) => root = Some(self.node(event, span, 0)?),
             }
         }
     }
 
-    fn next(&mut self) -> Result<(Event<'t>, Span), Found> {
+    fn next(&mut self) -> Result<(Event<'t>, Span), Fatal> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => {
@@ -133,12 +133,11 @@ impl<'t> TreeReader<'t> {
         }
     }
 
-    fn node(&mut self, event: Event<'t>, span: Span, depth: usize) -> Result<Node, Found> {
-        let at = self.place(span.start);
+    fn node(&mut self, event: Event<'t>, span: Span, depth: usize) -> Result<Node, Fatal> {
+        let (at, before) = (self.place(span.start), self.size);
         if depth > DEPTH_MAX {
             return Err((at, format!("more than {DEPTH_MAX} levels are nested here")));
         }
-        self.count(1, at)?;
         let (value, anchor, tag) = match event {
             Event::Alias(id) => return self.alias(id, at, depth),
             Event::Scalar(text, style, anchor, tag) => (scalar(&text, style), anchor, tag),
@@ -148,76 +147,100 @@ impl<'t> TreeReader<'t> {
                 return Err((at, format!("fencegate does not understand this YAML ({other:?})")));
             }
         };
+        let bytes = if let Value::Text(text) = &value {
+            text.len()
+        } else {
+            0
+        };
+        self.count(Size { nodes: 1, bytes }, at)?;
         if let Some(tag) = tag {
             self.found
-                .push((at, format!("the tag {tag} is not allowed; write the value alone")));
+                .add(at, format!("the tag {tag} is not allowed; write the value alone"));
         }
         let node = Node { at, value };
         if anchor != 0 {
-            self.anchors.insert(anchor, node.clone());
+            let (nodes, bytes) = (self.size.nodes - before.nodes, self.size.bytes - before.bytes);
+            self.anchors.insert(anchor, (node.clone(), Size { nodes, bytes }));
         }
         Ok(node)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Found> {
+    fn list(&mut self, depth: usize) -> Result<Value, Fatal> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(Value::List(items)),
+                (Event::SequenceEnd, _) => return Ok(Value::List(items.into())),
                 (event, span) => items.push(self.node(event, span, depth + 1)?),
             }
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, Found> {
-        let mut entries: Vec<Entry> = Vec::new();
+    fn map(&mut self, depth: usize) -> Result<Value, Fatal> {
+        let (mut map, mut merge) = (Entries::default(), None);
         loop {
             let (event, span) = match self.next()? {
-                (Event::MappingEnd, _) => return Ok(Value::Map(entries)),
+                (Event::MappingEnd, _) => break,
                 other => other,
             };
-            let key = self.node(event, span, depth + 1)?;
+            let is_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text == "<<");
+            let Node { at, value } = self.node(event, span, depth + 1)?;
             let (event, span) = self.next()?;
             let node = self.node(event, span, depth + 1)?;
-            self.entry(key, node, &mut entries);
+            match value {
+                _ if is_merge && merge.is_some() => {
+                    self.found.add(
+                        at,
+                        "<< is here twice; write it once, with a list: <<: [*a, *b]".into(),
+                    );
+                }
+                _ if is_merge => merge = Some((at, node)),
+                Value::Text(key) => {
+                    if let Some(first) = map.add(Entry {
+                        key: Arc::clone(&key),
+                        at,
+                        node,
+                    }) {
+                        self.found.add(
+                            at,
+                            format!("the key {key:?} is here twice; the first is at {first}"),
+                        );
+                    }
+                }
+                _ => self.found.add(at, "a key must be a plain word".into()),
+            }
         }
+        if let Some((at, node)) = merge {
+            self.merge(&mut map, at, &node);
+        }
+        Ok(Value::Map(map.all.into()))
     }
 
-    fn entry(&mut self, key: Node, node: Node, entries: &mut Vec<Entry>) {
-        let Value::Text(name) = key.value else {
-            self.found.push((key.at, "a key must be a plain word".into()));
-            return;
+    /// Adds the keys of the maps behind the `<<` at `at`. The map's own keys win, and then the earlier map's.
+    /// A merged key keeps its place, so that a problem points to the line that has to change.
+    fn merge(&mut self, map: &mut Entries, at: At, merged: &Node) {
+        let sources = match &merged.value {
+            Value::List(nodes) => nodes,
+            _ => std::slice::from_ref(merged),
         };
-        if name == "<<" {
-            self.found.push((
-                key.at,
-                "merge keys (<<) are not allowed; write the keys out, or alias a whole value".into(),
-            ));
-            return;
+        for source in sources {
+            let Value::Map(entries) = &source.value else {
+                let message =
+                    "<< merges maps only; write <<: *name or <<: [*a, *b], with anchors that stand on maps";
+                return self.found.add(at, message.into());
+            };
+            for entry in entries.iter() {
+                map.add(entry.clone());
+            }
         }
-        if let Some(first) = entries.iter().find(|e| e.key == name) {
-            self.found.push((
-                key.at,
-                format!("the key {name:?} is here twice; the first is at {}", first.at),
-            ));
-            return;
-        }
-        entries.push(Entry {
-            key: name,
-            at: key.at,
-            node,
-        });
     }
 
-    fn alias(&mut self, id: usize, at: At, depth: usize) -> Result<Node, Found> {
-        let node = self
-            .anchors
-            .get(&id)
-            .cloned()
-            .ok_or_else(|| (at, "this alias is inside of its own anchor".to_string()))?;
-        let (size, height) = measure(&node);
+    fn alias(&mut self, id: usize, at: At, depth: usize) -> Result<Node, Fatal> {
+        let anchor = self.anchors.get(&id).cloned();
+        let (node, size) =
+            anchor.ok_or_else(|| (at, "this alias is inside of its own anchor".to_string()))?;
+        // Before `height`, which visits all nodes.
         self.count(size, at)?;
-        if depth + height > DEPTH_MAX {
+        if depth + height(&node) > DEPTH_MAX {
             return Err((
                 at,
                 format!("with this alias, more than {DEPTH_MAX} levels are nested"),
@@ -234,44 +257,79 @@ impl<'t> TreeReader<'t> {
         at.min(self.end)
     }
 
-    fn count(&mut self, more: usize, at: At) -> Result<(), Found> {
-        self.nodes += more;
-        if self.nodes > NODES_MAX {
-            return Err((
-                at,
-                format!("the configuration has more than {NODES_MAX} values, aliases counted in full"),
-            ));
+    fn count(&mut self, more: Size, at: At) -> Result<(), Fatal> {
+        self.size.nodes += more.nodes;
+        self.size.bytes += more.bytes;
+        let limit = match self.size {
+            Size { nodes, .. } if nodes > NODES_MAX => format!("{NODES_MAX} values"),
+            Size { bytes, .. } if bytes > TEXT_MIB_MAX << 20 => format!("{TEXT_MIB_MAX} MiB of text"),
+            Size { .. } => return Ok(()),
+        };
+        let cure = "use fewer aliases, or smaller anchors";
+        Err((
+            at,
+            format!("the configuration has more than {limit}, aliases counted in full; {cure}"),
+        ))
+    }
+}
+
+/// The entries of a map while it is read.
+#[derive(Default)]
+struct Entries {
+    all: Vec<Entry>,
+    places: HashMap<Arc<str>, At>,
+}
+
+impl Entries {
+    /// Adds the entry. If its key is there already, it gives the place of that one instead.
+    fn add(&mut self, entry: Entry) -> Option<At> {
+        let first = self.places.get(&entry.key).copied();
+        if first.is_none() {
+            self.places.insert(Arc::clone(&entry.key), entry.at);
+            self.all.push(entry);
         }
-        Ok(())
+        first
     }
 }
 
 const DEPTH_MAX: usize = 32;
-const NODES_MAX: usize = 100_000;
+const NODES_MAX: usize = 2_000_000;
+/// The limit for all texts together. It holds again after variables are replaced.
+pub(super) const TEXT_MIB_MAX: usize = 32;
+
+/// The parser may keep a whole `[…]` or `{…}` in memory before it gives the first value that could be counted.
+fn check_punctuation(text: &str) -> Result<(), Fatal> {
+    const MARKS_MAX: usize = 1 << 20;
+    match text.match_indices([',', ':', '[', '{']).nth(MARKS_MAX) {
+        None => Ok(()),
+        Some((index, _)) => Err((
+            end_of(&text[..index]),
+            format!(
+                "the configuration has more than {MARKS_MAX} commas, colons and opening brackets; make it smaller"
+            ),
+        )),
+    }
+}
 
 fn scalar(text: &str, style: ScalarStyle) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => Value::Nothing,
-        text => Value::Text(text.to_string()),
+        text => Value::Text(text.into()),
     }
 }
 
-/// How many nodes there are, and how many levels below this one.
-fn measure(node: &Node) -> (usize, usize) {
-    let within = |nodes: &mut dyn Iterator<Item = &Node>| {
-        nodes
-            .map(measure)
-            .fold((1, 0), |(size, height), (s, h)| (size + s, height.max(h + 1)))
+/// How many levels are below this node.
+fn height(node: &Node) -> usize {
+    let below = match &node.value {
+        Value::List(items) => items.iter().map(height).max(),
+        Value::Map(entries) => entries.iter().map(|entry| height(&entry.node)).max(),
+        Value::Nothing | Value::Text(_) | Value::Bad => None,
     };
-    match &node.value {
-        Value::List(items) => within(&mut items.iter()),
-        Value::Map(entries) => within(&mut entries.iter().map(|e| &e.node)),
-        Value::Nothing | Value::Text(_) | Value::Bad => (1, 0),
-    }
+    below.map_or(0, |below| below + 1)
 }
 
 /// The place behind the last character.
-fn end_of(text: &str) -> At {
+pub(super) fn end_of(text: &str) -> At {
     let mut end = At { line: 1, column: 1 };
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {

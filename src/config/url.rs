@@ -1,9 +1,12 @@
 //! Where a backend is: the URLs that listeners take.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use super::key::Scalar;
+use super::reader::{Item, Reader};
 use super::shape::Form;
+use crate::base::home;
 use crate::base::url::{Host, Parts};
 use crate::scalars;
 
@@ -46,9 +49,19 @@ impl fmt::Display for Url {
 
 scalars! {
     /// The URL of a backend that speaks HTTP.
-    HttpUrl(Url): "a URL", "URLs", Form::Like("(https?://|unix:).+"), http;
+    HttpUrl(Url): "a URL", "URLs", Form::Like("(https?://|unix:).+"), http => at_home::<HttpUrl>;
     /// The URL of a backend of another protocol. It always has a port.
-    TcpUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:).+"), tcp;
+    TcpUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:).+"), tcp => at_home::<TcpUrl>;
+}
+
+/// Reads a URL that may be `unix:~/PATH`.
+fn at_home<S: Scalar>(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<S::Value, String> {
+    let path = text.strip_prefix("unix:").map(Path::new);
+    let Some(path) = path.and_then(|path| home::expand(path, reader.home.as_deref())) else {
+        return S::parse(text);
+    };
+    let url = format!("unix:{}", path?.display());
+    S::parse(&url).inspect(|_| reader.respell(item, url))
 }
 
 fn http(text: &str) -> Result<Url, String> {
@@ -62,11 +75,12 @@ fn tcp(text: &str) -> Result<Url, String> {
 }
 
 /// Reads a URL with one of these schemes. Each scheme has its default port, or 0 if a port is required.
+/// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url, String> {
     if let Some(path) = text.strip_prefix("unix:") {
         let path = socket_path(path).ok_or_else(|| {
             format!(
-                "{text:?} is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
+                "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
             )
         })?;
         let (scheme, target) = ("unix", Target::Unix { path });
@@ -85,11 +99,11 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
     }
     if !matches!(parts.rest, "" | "/") {
         return Err(format!(
-            "{text:?} has a path or a query, but fencegate does not change the paths of requests; {right}"
+            "the backend's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
         ));
     }
     let target = target(parts.hosts, default_port)
-        .ok_or_else(|| format!("{text:?} is not the URL of a backend; {right}"))?;
+        .ok_or_else(|| format!("this is not the URL of a backend; {right}"))?;
     Ok(Url { scheme, target })
 }
 

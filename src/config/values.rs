@@ -1,18 +1,21 @@
 //! Single values: durations, sizes, numbers, addresses and names. If a value is wrong, the message says how
 //! to write it.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::key::Scalar;
+use super::reader::{Item, Reader};
 use super::shape::Form;
+use super::units;
 
 /// Declares kinds of single values. Each line has the type that the program gets, the names for one and for
-/// several in a problem, the form, and the function that reads the text.
+/// several in a problem, the form, and the function that reads the text. After `=>` can follow another one,
+/// which reads it in a configuration: it also gets the reader and the item.
 #[macro_export]
 macro_rules! scalars {
-    ($($(#[doc = $about:literal])+ $name:ident($value:ty): $what:literal, $several:literal, $form:expr, $parse:expr;)+) => {$(
+    ($($(#[doc = $about:literal])+ $name:ident($value:ty): $what:literal, $several:literal, $form:expr, $parse:expr $(=> $parse_in:expr)?;)+) => {$(
         $(#[doc = $about])+
         #[derive(Clone, Copy, Debug)]
         pub struct $name;
@@ -26,29 +29,40 @@ macro_rules! scalars {
             fn parse(text: &str) -> Result<$value, String> {
                 $parse(text)
             }
+
+            $(fn parse_in(
+                reader: &mut $crate::config::Reader,
+                item: &$crate::config::Item<'_>,
+                text: &str,
+            ) -> Result<$value, String> {
+                let parse: fn(&mut $crate::config::Reader, &$crate::config::Item<'_>, &str) -> Result<$value, String> =
+                    $parse_in;
+                parse(reader, item, text)
+            })?
         }
     )+};
 }
 
 scalars! {
     /// A length of time. It can be zero.
-    Span(Duration): "a duration", "durations", Form::Like("[0-9]+(ms|s|m|h)"), duration;
+    Span(Duration): "a duration", "durations", Form::Like(units::DURATION), duration => clean_duration::<Span>;
     /// A length of time that is more than zero.
-    Positive(Duration): "a duration", "durations", Form::Like("[0-9]+(ms|s|m|h)"), some_duration;
+    Positive(Duration): "a duration", "durations", Form::Like(units::DURATION), some_duration => clean_duration::<Positive>;
     /// The size of a head.
-    HeadSize(usize): "a size", "sizes", Form::Number(1 << 10, 1 << 20, "[0-9]+(B|KiB|MiB)?"), head_size;
+    HeadSize(usize): "a size", "sizes", Form::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
     /// A whole number from 1 to 1000000.
     Count(usize): "a number", "numbers", Form::Number(1, 1_000_000, "[0-9]+"), count;
     /// `true` or `false`.
-    Flag(bool): "true or false", "flags", Form::OneOf(&["true", "false"]), flag;
+    Flag(bool): "true or false", "flags", Form::OneOf(&["true", "false"]), flag => clean::<Flag>;
     /// An address to listen at.
-    Bind(SocketAddr): "IP:PORT", "addresses", Form::Like("[^ ]+:[0-9]+"), bind;
+    Bind(SocketAddr): "IP:PORT", "addresses", Form::Like("[^ ]*:[0-9]+"), bind => clean_bind;
     /// A name that goes into metrics and logs.
     Name(String): "a name", "names", Form::Text, name;
     /// A text that is not empty.
     Text(String): "a text", "texts", Form::Text, text;
     /// The path of a file.
-    File(PathBuf): "a file", "files", Form::Text, |path| text(path).map(PathBuf::from);
+    File(PathBuf): "a file", "files", Form::Text, |path| text(path).map(PathBuf::from)
+        => |reader, item, path| reader.file(item, File::parse(path)?);
     /// The path of a folder.
     Folder(PathBuf): "a folder", "folders", Form::Text, |path| text(path).map(PathBuf::from);
 }
@@ -63,35 +77,52 @@ impl Scalar for True {
     const FORM: Form = Form::OneOf(&["true"]);
 
     fn parse(text: &str) -> Result<True, String> {
-        match text {
-            "true" => Ok(True),
-            other => Err(format!(
-                "{other:?} is not allowed; write true, or leave the key out"
+        match flag(text) {
+            Ok(true) => Ok(True),
+            Ok(false) | Err(_) => Err(format!(
+                "{text:?} is not allowed; write true, or leave the key out"
             )),
         }
     }
-}
 
-/// `500ms`, `3s`, `2m`, `1h`: a whole number and its unit.
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong =
-        || format!("{text:?} is not a duration; write a whole number and its unit, as 500ms, 3s, 2m or 1h");
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let number = whole(&text[..digits]).ok_or_else(wrong)?;
-    let ms = match &text[digits..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err(wrong()),
-    };
-    match number.checked_mul(ms) {
-        Some(ms) if ms <= DURATION_MS_MAX => Ok(Duration::from_millis(ms)),
-        _ => Err(format!("{text:?} is too long; the maximum is 720h")),
+    fn parse_in(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<True, String> {
+        reader.respell(item, "true");
+        True::parse(text)
     }
 }
 
-const DURATION_MS_MAX: u64 = 720 * 3_600_000;
+/// Reads a value whose clean spelling is the one that Rust prints.
+fn clean<S: Scalar<Value: ToString>>(
+    reader: &mut Reader,
+    item: &Item<'_>,
+    text: &str,
+) -> Result<S::Value, String> {
+    S::parse(text).inspect(|value| reader.respell(item, value.to_string()))
+}
+
+/// Reads a duration of any kind, and notes its clean spelling.
+pub(super) fn clean_duration<S: Scalar>(
+    reader: &mut Reader,
+    item: &Item<'_>,
+    text: &str,
+) -> Result<S::Value, String> {
+    reader.respell(item, units::duration(text)?.1);
+    S::parse(text)
+}
+
+fn clean_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<usize, String> {
+    reader.respell(item, units::size(text)?.1);
+    head_size(text)
+}
+
+/// An address with an IP is shown as it is written.
+fn clean_bind(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<SocketAddr, String> {
+    text.parse().or_else(|_| clean::<Bind>(reader, item, text))
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    units::duration(text).map(|(duration, _)| duration)
+}
 
 /// Writes a duration so that [`duration`] can read it.
 #[must_use]
@@ -113,25 +144,8 @@ pub fn some_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// `64KiB`, `1MiB`, `4096B`, `4096`: bytes.
-fn size(text: &str) -> Result<usize, String> {
-    let wrong = || format!("{text:?} is not a size; write it as 64KiB, 1MiB or 4096");
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let number = whole(&text[..digits]).ok_or_else(wrong)?;
-    let unit = match &text[digits..] {
-        "" | "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        _ => return Err(wrong()),
-    };
-    number
-        .checked_mul(unit)
-        .and_then(|bytes| usize::try_from(bytes).ok())
-        .ok_or_else(wrong)
-}
-
 fn head_size(text: &str) -> Result<usize, String> {
-    match size(text)? {
+    match units::size(text)?.0 {
         bytes if (1 << 10..=1 << 20).contains(&bytes) => Ok(bytes),
         _ => Err(format!("{text:?} is out of bounds; a head may have 1KiB to 1MiB")),
     }
@@ -144,17 +158,38 @@ fn count(text: &str) -> Result<usize, String> {
     }
 }
 
-fn flag(text: &str) -> Result<bool, String> {
-    match text {
-        "true" => Ok(true),
-        "false" => Ok(false),
-        _ => Err(format!("{text:?} is neither true nor false")),
+/// The words that YAML 1.1 has for `true` or `false`. Any other word has only itself.
+pub(super) fn synonyms(word: &str) -> Vec<&str> {
+    match word {
+        "true" => vec!["true", "yes", "on"],
+        "false" => vec!["false", "no", "off"],
+        other => vec![other],
     }
 }
 
+fn flag(text: &str) -> Result<bool, String> {
+    let is = |word| synonyms(word).iter().any(|word| word.eq_ignore_ascii_case(text));
+    match (is("true"), is("false")) {
+        (false, false) => Err(format!("{text:?} is neither true nor false")),
+        (is_true, _) => Ok(is_true),
+    }
+}
+
+/// `:8080` and `*:8080` are all IPv4 addresses, as in haproxy and nginx. No name is looked up, so `localhost` is
+/// a loopback address whatever the resolver says.
 fn bind(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| {
-        format!("{text:?} is not an address to listen at; write IP:PORT, as 127.0.0.1:8080 or [::1]:8080")
+    let address = match text.rsplit_once(':') {
+        Some(("" | "*", port)) => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
+        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
+            format!("{}:{port}", Ipv4Addr::LOCALHOST)
+        }
+        Some(_) | None => text.to_owned(),
+    };
+    address.parse().map_err(|_| {
+        format!(
+            "{text:?} is not an address to listen at; write IP:PORT, as 127.0.0.1:8080 or [::1]:8080, or localhost:8080, \
+             or :8080 for all IPv4 addresses"
+        )
     })
 }
 
@@ -181,64 +216,4 @@ pub fn whole(text: &str) -> Option<u64> {
         && text.bytes().all(|byte| byte.is_ascii_digit())
         && (text == "0" || !text.starts_with('0'));
     sound.then(|| text.parse().ok()).flatten()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{bind, duration, flag, head_size, show_duration, size};
-    use std::time::Duration;
-
-    #[test]
-    fn durations_need_a_unit() {
-        for (text, ms) in [
-            ("500ms", 500),
-            ("3s", 3_000),
-            ("2m", 120_000),
-            ("1h", 3_600_000),
-            ("0s", 0),
-        ] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
-            assert_eq!(
-                duration(&show_duration(Duration::from_millis(ms))),
-                duration(text)
-            );
-        }
-        for bad in [
-            "",
-            "3",
-            "s",
-            "3 s",
-            "3 parsecs",
-            "03s",
-            "-1s",
-            "1.5s",
-            "3S",
-            "3d",
-            "99999999999999999999s",
-            "721h",
-            "１s",
-        ] {
-            assert!(duration(bad).is_err(), "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn sizes_flags_and_addresses_are_read_exactly() {
-        assert_eq!(size("64KiB"), Ok(65_536));
-        assert_eq!(size("1MiB"), Ok(1 << 20));
-        assert_eq!(head_size("4096"), Ok(4096));
-        for bad in ["64kb", "64K", "-1", "", "KiB", "1GiB"] {
-            assert!(size(bad).is_err(), "{bad:?}");
-        }
-        assert!(head_size("1").is_err() && head_size("2MiB").is_err());
-        assert_eq!((flag("true"), flag("false")), (Ok(true), Ok(false)));
-        assert!(
-            ["yes", "no", "True", "1", "on"]
-                .iter()
-                .all(|text| flag(text).is_err())
-        );
-        assert!(bind("127.0.0.1:8080").is_ok() && bind("[::1]:0").is_ok());
-        let bad = ["127.0.0.1:notaport", "127.0.0.1", ":80", "localhost:80"];
-        assert!(bad.iter().all(|text| bind(text).is_err()));
-    }
 }

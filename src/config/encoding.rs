@@ -1,0 +1,74 @@
+//! Text files as editors and shells write them: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
+//! Nothing is replaced: bytes that are no text are an error.
+
+/// How the characters of a file are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Encoding {
+    /// The bytes of one code unit: 1, 2 or 4.
+    pub(crate) unit_bytes: usize,
+    is_big_endian: bool,
+}
+
+impl Encoding {
+    /// The encoding of a file with these first four bytes. Without a byte order mark, the zeros of an ASCII
+    /// character tell it, as in YAML.
+    pub(crate) fn of(start: &[u8]) -> Encoding {
+        let (unit_bytes, is_big_endian) = match start {
+            [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => (4, true),
+            [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => (4, false),
+            [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, _, ..] => (2, true),
+            [0xff, 0xfe, ..] | [1..=0x7f, 0, _, 0, ..] => (2, false),
+            _ => (1, false),
+        };
+        Encoding {
+            unit_bytes,
+            is_big_endian,
+        }
+    }
+
+    /// Its name, for people.
+    pub(crate) fn name(self) -> String {
+        format!("UTF-{}", 8 * self.unit_bytes)
+    }
+
+    /// The value of one code unit.
+    pub(crate) fn unit(self, bytes: &[u8]) -> u32 {
+        let add = |sum: u32, byte: &u8| sum << 8 | u32::from(*byte);
+        match self.is_big_endian {
+            true => bytes.iter().fold(0, add),
+            false => bytes.iter().rev().fold(0, add),
+        }
+    }
+
+    /// The text without its byte order mark. The error has the text before the first wrong byte.
+    pub(crate) fn decode(self, bytes: &[u8]) -> Result<String, String> {
+        let units = bytes.chunks_exact(self.unit_bytes).map(|unit| self.unit(unit));
+        let mut text: String = match self.unit_bytes {
+            1 => bytes
+                .utf8_chunks()
+                .next()
+                .map_or("", |chunk| chunk.valid())
+                .into(),
+            2 => char::decode_utf16(units.filter_map(|unit| u16::try_from(unit).ok()))
+                .map_while(Result::ok)
+                .collect(),
+            _ => units.map_while(char::from_u32).collect(),
+        };
+        let read_bytes = match self.unit_bytes {
+            1 => text.len(),
+            2 => 2 * text.encode_utf16().count(),
+            _ => 4 * text.chars().count(),
+        };
+        text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
+        if read_bytes == bytes.len() {
+            Ok(text)
+        } else {
+            Err(text)
+        }
+    }
+}
+
+/// The text of a whole file. `None` if it is no text.
+pub(super) fn text_of(bytes: &[u8]) -> Option<String> {
+    Encoding::of(bytes).decode(bytes).ok()
+}

@@ -1,0 +1,58 @@
+//! The files that keys and flags name. `~/x` is in the home folder. The folder of the marks needs more care,
+//! and has its own rules in `store_folder.rs`.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use super::reader::{Item, Reader};
+use crate::base::home;
+
+/// The file that a path means. A file that exists under the written name keeps that name, because version
+/// 0.1.0 has used it.
+///
+/// # Errors
+/// The home folder is not known.
+pub(crate) fn file_named(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf, String> {
+    // `~name` alone would be a home folder, which is no file.
+    let is_plain_name = path.components().count() == 1;
+    match home::expand(&path, home) {
+        Some(expanded) if !is_plain_name && !path.exists() => expanded,
+        Some(_) | None => Ok(path),
+    }
+}
+
+impl Reader {
+    /// Reads the path behind a key.
+    pub(super) fn file(&mut self, item: &Item<'_>, written: PathBuf) -> Result<PathBuf, String> {
+        let path = match file_named(written.clone(), self.home.as_deref()) {
+            Err(_) if self.is_for_client => return Ok(written),
+            path => path?,
+        };
+        if path != written {
+            self.respell(item, path.display().to_string());
+        } else if let Some(doubt) = doubt_about(&path) {
+            self.warn(item.node.at, format!("{}: {doubt}", item.path));
+        }
+        Ok(path)
+    }
+}
+
+/// A warning for a path that is taken as it is written, although it looks as if a part should be replaced.
+pub(super) fn doubt_about(path: &Path) -> Option<String> {
+    let text = path.to_str().filter(|text| !text.starts_with("./"))?;
+    let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let after_dollar = text.split_once('$').map_or("", |(_, after)| after);
+    let name = after_dollar.split(|c| !is_name(c)).next().unwrap_or_default();
+    let cure = if text.contains('/') && home::expand(path, None).is_some() {
+        "that file exists, so the home folder is not used; move the file there, or write its whole path"
+            .into()
+    } else if name.starts_with(|c: char| c.is_ascii_uppercase()) {
+        format!("write ${{{name}}} for the environment variable")
+    } else if text.starts_with('%') {
+        "write ${NAME} for an environment variable".into()
+    } else {
+        return None;
+    };
+    Some(format!("{text:?} means {}: {cure}", whole.display()))
+}

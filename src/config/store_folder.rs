@@ -1,0 +1,171 @@
+//! Which folder `store.path: ~/marks` means. It is in the home folder, but version 0.1.0 made a folder named
+//! `~` below the folder in which it was started. A gate that left those marks behind would accept old tokens.
+//!
+//! | marks are | result |
+//! | --- | --- |
+//! | only in the home folder | they are used |
+//! | only in `./~` | they are used, with a warning |
+//! | in another `~` nearby, or in several places | an error, with the command that unites them |
+//! | not found | a new store in the home folder, with a warning |
+//!
+//! This only looks at names and sizes of files. It never opens or moves a store.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::paths::doubt_about;
+use super::reader::{Places, Reader};
+use crate::base::home;
+
+/// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
+pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> Option<PathBuf> {
+    if reader.is_for_client {
+        return Some(written);
+    }
+    let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
+        None => (written.clone(), doubt_about(&written)),
+        Some(at_home) => {
+            let decided = decide(&written, at_home, &absolute(&reader.file));
+            reader.made(places, "path", decided)?
+        }
+    };
+    if let Some(warning) = warning {
+        reader.warn(
+            places.value("path"),
+            format!("{}: {warning}", places.path("path")),
+        );
+    }
+    if folder != written {
+        reader.hide(places, &["path"]);
+        let shown = folder.display().to_string();
+        reader.shown.push((places.path("path"), shown.into()));
+    }
+    Some(folder)
+}
+
+/// The folder and a warning, or a problem. `config` is the configuration's file.
+fn decide(
+    written: &Path,
+    at_home: Result<PathBuf, String>,
+    config: &Path,
+) -> Result<(PathBuf, Option<String>), String> {
+    let here = absolute(written);
+    let old = old_stores(written, at_home.as_deref().ok(), config);
+    let is_only_here = old == [here.clone()];
+    let name = written.iter().next().unwrap_or_default().to_string_lossy();
+    let listed = old.iter().map(|folder| quoted(folder));
+    let listed = listed.collect::<Vec<_>>().join(" and ");
+    let found = format!("there are marks in {listed}, below a folder that is named {name}");
+    let elsewhere = "They are used, but a start from another folder may miss them, and accept old tokens";
+    let at_home = match at_home {
+        Ok(at_home) => at_home,
+        Err(_) if is_only_here => {
+            let warning = format!("{found}. {elsewhere}; write their whole path");
+            return Ok((written.to_owned(), Some(warning)));
+        }
+        Err(why) if old.is_empty() => return Err(why),
+        Err(_) => return Err(format!("{found}; write the whole path of this gate's marks")),
+    };
+    let (shown, command) = (quoted(&at_home), uniting(&old, &at_home, config));
+    match (old.is_empty(), may_hold_marks(&at_home)) {
+        (true, true) => Ok((at_home, None)),
+        (true, false) => {
+            let warning = format!(
+                "there are no marks in {shown}, so a gate starts there with an empty store. If fencegate 0.1.0 has run with this \
+                 path, its marks are in a folder named {name} below the folder in which it was started, and without them old \
+                 tokens are accepted. Then start from that folder. To find it, run: find / -path {} 2>/dev/null",
+                quoted(&Path::new("*").join(written).join("marks"))
+            );
+            Ok((at_home, Some(warning)))
+        }
+        (false, false) if is_only_here => {
+            let warning =
+                format!("{found}. {elsewhere}. To move them to {shown}, stop the gate and run: {command}");
+            Ok((written.to_owned(), Some(warning)))
+        }
+        (false, _) => Err(format!(
+            "this path means {shown}, but {found}. Without them, old tokens would be accepted. If they belong to another \
+             gate, write the whole path of this gate's marks. Otherwise stop the gate and run: {command}"
+        )),
+    }
+}
+
+/// The command that imports the old stores into the new one, and renames them. An import never lowers a mark.
+fn uniting(old: &[PathBuf], new: &Path, config: &Path) -> String {
+    let (new, config) = (quoted(new), quoted(config));
+    let one = |old: &PathBuf| {
+        let (old, moved) = (quoted(old), quoted(&old.with_added_extension("moved")));
+        format!(
+            "fencegate store export -c {config} --folder {old} | fencegate store import -c {config} --folder {new} - && mv -T {old} {moved}"
+        )
+    };
+    old.iter().map(one).collect::<Vec<_>>().join(" && ")
+}
+
+/// The stores that have the written path below the working folder, or below a likely earlier one.
+fn old_stores(written: &Path, at_home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
+    let identity = |folder: &Path| fs::metadata(folder).ok().map(|about| (about.dev(), about.ino()));
+    let here = Some(absolute(written)).filter(|here| may_hold_marks(here));
+    // Any user can make a folder in /tmp, and must not keep this gate from starting with it.
+    let user = rustix::process::geteuid().as_raw();
+    let is_own = |folder: &PathBuf| fs::metadata(folder.join("marks")).is_ok_and(|about| about.uid() == user);
+    let starts = likely_starts(at_home, config).into_iter();
+    let nearby = starts.map(|start| absolute(&start.join(written))).filter(is_own);
+    let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect();
+    let mut stores = Vec::new();
+    for folder in here.into_iter().chain(nearby) {
+        if !known.contains(&identity(&folder)) {
+            known.push(identity(&folder));
+            stores.push(folder);
+        }
+    }
+    stores
+}
+
+/// Where a gate may have been started: above the working folder, the configuration and the new store, one
+/// level below each of these, and where the Debian package starts it.
+fn likely_starts(at_home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
+    let working = absolute(Path::new("."));
+    let above = [Some(&*working), config.parent(), at_home].into_iter().flatten();
+    let mut above: Vec<&Path> = above.flat_map(Path::ancestors).collect();
+    above.push(Path::new("/var/lib/fencegate"));
+    above.sort_unstable();
+    above.dedup();
+    // The folders in /tmp have nothing to do with each other, and those in / may be mounts that hang.
+    let is_private = |folder: &&&Path| {
+        folder.parent().is_some() && fs::metadata(folder).is_ok_and(|about| about.mode() & 0o002 == 0)
+    };
+    let entries = above.iter().filter(is_private).flat_map(fs::read_dir);
+    let below = entries.flat_map(|entries| entries.take(ENTRIES_MAX).flatten());
+    let mut starts: Vec<PathBuf> = below.map(|entry| entry.path()).collect();
+    starts.extend(above.iter().map(|folder| folder.to_path_buf()));
+    starts.sort_unstable();
+    starts
+}
+
+/// How many entries of one folder are looked at.
+const ENTRIES_MAX: usize = 1000;
+
+/// Whether a store was ever made in the folder: it has its marks, or a lock file with the sign of use. A folder
+/// that exists and can't be read counts too.
+fn may_hold_marks(folder: &Path) -> bool {
+    ["marks", "lock"]
+        .into_iter()
+        .any(|name| match fs::metadata(folder.join(name)) {
+            Ok(about) => about.is_file() && (name == "marks" || about.len() > 0),
+            Err(error) => error.kind() != ErrorKind::NotFound && folder.is_dir(),
+        })
+}
+
+/// The whole path, without a slash at its end.
+fn absolute(path: &Path) -> PathBuf {
+    let whole = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
+    whole.components().collect()
+}
+
+/// The path as one word for a shell.
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+}
