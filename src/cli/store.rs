@@ -24,6 +24,9 @@ use crate::ledger::{Contents, Found};
 pub(super) struct Arguments {
     #[command(subcommand)]
     verb: Verb,
+    /// Use the store in this folder instead of the configured one.
+    #[arg(long, global = true, value_name = "FOLDER")]
+    folder: Option<PathBuf>,
 }
 
 #[derive(clap::Subcommand)]
@@ -98,8 +101,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     | Verb::Export { configured, .. }
     | Verb::Import { configured, .. }
     | Verb::Adopt { configured, .. }) = &arguments.verb;
-    let (config, _warnings) = super::load(&configured.config)?;
-    let location = Location::of(&config)?;
+    let location = locate(&configured.config, arguments.folder.as_deref())?;
     match &arguments.verb {
         Verb::Inspect {
             prefix, limit, json, ..
@@ -116,6 +118,20 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         Verb::Import { from, dry_run, .. } => import(&location, from, *dry_run),
         Verb::Adopt { reason, .. } => print(&location.adopt(reason)?),
     }
+}
+
+/// The store in `folder`, or else the configured one.
+fn locate(config: &Path, folder: Option<&Path>) -> Result<Location, Failed> {
+    if let Some(folder) = folder {
+        super::load_for_client(config)?;
+        return Ok(Location::File(folder.to_owned()));
+    }
+    let (config, warnings) = super::load(config)?;
+    for mut warning in warnings.into_iter().filter(super::is_about_the_folder) {
+        warning.message.insert_str(0, "warning: ");
+        eprintln!("{warning}");
+    }
+    Location::of(&config)
 }
 
 fn export(location: &Location, to: &Path) -> Result<(), Failed> {

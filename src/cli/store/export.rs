@@ -1,7 +1,12 @@
 //! The format of an export, which `docs/store.md` describes: JSON objects, one in each line. The last line
 //! has the number of lines and a checksum. An unknown or wrong line is refused.
+//!
+//! Editors and shells change the encoding, the ends of lines, and the white space around them. The checksum is
+//! that of the lines as fencegate writes them, so it still covers every character of the content.
 
-use std::io::{self, BufRead, Read as _, Write};
+mod lines;
+
+use std::io::{self, BufRead, Write};
 use std::time::Duration;
 
 use ring::digest::{Context, SHA256};
@@ -9,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use self::lines::Lines;
 use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
 use crate::ledger::{Audit, AuditEntry, Contents, Found, Mark};
@@ -137,21 +143,17 @@ impl Line {
 /// # Errors
 /// The number of the first wrong line, and what is wrong with it.
 pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, String)> {
-    let mut lines = Lines { input, number: 0 };
+    let mut lines = Lines::of(input).map_err(|wrong| (1, wrong))?;
     read_lines(&mut lines).map_err(|wrong| (lines.number, wrong))
 }
 
 fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
-    let mut sum = Context::new(&SHA256);
-    let mut text = lines.next()?;
-    let mut export = read_first(&text)?;
+    let mut export = read_first(lines.next()?)?;
     let contents = &mut export.contents;
     let progress = Progress::start("reading the export", None);
     loop {
         progress.advance();
-        sum.update(&text);
-        text = lines.next()?;
-        match parse(&text)? {
+        match parse(lines.next()?)? {
             Line::Mark(line) => add_mark(contents, line)?,
             Line::Reset(line) => add_reset(contents, line)?,
             Line::Export(_) => {
@@ -159,49 +161,15 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
             }
             Line::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
-                    || last.sha256 != hex(sum)
+                    || !lines.sums().any(|sum| hex(sum) == last.sha256)
                 {
-                    return Err("the checksum or the number of lines is wrong, so the export was changed; export again".into());
+                    return Err("the checksum or the number of lines is wrong, so the export was changed; export again, and name the file instead of redirecting the output".into());
                 }
                 lines.expect_end()?;
                 return Ok(export);
             }
         }
     }
-}
-
-struct Lines<R> {
-    input: R,
-    /// The number of the current line.
-    number: usize,
-}
-
-impl<R: BufRead> Lines<R> {
-    fn next(&mut self) -> Result<Vec<u8>, String> {
-        self.number += 1;
-        let mut text = Vec::new();
-        let mut line = self.input.by_ref().take(LINE_BYTES_MAX);
-        line.read_until(b'\n', &mut text).map_err(unreadable)?;
-        if text.ends_with(b"\n") {
-            Ok(text)
-        } else if line.limit() == 0 {
-            Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"))
-        } else {
-            Err("the end of the export is missing; export again".into())
-        }
-    }
-
-    fn expect_end(&mut self) -> Result<(), String> {
-        self.number += 1;
-        match self.input.fill_buf().map_err(unreadable)? {
-            [] => Ok(()),
-            _ => Err("there is more after the last line of the export".into()),
-        }
-    }
-}
-
-fn unreadable(error: io::Error) -> String {
-    format!("can't be read: {error}")
 }
 
 fn read_first(text: &[u8]) -> Result<Export, String> {
@@ -234,8 +202,7 @@ fn read_first(text: &[u8]) -> Result<Export, String> {
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
     // The parser sees one line only, so it would always name the first one.
     let wrong = |error: serde_json::Error| error.to_string().replace("at line 1 column", "at column");
-    serde_json::from_slice(text.trim_ascii_end())
-        .map_err(|error| format!("not a line of an export: {}", wrong(error)))
+    serde_json::from_slice(text).map_err(|error| format!("not a line of an export: {}", wrong(error)))
 }
 
 fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), String> {
@@ -293,8 +260,6 @@ fn hex(sum: Context) -> String {
 
 /// The version of the export's format.
 const FORMAT: u64 = 1;
-/// Names and reasons are much shorter. Without this limit, a wrong file could fill the memory.
-const LINE_BYTES_MAX: u64 = 1 << 20;
 
 #[cfg(test)]
 mod tests;

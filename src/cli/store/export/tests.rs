@@ -77,7 +77,8 @@ fn what_is_written_is_read_back() {
 #[test]
 fn an_export_cut_anywhere_is_refused() {
     let whole = written(&contents());
-    for len in 0..whole.len() {
+    // Without its last line feed, it is still complete.
+    for len in 0..whole.len() - 1 {
         assert!(read(&whole[..len]).is_err(), "length {len}");
     }
 }
@@ -111,7 +112,7 @@ fn lines_added_removed_or_in_another_order_are_refused() {
             assert!(refused(&other), "lines {at} and the one before");
         }
     }
-    let (line, wrong) = read((whole.clone() + "\n").as_bytes()).unwrap_err();
+    let (line, wrong) = read((whole.clone() + "x\n").as_bytes()).unwrap_err();
     assert_eq!(line, lines.len() + 1);
     assert!(wrong.contains("more after the last line"), "{wrong}");
 }
@@ -159,7 +160,6 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
             2,
             "unknown variant `note`",
         ),
-        (second(""), 2, "not a line"),
         (second("[]"), 2, "not a line"),
     ];
     for ((line, wrong), expected, words) in cases {

@@ -1,0 +1,121 @@
+//! The lines of an export in any encoding of Unicode, and their checksum. Empty lines are skipped.
+
+use std::io::{self, BufRead, Chain, Cursor, Read as _};
+
+use ring::digest::{Context, SHA256};
+use serde::de::IgnoredAny;
+
+use crate::config::Encoding;
+
+pub(super) struct Lines<R> {
+    /// The first bytes, which told the encoding, and the rest.
+    input: Chain<Cursor<Vec<u8>>, R>,
+    encoding: Encoding,
+    /// The number of the current line.
+    pub(super) number: usize,
+    /// The current line with its end.
+    text: String,
+    /// The checksum of the earlier lines, each with only a line feed at its end.
+    clean_sum: Context,
+    /// The checksum of the earlier lines as they are, if that is another one. A program that writes exports
+    /// with CRLF itself has summed them so.
+    written_sum: Option<Context>,
+}
+
+impl<R: BufRead> Lines<R> {
+    pub(super) fn of(mut input: R) -> Result<Lines<R>, String> {
+        let mut start = Vec::new();
+        input
+            .by_ref()
+            .take(4)
+            .read_to_end(&mut start)
+            .map_err(unreadable)?;
+        Ok(Lines {
+            encoding: Encoding::of(&start),
+            input: Cursor::new(start).chain(input),
+            number: 0,
+            text: String::new(),
+            clean_sum: Context::new(&SHA256),
+            written_sum: None,
+        })
+    }
+
+    /// The next line, without the white space around it.
+    pub(super) fn next(&mut self) -> Result<&[u8], String> {
+        self.sum_line();
+        self.advance()?;
+        let line = self.text.trim_ascii();
+        if !self.text.ends_with('\n') && serde_json::from_str::<IgnoredAny>(line).is_err() {
+            return Err("the end of the export is missing; export again".into());
+        }
+        Ok(line.as_bytes())
+    }
+
+    /// The checksums of all lines before the current one. One of them must be the export's.
+    pub(super) fn sums(&self) -> impl Iterator<Item = Context> {
+        self.written_sum.iter().chain([&self.clean_sum]).cloned()
+    }
+
+    pub(super) fn expect_end(&mut self) -> Result<(), String> {
+        self.advance()?;
+        match self.text.is_empty() {
+            true => Ok(()),
+            false => Err("there is more after the last line of the export".into()),
+        }
+    }
+
+    fn sum_line(&mut self) {
+        let clean = self.text.trim_ascii();
+        if clean.is_empty() {
+            return;
+        }
+        if self.text.strip_suffix('\n') != Some(clean) {
+            self.written_sum.get_or_insert_with(|| self.clean_sum.clone());
+        }
+        if let Some(sum) = &mut self.written_sum {
+            sum.update(self.text.as_bytes());
+        }
+        self.clean_sum.update(clean.as_bytes());
+        self.clean_sum.update(b"\n");
+    }
+
+    /// Goes to the next line that has more than white space. At the end of the input, the text is empty.
+    fn advance(&mut self) -> Result<(), String> {
+        loop {
+            self.number += 1;
+            let bytes = self.read_line()?;
+            let decoded = self.encoding.decode(&bytes);
+            self.text =
+                decoded.map_err(|_| format!("the line is not {}; export again", self.encoding.name()))?;
+            if bytes.is_empty() || !self.text.trim_ascii().is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn read_line(&mut self) -> Result<Vec<u8>, String> {
+        let (mut bytes, unit_bytes) = (Vec::new(), self.encoding.unit_bytes);
+        let mut input = self.input.by_ref().take(LINE_BYTES_MAX * unit_bytes as u64);
+        // In UTF-16 and UTF-32, the byte of a line feed can also be a part of another character.
+        while input.read_until(b'\n', &mut bytes).map_err(unreadable)? > 0 {
+            let rest_of_unit = bytes.len().next_multiple_of(unit_bytes) - bytes.len();
+            let mut rest = input.by_ref().take(rest_of_unit as u64);
+            rest.read_to_end(&mut bytes).map_err(unreadable)?;
+            let last = &bytes[bytes.len().saturating_sub(unit_bytes)..];
+            if self.encoding.unit(last) == u32::from(b'\n') {
+                return Ok(bytes);
+            }
+        }
+        match input.limit() {
+            0 => Err(format!("the line is longer than {LINE_BYTES_MAX} bytes")),
+            _ => Ok(bytes),
+        }
+    }
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("can't be read: {error}")
+}
+
+/// Names and reasons are much shorter. Without this limit, a wrong file could fill the memory.
+const LINE_BYTES_MAX: u64 = 1 << 20;
