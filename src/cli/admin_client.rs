@@ -54,9 +54,9 @@ impl AdminOptions {
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
         let (url, configured_token) = match (&self.admin, &self.config) {
-            (Some(url), _) => (url.clone(), None),
+            (Some(url), _) => (with_host(url), None),
             (None, Some(path)) => {
-                let (config, _warnings) = super::load(path)?;
+                let config = super::load_for_client(path)?;
                 (local_url(&config.admin), config.admin.token)
             }
             (None, None) => ("127.0.0.1:9901".into(), None),
@@ -111,6 +111,15 @@ impl AdminOptions {
             };
             Failed::wrong(format!("--{option}: {unfit}"))
         })
+    }
+}
+
+/// `:9901` and `*:9901` are on this machine.
+fn with_host(url: &str) -> String {
+    let (scheme, address) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    match address.rsplit_once(':') {
+        Some(("" | "*", port)) => format!("{scheme}{}:{port}", Ipv4Addr::LOCALHOST),
+        Some(_) | None => url.to_owned(),
     }
 }
 

@@ -34,7 +34,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         counted(rules, "rule")
     ))?;
     if let Some(old) = &arguments.against {
-        let (before, _) = super::load(old)?;
+        // The newer file may be the cure for marks that the older one doesn't find.
+        let before = super::load(old).map(|(before, _)| before);
+        let before = before.or_else(|_| super::load_for_client(old))?;
         print(&format!("against {}:", old.display()))?;
         for line in server::compare(&before, &config) {
             print(&format!("  {line}"))?;

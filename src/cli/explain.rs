@@ -37,7 +37,7 @@ pub(super) struct Arguments {
 
 /// Explains one request.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let (config, _) = super::load(&arguments.configured.config)?;
+    let config = super::load_for_client(&arguments.configured.config)?;
     let asked = Asked {
         words: arguments.words.clone(),
         resource: arguments.resource.clone(),

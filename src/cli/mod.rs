@@ -18,16 +18,18 @@ mod serve;
 mod store;
 mod text;
 
+use std::any::TypeId;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::error::ContextValue;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use self::failed::Failed;
 use crate::base::url::Parts;
-use crate::config::Problem;
+use crate::config::{self, Problem};
 use crate::gate::Config;
 use crate::{protocols, server};
 
@@ -93,10 +95,22 @@ pub fn run() -> ExitCode {
     // First of all: every verb can write to files, and a write above the file size limit would kill the
     // process.
     server::outlive_size_limit();
-    match Arguments::try_parse() {
+    let matches = with_home(Arguments::command()).try_get_matches();
+    match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => execute(arguments.verb).unwrap_or_else(|failed| failed.tell()),
         Err(error) => refuse_arguments(&error),
     }
+}
+
+/// Lets every path begin with `~/`. A shell doesn't replace it in `--config=~/x`, and systemd never does.
+fn with_home(command: Command) -> Command {
+    let file = |path| config::file_named(path, std::env::var_os("HOME").as_deref());
+    command.mut_subcommands(with_home).mut_args(|argument| {
+        match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+            true => argument.value_parser(PathBufValueParser::new().try_map(file)),
+            false => argument,
+        }
+    })
 }
 
 fn execute(verb: Verb) -> Result<ExitCode, Failed> {
@@ -158,6 +172,19 @@ fn without_secrets(error: &clap::Error) -> String {
 /// Loads a configuration, with its warnings.
 fn load(path: &Path) -> Result<(Config, Vec<Problem>), Failed> {
     protocols::load(path).map_err(|problems| Failed::wrong(problems.to_string()))
+}
+
+/// Loads a configuration for a verb that opens neither its store nor its log.
+fn load_for_client(path: &Path) -> Result<Config, Failed> {
+    match config::load_for_client(path, protocols::PROTOCOLS) {
+        Ok((config, _warnings)) => Ok(config),
+        Err(problems) => Err(Failed::wrong(problems.to_string())),
+    }
+}
+
+/// Whether a warning says that the marks may be in another folder than the user thinks.
+fn is_about_the_folder(warning: &Problem) -> bool {
+    warning.message.starts_with("store.path: ")
 }
 
 /// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.

@@ -4,9 +4,13 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use tracing::level_filters::LevelFilter;
+
 use super::failed::Failed;
-use crate::config::LogFormat;
+use crate::config::{LogFormat, Problem, Store};
+use crate::gate::Config;
 use crate::observe::log::{self, Options, Style};
+use crate::observe::record;
 use crate::protocols;
 use crate::server::{self, Source};
 
@@ -29,6 +33,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
             file.clone().unwrap_or_default().display()
         ))
     })?;
+    tell_of_the_folder(&config, &warnings);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -47,4 +52,27 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
     }
     log.finish();
     Ok(ended.map_or(ExitCode::from(super::FAILED), |()| ExitCode::SUCCESS))
+}
+
+/// A gate that starts with the wrong folder accepts old tokens. So the person who starts it hears of an empty
+/// store also if the log has no warnings, or goes to a file.
+fn tell_of_the_folder(config: &Config, warnings: &[Problem]) {
+    let Store::File { path } = &config.store else {
+        return;
+    };
+    let doubts = warnings
+        .iter()
+        .filter(|warning| super::is_about_the_folder(warning));
+    let mut lines: Vec<String> = doubts.map(Problem::to_string).collect();
+    if matches!(path.join("marks").try_exists(), Ok(false)) {
+        let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));
+    }
+    for line in lines {
+        if config.log.file.is_some() {
+            let _closed = writeln!(std::io::stderr(), "{line}");
+        } else if config.log.level < LevelFilter::WARN {
+            tracing::error!("{line}");
+        }
+    }
 }
