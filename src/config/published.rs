@@ -11,6 +11,7 @@ use super::listener::{ProtocolEntry, keys_of};
 use super::reader::key_path;
 use super::root_keys;
 use super::shape::{Form, Key, Shape, below};
+use super::values::synonyms;
 
 // ---- the schema
 
@@ -56,7 +57,7 @@ fn described(key: &Key) -> Json {
 fn shape(of: &Shape) -> Json {
     match of {
         Shape::Scalar(_, _, form) => scalar(*form),
-        Shape::Words(words) => or_variable(json!({ "enum": words })),
+        Shape::Words(words) => json!({ "anyOf": [{ "enum": words }, any_case(words)] }),
         Shape::List(inner) => json!({ "type": "array", "items": shape(inner), "minItems": 1 }),
         Shape::OneOrMore(inner) => {
             json!({ "anyOf": [shape(inner), shape(&Shape::List(inner.clone()))] })
@@ -85,7 +86,7 @@ fn scalar(form: Form) -> Json {
         Form::OneOf(words) => {
             let typed = words.iter().map(|word| form.show(word));
             let all: Vec<Json> = typed.chain(words.iter().map(|word| (*word).into())).collect();
-            or_variable(json!({ "enum": all }))
+            json!({ "anyOf": [{ "enum": all }, any_case(words)] })
         }
     }
 }
@@ -95,8 +96,15 @@ fn text(pattern: &str) -> Json {
     json!({ "type": "string", "pattern": pattern })
 }
 
-fn or_variable(value: Json) -> Json {
-    json!({ "anyOf": [value, { "type": "string", "pattern": "\\$\\{.*\\}" }] })
+/// One of these words or of their synonyms, in any letter case. The patterns of a schema have no flag for that.
+fn any_case(words: &[&str]) -> Json {
+    let letter = |c: char| match c.is_ascii_lowercase() {
+        true => format!("[{c}{}]", c.to_ascii_uppercase()),
+        false => c.to_string(),
+    };
+    let words = words.iter().flat_map(|word| synonyms(word));
+    let words: Vec<String> = words.map(|word| word.chars().map(letter).collect()).collect();
+    text(&words.join("|"))
 }
 
 // ---- the reference
