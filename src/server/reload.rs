@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::succession::{heirs, replaced_by};
 use crate::admin::{NotReloaded, Reloaded};
+use crate::config::means_the_same;
 use crate::gate::Config;
 use crate::keeper::Keeper;
 use crate::ledger::SettleAfter;
@@ -26,7 +27,7 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
     }
     let (before, after) = (by_key(before), by_key(after));
     let keys = before.keys().chain(after.keys()).copied();
-    let changed: BTreeSet<&String> = keys.filter(|key| before.get(key) != after.get(key)).collect();
+    let changed: BTreeSet<&String> = keys.filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied())).collect();
     changed.into_iter().cloned().collect()
 }
 
