@@ -109,7 +109,7 @@ impl TlsOptions {
             let path = find(given, names).map(|file| &file.value);
             let path = path.filter(|path| !matches!(&***path, "" | "system"))?;
             self.query.push(format!("{}={}", names[0], encoded(path)));
-            Some(PathBuf::from(path))
+            Some(crate::locks::named_file(path))
         };
         self.ca = file(&["sslrootcert", "sslca", "sslcacerts", "sslcafile", "serversslcert"]);
         let cert = file(&["sslcert", "sslcertfile"]);

@@ -32,6 +32,7 @@ pub use self::exec::asked;
 pub(crate) use self::exec::unblock_signals;
 pub use self::lease::{Lease, Next};
 pub use self::observer::{Changes, LockState, Observer};
+pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
 pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};

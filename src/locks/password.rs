@@ -58,6 +58,15 @@ pub(super) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
     PathBuf::from(home.unwrap_or_default()).join(name)
 }
 
+/// The file that an option of a URL names. No shell replaces a `~/` in there.
+pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
+    let path = path.into();
+    match crate::base::home::expand(&path, std::env::var_os("HOME").as_deref()) {
+        Some(Ok(at_home)) if !path.exists() => at_home,
+        Some(_) | None => path,
+    }
+}
+
 /// The password in a `.pgpass` for `wanted`: host, port, database and user. The lines are
 /// `HOST:PORT:DATABASE:USER:PASSWORD`, and `*` fits everything.
 pub(super) fn in_pgpass(text: &str, wanted: [&str; 4]) -> Option<String> {

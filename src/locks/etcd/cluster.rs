@@ -297,8 +297,11 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsO
             Some(path) => (Some(path.to_owned()), format!("the option {name}")),
             None => (variable(&in_variable), in_variable),
         };
-        path.map(|path| std::fs::read(&path).map_err(|error| format!("{place}: {path}: {error}")))
-            .transpose()
+        path.map(|path| {
+            std::fs::read(crate::locks::named_file(&path))
+                .map_err(|error| format!("{place}: {path}: {error}"))
+        })
+        .transpose()
     };
     let options = match file(authority, "cacert")? {
         Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),

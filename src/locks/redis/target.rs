@@ -1,6 +1,5 @@
 //! What a URL of Redis means, in the spellings of redis-py, go-redis, ioredis and Lettuce.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -210,7 +209,11 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
             "the certificate of Redis is checked although the URL turns that off; name its authority with ssl_ca_certs=FILE",
         );
     }
-    let mut file = |name| options.one(&[name]).map(|path| path.map(PathBuf::from));
+    let mut file = |name| {
+        options
+            .one(&[name])
+            .map(|path| path.map(crate::locks::named_file))
+    };
     let (ca, cert, key) = (file("sslcacerts")?, file("sslcertfile")?, file("sslkeyfile")?);
     if !has_tls && (ca.is_some() || cert.is_some() || key.is_some()) {
         return Err("the URL has files for TLS, but no TLS; begin it with rediss".into());

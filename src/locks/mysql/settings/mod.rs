@@ -1,7 +1,7 @@
 //! What a URL of MySQL or MariaDB means: that of a driver such as Connector/J, PyMySQL, mysql2 or Prisma.
 //! `~/.my.cnf` and the variables of the `mysql` program complete it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use super::SERVICE;
@@ -176,7 +176,7 @@ impl Sources<'_> {
     }
 
     fn tls(&self) -> Result<Tls, String> {
-        let file = |names, key| self.for_tls(names, key).map(PathBuf::from);
+        let file = |names, key| self.for_tls(names, key).map(password::named_file);
         let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
         let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
             (Some(certificate), Some(key)) => (authorities, Some((certificate, key))),

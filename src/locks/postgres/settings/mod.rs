@@ -211,7 +211,7 @@ impl<'a> Sources<'a> {
             .url
             .password()
             .or_else(|| self.options.get("password").map(str::to_owned));
-        let path = self.options.get("passfile").map(PathBuf::from);
+        let path = self.options.get("passfile").map(password::named_file);
         let path = path.unwrap_or_else(|| password::at_home(".pgpass", self.variables));
         let file = known
             .is_none()

@@ -15,7 +15,10 @@ impl Sources<'_> {
         let root = self.options.get("sslrootcert");
         let is_system = root == Some("system") || self.has_factory("DefaultJavaSSLFactory");
         let usual = || self.usual_file("root.crt").filter(|_| !self.is_original);
-        let authorities = root.map(PathBuf::from).or_else(usual).filter(|_| !is_system);
+        let authorities = root
+            .map(password::named_file)
+            .or_else(usual)
+            .filter(|_| !is_system);
         let is_unchecked = self.has_factory("NonValidatingFactory")
             || self.options.get("sslmode") == Some("no-verify")
             || self.options.get("sslaccept") == Some("accept_invalid_certs");
@@ -63,7 +66,7 @@ impl Sources<'_> {
         let file = |option, usual| {
             self.options
                 .get(option)
-                .map(PathBuf::from)
+                .map(password::named_file)
                 .or_else(|| self.usual_file(usual))
         };
         let Some(certificate) = file("sslcert", "postgresql.crt") else {
