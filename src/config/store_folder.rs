@@ -27,7 +27,10 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
         None => (written.clone(), doubt_about(&written)),
         Some(at_home) => {
-            let decided = decide(&written, at_home, &absolute(&reader.file));
+            let config = absolute(&reader.file);
+            let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
+            let old = old_stores(&written, at_home.as_deref().ok(), &starts);
+            let decided = decide(&written, at_home, &old, &config);
             reader.made(places, "path", decided)?
         }
     };
@@ -45,15 +48,15 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     Some(folder)
 }
 
-/// The folder and a warning, or a problem. `config` is the configuration's file.
+/// The folder and a warning, or a problem. `old` are the stores below the written name, and `config` is the
+/// configuration's file.
 fn decide(
     written: &Path,
     at_home: Result<PathBuf, String>,
+    old: &[PathBuf],
     config: &Path,
 ) -> Result<(PathBuf, Option<String>), String> {
-    let here = absolute(written);
-    let old = old_stores(written, at_home.as_deref().ok(), config);
-    let is_only_here = old == [here.clone()];
+    let is_only_here = old == [absolute(written)];
     let name = written.iter().next().unwrap_or_default().to_string_lossy();
     let listed = old.iter().map(|folder| quoted(folder));
     let listed = listed.collect::<Vec<_>>().join(" and ");
@@ -68,7 +71,7 @@ fn decide(
         Err(why) if old.is_empty() => return Err(why),
         Err(_) => return Err(format!("{found}; write the whole path of this gate's marks")),
     };
-    let (shown, command) = (quoted(&at_home), uniting(&old, &at_home, config));
+    let (shown, command) = (quoted(&at_home), uniting(old, &at_home, config));
     match (old.is_empty(), may_hold_marks(&at_home)) {
         (true, true) => Ok((at_home, None)),
         (true, false) => {
@@ -104,14 +107,14 @@ fn uniting(old: &[PathBuf], new: &Path, config: &Path) -> String {
     old.iter().map(one).collect::<Vec<_>>().join(" && ")
 }
 
-/// The stores that have the written path below the working folder, or below a likely earlier one.
-fn old_stores(written: &Path, at_home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
+/// The stores that have the written path below the working folder, or below one of `starts`.
+fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
     let identity = |folder: &Path| fs::metadata(folder).ok().map(|about| (about.dev(), about.ino()));
     let here = Some(absolute(written)).filter(|here| may_hold_marks(here));
     // Any user can make a folder in /tmp, and must not keep this gate from starting with it.
     let user = rustix::process::geteuid().as_raw();
     let is_own = |folder: &PathBuf| fs::metadata(folder.join("marks")).is_ok_and(|about| about.uid() == user);
-    let starts = likely_starts(at_home, config).into_iter();
+    let starts = starts.iter();
     let nearby = starts.map(|start| absolute(&start.join(written))).filter(is_own);
     let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect();
     let mut stores = Vec::new();
@@ -124,23 +127,22 @@ fn old_stores(written: &Path, at_home: Option<&Path>, config: &Path) -> Vec<Path
     stores
 }
 
-/// Where a gate may have been started: above the working folder, the configuration and the new store, one
-/// level below each of these, and where the Debian package starts it.
-fn likely_starts(at_home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
-    let working = absolute(Path::new("."));
-    let above = [Some(&*working), config.parent(), at_home].into_iter().flatten();
-    let mut above: Vec<&Path> = above.flat_map(Path::ancestors).collect();
-    above.push(Path::new("/var/lib/fencegate"));
-    above.sort_unstable();
-    above.dedup();
-    // The folders in /tmp have nothing to do with each other, and those in / may be mounts that hang.
-    let is_private = |folder: &&&Path| {
-        folder.parent().is_some() && fs::metadata(folder).is_ok_and(|about| about.mode() & 0o002 == 0)
-    };
-    let entries = above.iter().filter(is_private).flat_map(fs::read_dir);
-    let below = entries.flat_map(|entries| entries.take(ENTRIES_MAX).flatten());
-    let mut starts: Vec<PathBuf> = below.map(|entry| entry.path()).collect();
-    starts.extend(above.iter().map(|folder| folder.to_path_buf()));
+/// Where a gate may have been started: in the working folder, the configuration's folder or the home folder,
+/// above them, one level below them, or where the Debian package starts it.
+fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
+    let known = [Some(Path::new(".")), config.parent(), home]
+        .into_iter()
+        .flatten();
+    let mut starts = vec![PathBuf::from("/var/lib/fencegate")];
+    for folder in known.flat_map(fs::canonicalize) {
+        starts.extend(folder.ancestors().map(Path::to_owned));
+        // The folders in /tmp have nothing to do with each other, and those in / may be mounts that hang.
+        let is_private = fs::metadata(&folder).is_ok_and(|about| about.mode() & 0o002 == 0);
+        if is_private && folder.parent().is_some() {
+            let entries = fs::read_dir(&folder).into_iter().flatten().take(ENTRIES_MAX);
+            starts.extend(entries.flatten().map(|entry| entry.path()));
+        }
+    }
     starts.sort_unstable();
     starts
 }

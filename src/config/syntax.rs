@@ -19,6 +19,18 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     if line.trim_start_matches(' ').starts_with('\t') {
         return "this line is indented with a tab; YAML takes spaces only".into();
     }
+    if line.starts_with("```") {
+        return "this line belongs to Markdown, not to YAML; remove it".into();
+    }
+    // Web pages have them in place of spaces. The parser stumbles only in the line after.
+    let mut near = text
+        .lines()
+        .zip(1..)
+        .take(at.line)
+        .skip(at.line.saturating_sub(2));
+    if let Some((_, number)) = near.find(|(line, _)| line.contains('\u{a0}')) {
+        return format!("line {number} has a no-break space (U+00A0); write a plain space instead");
+    }
     if let Some(wrong) = wrong_indentation(text, at.line) {
         return wrong;
     }
@@ -123,6 +135,7 @@ mod tests {
             ("a: 1\n  b: 2\n", 2, "give it 0 as line 1"),
             ("a:\n  - b: 1\n # x\n\n   - c: 2\n", 5, "give it 2 as line 2"),
             ("a:\n\tb: 1\n", 2, "indented with a tab"),
+            ("a:\u{a0}1\nb: 2\n", 2, "line 1 has a no-break space"),
         ] {
             let (at, message) = complaint(text);
             assert_eq!(at, line, "{message}");

@@ -300,12 +300,15 @@ pub(super) const TEXT_MIB_MAX: usize = 32;
 /// The parser may keep a whole `[…]` or `{…}` in memory before it gives the first value that could be counted.
 fn check_punctuation(text: &str) -> Result<(), Fatal> {
     const MARKS_MAX: usize = 1 << 20;
-    match text.match_indices([',', ':', '[', '{']).nth(MARKS_MAX) {
+    match text
+        .match_indices([',', ':', '[', '{', '?', '&', '*', '!'])
+        .nth(MARKS_MAX)
+    {
         None => Ok(()),
         Some((index, _)) => Err((
             end_of(&text[..index]),
             format!(
-                "the configuration has more than {MARKS_MAX} commas, colons and opening brackets; make it smaller"
+                "the configuration has more than {MARKS_MAX} commas, colons and other signs of YAML; make it smaller"
             ),
         )),
     }

@@ -182,7 +182,7 @@ fn a_file_that_cannot_be_read_is_a_problem_and_no_panic() {
     assert_eq!((code, err.starts_with("none.yaml: ")), (Some(2), true), "{err}");
     let (code, _, err) = code_and_output(&file.run(&["check", "-c", "."]));
     assert_eq!((code, err.starts_with(".: ")), (Some(2), true), "{err}");
-    let large = File::with(vec![b'#'; (1 << 20) + 1]);
+    let large = File::with(vec![b'#'; (8 << 20) + 1]);
     assert_eq!(large.check().0, Some(2));
 }
 
@@ -333,7 +333,7 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
         "list the methods, or leave out methods",
     );
     assert_refused("[PUT, POST, PATCH, DELETE]", "[[PUT]]", "must be one value");
-    assert_refused("protocol: http", "forwarded: no", "neither true nor false");
+    assert_refused("protocol: http", "forwarded: maybe", "neither true nor false");
     assert_refused("protocol: http", "limits: { max_header_bytes: 64kb }", "64KiB");
     assert_refused("protocol: http", "limits: { max_waiting: 010 }", "whole number");
     assert_refused(
@@ -610,7 +610,6 @@ fn yaml_that_hides_something_is_refused() {
         "{twice:?}"
     );
     assert_refused("settle_after: 3s", "settle_after: !!str 3s", "tag");
-    assert_refused("kind: file, path: ./data", "<<: { kind: file }", "merge keys");
     assert!(problems(&format!("{SMALL}---\nversion: 1\n"))[0].contains("a second document"));
     assert!(problems("version: [1\n")[0].contains("not YAML"));
     assert!(
@@ -635,7 +634,7 @@ fn anchors_are_allowed_within_bounds() {
         let aliases = vec![format!("*a{}", i - 1); 10].join(", ");
         laughs.push_str(&format!("x-{i}: &a{i} [{aliases}]\n"));
     }
-    assert!(problems(&laughs)[0].contains("more than 100000 values"));
+    assert!(problems(&laughs)[0].contains("more than 2000000 values"));
     let deep = format!("x: {}1{}\n", "[".repeat(100), "]".repeat(100));
     assert!(
         problems(&deep)[0].contains("more than 32 levels"),

@@ -4,10 +4,14 @@
 //! The validator in this file knows only the few keywords that the schema uses, and fails on any other. A
 //! crate for all keywords would bring two dozen more dependencies.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
+use fencegate::config::json_schema;
+use fencegate::protocols::PROTOCOLS;
 use regex::Regex;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};
@@ -115,7 +119,7 @@ fn every_key_says_what_it_means() {
         assert!(listener["properties"]["rules"].is_object());
         look(listener, "");
     }
-    look(&schema, "");
+    look(schema, "");
 }
 
 // ---- helpers
@@ -138,14 +142,26 @@ fn small_with(from: &str, to: &str) -> String {
     SMALL.replacen(from, to, 1)
 }
 
-fn schema() -> Value {
-    serde_json::from_str(&fs::read_to_string(repository_path("config/fencegate.schema.json")).unwrap())
-        .unwrap()
+/// Another test checks that `config/fencegate.schema.json` has this text.
+fn schema() -> &'static Value {
+    static SCHEMA: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(&json_schema(PROTOCOLS)).unwrap());
+    &SCHEMA
 }
 
-fn problems(yaml: &str) -> Vec<String> {
+/// Each pattern is compiled once, because the tests validate many texts.
+fn matches(pattern: &str, text: &str) -> bool {
+    thread_local!(static KNOWN: RefCell<HashMap<String, Regex>> = RefCell::default());
+    KNOWN.with_borrow_mut(|known| {
+        let regex = known
+            .entry(pattern.into())
+            .or_insert_with(|| Regex::new(pattern).unwrap());
+        regex.is_match(text)
+    })
+}
+
+pub fn problems(yaml: &str) -> Vec<String> {
     let mut found = Vec::new();
-    validate(&schema(), &as_json(yaml), "", &mut found);
+    validate(schema(), &as_json(yaml), "", &mut found);
     found
 }
 
@@ -178,7 +194,7 @@ fn validate(schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) 
                 .is_none_or(|number| number <= expected.as_i64().unwrap()),
             "pattern" => value
                 .as_str()
-                .is_none_or(|text| Regex::new(expected.as_str().unwrap()).unwrap().is_match(text)),
+                .is_none_or(|text| matches(expected.as_str().unwrap(), text)),
             "required" => {
                 let there = |key: &Value| value.get(key.as_str().unwrap()).is_some();
                 !value.is_object() || expected.as_array().unwrap().iter().all(there)
