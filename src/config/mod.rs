@@ -10,6 +10,7 @@
 
 mod across;
 mod credentials;
+mod doubt;
 mod encoding;
 mod expand;
 mod expressions;
@@ -43,6 +44,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
+pub(crate) use self::doubt::{Doubted, Doubtful, doubt_of_resource, nearest, warn_of_shadows};
 pub use self::key::{Kind, Scalar, Section};
 pub use self::kinds::{Choice, Either, List, OneOrMore, Optional, Pairs, Placed, WithPlace, Word};
 pub use self::listener::{

@@ -14,8 +14,8 @@ use super::shape::Form;
 use super::values::{Name, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::rules::{
-    Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, TokenPattern,
-    Unmatched, covered,
+    Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Syntax,
+    TokenPattern, Unmatched, covered, doubt_of_glob,
 };
 use crate::{scalars, section, words};
 
@@ -97,6 +97,8 @@ words! {
 
 impl AllowKeys {
     fn check(self, reader: &mut Reader) -> Option<Allow> {
+        let doubt = self.client_cert.as_ref().and_then(doubt_of_certificate);
+        reader.doubt(&self.places, "client_cert", doubt);
         if self.cidr.is_none() && self.client_cert.is_none() {
             let message = format!(
                 "{} allows nobody; give it cidr, client_cert or both, or leave it out",
@@ -283,6 +285,31 @@ fn check_denial(reader: &mut Reader, places: &Places) {
             format!("{path} has no effect with action: deny; leave it out"),
         );
     }
+}
+
+/// A warning about a name in a certificate that is a whole subject, or has the syntax of another tool.
+fn doubt_of_certificate(pattern: &CertPattern) -> Option<String> {
+    let text = pattern.as_str();
+    let starts_attribute = |at: &usize| {
+        let rest = text[at + 1..].trim_start();
+        ["O=", "OU=", "C=", "L=", "ST=", "DC=", "CN=", "SAN=", "DNS:"]
+            .iter()
+            .any(|start| rest.starts_with(start))
+    };
+    if let Some(at) = text
+        .match_indices([',', '/'])
+        .map(|(at, _)| at)
+        .find(starts_attribute)
+    {
+        return Some(format!(
+            "{text:?} is compared with one name of the certificate, not with its subject; write {:?}",
+            &text[..at]
+        ));
+    }
+    let name = ["CN=", "SAN=DNS:", "SAN=URI:"]
+        .iter()
+        .find_map(|kind| text.strip_prefix(kind))?;
+    doubt_of_glob(name, Syntax::Value)
 }
 
 fn step(text: &str) -> Result<u64, String> {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{
-    Alpn, Choice, Configured, Count, Either, Flag, Form, FormatKeys, List, ListenerKeys, Optional, Placed,
-    Places, Positive, ReadRule, Reader, TcpUrl, TermKeys, Text, Tlv, TokenExpression, True, UpstreamKeys,
-    accept_proxy, build_rules, fences_of,
+    Alpn, Choice, Configured, Count, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List, ListenerKeys,
+    Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TcpUrl, TermKeys, Text, Tlv,
+    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of,
 };
 use crate::rules::database::{DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming};
-use crate::rules::{Action, Former, Policy, RuleTerms};
+use crate::rules::{Action, Former, Policy, RuleTerms, Syntax, doubt_of_glob};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -102,9 +102,9 @@ section! {
     /// The logins that a rule matches.
     pub struct MatchKeys = "match" {
         /// The name of the database. A * stands for any characters. If left out, all databases.
-        database: Optional<Text> => "ledger",
+        database: Optional<Doubted<NamePattern>> => "ledger",
         /// The name of the user. A * stands for any characters. If left out, all users.
-        user: Optional<Text> => "app",
+        user: Optional<Doubted<NamePattern>> => "app",
     }
 }
 
@@ -150,6 +150,41 @@ section! {
 scalars! {
     /// The name of a resource.
     ResourceName(Naming): "a name such as \"db/{database}\"", "names", Form::Text, Naming::template;
+}
+
+/// The names of databases or users that a rule takes.
+#[derive(Clone, Copy, Debug)]
+pub struct NamePattern;
+
+impl Scalar for NamePattern {
+    type Value = String;
+    const WHAT: &'static str = Text::WHAT;
+    const SEVERAL: &'static str = Text::SEVERAL;
+
+    fn parse(text: &str) -> Result<String, String> {
+        Text::parse(text)
+    }
+}
+
+impl Doubtful for NamePattern {
+    /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
+    fn doubt(text: &str) -> Option<String> {
+        let quotes = ['\'', '"', '`'];
+        let is_host = |host: &str| {
+            host == "localhost" || host.starts_with(|c: char| "%*'\"`".contains(c) || c.is_ascii_digit())
+        };
+        let account = text
+            .rsplit_once('@')
+            .filter(|(_, host)| is_host(host) && *host != "*");
+        let bare = account.map_or(text, |(user, _)| user).trim_matches(quotes);
+        match text {
+            "all" => Some("\"all\" is one name here; for all names, write \"*\"".into()),
+            _ if bare != text => Some(format!(
+                "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
+            )),
+            _ => doubt_of_glob(text, Syntax::Name),
+        }
+    }
 }
 
 impl SourceKeys {
@@ -208,6 +243,13 @@ impl FenceKeys {
             Either::Value(template) => template,
             Either::Map(source) => Naming::Client(source),
         };
+        if let Naming::Template(text) = &resource {
+            reader.doubt(
+                &self.places,
+                "resource",
+                doubt_of_resource(text, ["database", "user"].into_iter()),
+            );
+        }
         let at = self.places.value("resource");
         if matches!(&resource, Naming::Client(by) if by.field == token.field && (by.pattern.is_none() || *by == token))
         {

@@ -9,6 +9,7 @@ mod classify;
 mod command;
 mod control;
 mod credentials;
+mod doubts;
 mod error_reply;
 mod explain;
 mod keys;

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
+use super::doubts::{doubt_in_rule, doubt_of_name};
 use crate::config::{
-    Choice, Configured, Count, Credentials, File, Flag, Form, FormatKeys, List, ListenerKeys, Optional,
-    Placed, Positive, ReadRule, Reader, TcpUrl, TermKeys, Text, TokenExpression, True, UnmatchedKeys,
-    UpstreamKeys, build_rules, fences_of, in_file, settle_after,
+    Choice, Configured, Count, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
+    ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, TcpUrl, TermKeys, Text, TokenExpression,
+    True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file, settle_after,
+    warn_of_shadows,
 };
 use crate::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
 use crate::rules::{Action, Former, Reads, RuleTerms};
@@ -111,11 +113,12 @@ section! {
 section! {
     /// Which keys and commands a rule takes.
     pub struct MatchKeys = "match" => MatchKeys {
-        /// The keys. {name} stands for everything up to the next colon, and * at the end for the rest.
-        keys: Optional<KeyName> => "orders:{id}*",
+        /// The keys. {name} stands for everything up to the fixed text after it, or else up to the next colon.
+        /// A * at the end stands for the rest. {{ and }} are the braces of a hash tag.
+        keys: Optional<Doubted<KeyName>> => "orders:{id}*",
         /// The commands, such as FLUSHALL or CONFIG SET. If keys is left out, the rule also takes commands
         /// that name no key.
-        commands: Optional<List<CommandName>> => "[FLUSHALL]",
+        commands: Optional<List<Doubted<CommandName>>> => "[FLUSHALL]",
         /// Whether the rule takes writes whose keys are unknown: scripts that declare none, and unknown
         /// commands.
         undeclared_keys: Flag = "false",
@@ -152,7 +155,46 @@ scalars! {
     CommandName(Box<str>): "the name of a command", "names of commands", Form::Text, command;
 }
 
+impl Doubtful for KeyName {
+    fn doubt(text: &str) -> Option<String> {
+        KeyPattern::doubt(text)
+    }
+}
+
+impl Doubtful for CommandName {
+    fn doubt(text: &str) -> Option<String> {
+        doubt_of_name(text)
+    }
+}
+
 impl MatchKeys {
+    /// Warns of keys and commands that don't fit the rest of their rule.
+    fn warn(&self, reader: &mut Reader, action: Action, fences: &[FenceKeys]) {
+        for name in self.commands.iter().flatten() {
+            reader.doubt(
+                &self.places,
+                "commands",
+                doubt_in_rule(name, self.keys.is_some(), action),
+            );
+        }
+        let Some(keys) = &self.keys else {
+            return;
+        };
+        let is_used = |name: &str| {
+            fences
+                .iter()
+                .any(|fence| fence.resource.contains(&format!("{{{name}}}")))
+        };
+        reader.doubt(&self.places, "keys", keys.doubt_of_hash_tag(is_used));
+        for fence in fences {
+            reader.doubt(
+                &fence.places,
+                "resource",
+                doubt_of_resource(&fence.resource, keys.captures()),
+            );
+        }
+    }
+
     fn check(self, reader: &mut Reader) -> Option<MatchKeys> {
         let places = &self.places;
         if self.keys.is_none() && self.commands.is_none() && !self.undeclared_keys {
@@ -205,6 +247,7 @@ impl RuleKeys {
         };
         let about = (&self.places, self.action);
         let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        self.r#match.warn(reader, self.action, &fences);
         let keys = self.r#match.keys.as_ref();
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));
         Some(ReadRule {
@@ -245,6 +288,7 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         .listener(reader, &[], &backend.shared, &backend.url, settle_after)?;
     let read = keys.rules.as_deref().unwrap_or_default();
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    warn_of_shadows(reader, read, &rules, |rule, earlier| rule.shadow(earlier.iter()));
     if let Some(credentials) = &backend.credentials {
         credentials.check_clients(reader, &keys.listener, &backend.places);
         rules

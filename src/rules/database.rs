@@ -272,8 +272,16 @@ impl AnyRule for DatabaseRule {
     }
 
     fn covers(&self, later: &Self) -> bool {
-        let same_case = self.fold_case || !later.fold_case || self.database == "*";
-        same_case && fits(&self.database, &later.database) && fits(&self.user, &later.user)
+        let database = match self.fold_case {
+            true => {
+                let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
+                fits(&mine, &theirs)
+            }
+            false => (!later.fold_case || self.database == "*") && fits(&self.database, &later.database),
+        };
+        // A rule compares the user's name without what it strips.
+        let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
+        database && fits(&self.user, &later.user) && same_user()
     }
 
     fn may_meet(&self, other: &Self) -> bool {
@@ -329,6 +337,11 @@ impl DatabaseRule {
         };
         fits(&plain(&self.database), &plain(&login.database))
             && fits(&self.user, &self.user_for_server(login))
+    }
+
+    fn stripped(&self) -> impl Iterator<Item = &LoginSource> {
+        let fences = self.fences.iter().filter(|fence| fence.strip);
+        fences.map(|fence| &fence.token)
     }
 
     fn takes_all(&self) -> bool {

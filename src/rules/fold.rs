@@ -24,7 +24,7 @@ pub(super) fn folds_to_same(a: &str, b: &str) -> bool {
 }
 
 /// The characters of the folded text.
-pub(super) fn folded(text: &str) -> impl Iterator<Item = char> + '_ {
+pub(super) fn folded(text: &str) -> impl DoubleEndedIterator<Item = char> + '_ {
     text.chars()
         .flat_map(char::to_lowercase)
         .flat_map(char::to_uppercase)

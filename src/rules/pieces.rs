@@ -46,6 +46,20 @@ pub(super) fn split(text: &str) -> Result<Vec<Piece<'_>>, String> {
     Ok(pieces)
 }
 
+/// Reads `{'text'}` at the start of a pattern: fixed text, whatever it looks like. Also returns what follows.
+pub(super) fn quoted(pattern: &str) -> Option<(&str, &str)> {
+    let (text, after) = pattern.strip_prefix("{'")?.split_once("'}")?;
+    (!text.is_empty()).then_some((text, after))
+}
+
+/// The error for two captures in a row.
+pub(super) fn no_border(first: &str, second: &str) -> String {
+    format!(
+        "{{{first}}}{{{second}}} can be read in several ways, because nothing says where {{{first}}} ends; write one \
+         capture, or put the fixed text between them, as in {{{first}}}-{{{second}}}"
+    )
+}
+
 /// Says which captures a pattern has, for an error.
 pub(super) fn list_captures(pattern: &str, captures: impl Iterator<Item = impl Display>) -> String {
     let names: Vec<String> = captures.map(|name| format!("{{{name}}}")).collect();

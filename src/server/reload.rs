@@ -27,7 +27,9 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
     }
     let (before, after) = (by_key(before), by_key(after));
     let keys = before.keys().chain(after.keys()).copied();
-    let changed: BTreeSet<&String> = keys.filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied())).collect();
+    let changed: BTreeSet<&String> = keys
+        .filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()))
+        .collect();
     changed.into_iter().cloned().collect()
 }
 

@@ -16,6 +16,7 @@ mod documents;
 mod examples;
 mod history;
 mod install;
+mod patterns;
 mod schema;
 mod service;
 mod spellings;

@@ -1,14 +1,15 @@
 //! The keys of one rule for HTTP.
 
+use super::doubts::{Folders, doubt_of_denied, doubt_of_header, doubt_of_query};
 use super::words::{
     CookieName, Host, MatchedField, Method, PathField, PathPattern, QueryName, TextPattern, TokenField,
 };
 use crate::config::{
-    Choice, Flag, FormatKeys, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys, Text,
-    TokenExpression, WithPlace, fences_of,
+    Choice, Doubted, Flag, FormatKeys, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
+    Text, TokenExpression, WithPlace, doubt_of_resource, fences_of, warn_of_shadows,
 };
 use crate::rules::{
-    Action, Carrier, Conditions, FenceRule, Pattern, Reads, Rule, RuleTerms, Template, TokenSource,
+    Action, Carrier, Conditions, FenceRule, Pattern, Policy, Reads, Rule, RuleTerms, Template, TokenSource,
     ValuePattern,
 };
 use crate::section;
@@ -39,17 +40,18 @@ section! {
 section! {
     /// The requests that a rule takes. A condition that is left out always holds.
     pub struct MatchKeys = "match" {
-        /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end.
-        path: Optional<PathPattern> => "/orders/{id}",
+        /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end. Both
+        /// can have fixed text beside them, as in {name}.csv.
+        path: Optional<Doubted<PathPattern>> => "/orders/{id}",
         /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
         /// the other conditions count.
-        methods: Optional<List<WithPlace<Method>>> => "[PUT, DELETE]",
+        methods: Optional<List<WithPlace<Doubted<Method>>>> => "[PUT, DELETE]",
         /// The host: store.test, or *.store.test for all names below it.
-        host: Optional<OneOrMore<Host>> => "store.test",
+        host: Optional<OneOrMore<Doubted<Host>>> => "store.test",
         /// Header fields that the request must have, with their values. A * stands for any characters.
-        headers: Optional<Pairs<MatchedField, TextPattern>> => "{ X-Kind: \"order-*\" }",
+        headers: Optional<Pairs<MatchedField, Doubted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
         /// Query fields that the request must have, with their values. A * stands for any characters.
-        query: Optional<Pairs<QueryName, TextPattern>> => "{ delete: \"\" }",
+        query: Optional<Pairs<QueryName, Doubted<TextPattern>>> => "{ delete: \"\" }",
     }
 }
 
@@ -150,6 +152,11 @@ fn check_twins<'n>(reader: &mut Reader, names: impl Iterator<Item = &'n Placed<B
 
 impl FenceKeys {
     fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Placed<FenceRule>> {
+        reader.doubt(
+            &self.places,
+            "resource",
+            doubt_of_resource(&self.resource, path.captures()),
+        );
         let resource = Template::parse(&self.resource, path);
         let value = FenceRule {
             resource: reader.made(&self.places, "resource", resource)?,
@@ -163,12 +170,63 @@ impl FenceKeys {
     }
 }
 
+impl MatchKeys {
+    /// Warns of methods and fields that clients probably never send.
+    fn warn(&self, reader: &mut Reader, action: Action) {
+        let denied = self.methods.iter().flatten().filter(|_| action == Action::Deny);
+        let methods = denied.map(|method| ("methods", method.at, doubt_of_denied(&method.value)));
+        let headers = self.headers.iter().flatten();
+        let headers = headers.map(|(name, _)| ("headers", name.at, doubt_of_header(&name.value)));
+        let query = self.query.iter().flatten();
+        let query =
+            query.map(|(name, value)| ("query", name.at, doubt_of_query(&name.value, value.as_str())));
+        for (key, at, doubt) in methods.chain(headers).chain(query) {
+            if let Some(doubt) = doubt {
+                reader.warn(at, format!("{}: {doubt}", self.places.path(key)));
+            }
+        }
+    }
+}
+
+/// Warns of rules that take less than their authors probably mean.
+pub(super) fn warn_of_reach(
+    reader: &mut Reader,
+    (read, rules): (&[ReadRule<RuleKeys, FenceRule>], &[Rule]),
+    safe_methods: &[Placed<Box<str>>],
+    unmatched_writes: Policy,
+) {
+    let is_safe = |method: &str| safe_methods.iter().any(|safe| *safe.value == *method);
+    warn_of_shadows(reader, read, rules, |rule, earlier| {
+        rule.shadow(earlier.iter(), is_safe)
+    });
+    let folders = Folders::of(rules, unmatched_writes);
+    for (rule, read) in rules.iter().zip(read) {
+        reader.doubt(&read.keys.r#match.places, "path", folders.doubt(rule));
+        if let Some((first, second)) = rule.clashing_fields() {
+            let message = format!(
+                "rule {:?} never matches: some backends take {first} and {second} for one field, so a request \
+                 with both is refused; keep one of them",
+                rule.name
+            );
+            reader.warn(read.terms.places.at, message);
+        }
+    }
+}
+
 impl RuleKeys {
     fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, FenceRule>> {
         check_twins(
             reader,
             self.r#match.headers.iter().flatten().map(|(name, _)| name),
         );
+        self.r#match.warn(reader, self.action);
+        if let Some(methods) = &self.r#match.methods {
+            reader.show_list(
+                &self.r#match.places,
+                "methods",
+                methods.iter().map(|method| &*method.value),
+            );
+        }
         let single = (self.resource.take(), self.token.take());
         let one = |places, resource, token| FenceKeys {
             places,

@@ -5,8 +5,8 @@ use crate::rules::{HostPattern, Pattern, ValuePattern, is_field_name};
 use crate::scalars;
 
 scalars! {
-    /// A method, as it is written on the wire.
-    Method(Box<str>): "an HTTP method", "HTTP methods", Form::Like("[^a-z*]+"), method;
+    /// A method. It is kept in capital letters, as clients send it.
+    Method(Box<str>): "an HTTP method", "HTTP methods", Form::Like("[^*]+"), method;
     /// A final status.
     Status(u16): "an HTTP status", "HTTP statuses", Form::Number(200, 599, "[2-5][0-9][0-9]"), status;
     /// The paths that a rule takes.
@@ -36,7 +36,17 @@ fn status(text: &str) -> Result<u16, String> {
 
 fn method(text: &str) -> Result<Box<str>, String> {
     if !is_field_name(text) {
-        return Err(format!("{text:?} is not an HTTP method"));
+        let words: Vec<&str> = text
+            .split([',', ' ', '/', ';'])
+            .filter(|word| is_field_name(word))
+            .collect();
+        return Err(match words.len() {
+            0 | 1 => format!("{text:?} is not an HTTP method"),
+            _ => format!(
+                "{text:?} is not an HTTP method; write a list, as [{}]",
+                words.join(", ")
+            ),
+        });
     }
     if text.contains('*') {
         return Err(format!(
@@ -44,13 +54,7 @@ fn method(text: &str) -> Result<Box<str>, String> {
              leave out methods, so that the rule takes all writes"
         ));
     }
-    if text.bytes().any(|b| b.is_ascii_lowercase()) {
-        let upper = text.to_ascii_uppercase();
-        return Err(format!(
-            "{text:?} is not a method that clients send: methods are case-sensitive; did you mean {upper}?"
-        ));
-    }
-    Ok(text.into())
+    Ok(text.to_ascii_uppercase().into())
 }
 
 fn token_header(text: &str) -> Result<Box<str>, String> {
@@ -143,7 +147,7 @@ mod tests {
     fn methods_and_headers_that_would_never_match_are_refused() {
         assert!(method("PUT").is_ok() && method("M-SEARCH").is_ok());
         assert!(
-            ["put", "", "P T", "PUT,POST", "*", "P*"]
+            ["", "P T", "PUT,POST", "*", "P*"]
                 .iter()
                 .all(|text| method(text).is_err())
         );

@@ -60,19 +60,27 @@ impl Conditions {
             .any(|(known, _)| known.eq_ignore_ascii_case(name))
     }
 
-    /// Whether every request that fits `later` also fits these conditions, or is refused.
-    pub(super) fn cover(&self, later: &Conditions) -> bool {
-        let hosts = self.hosts.is_empty()
-            || (!later.hosts.is_empty()
-                && later.hosts.iter().all(|l| self.hosts.iter().any(|m| m.covers(l))));
+    /// Whether some condition depends on the letter case of a value.
+    pub(super) fn compare_values(&self) -> bool {
+        let mut fields = self.headers.iter().chain(&self.query);
+        fields.any(|(_, value)| !value.takes_all())
+    }
+
+    /// Whether every request for one of the `later` hosts is for one of these. An empty list has all hosts.
+    pub(super) fn cover_hosts(&self, later: &[HostPattern]) -> bool {
+        self.hosts.is_empty()
+            || (!later.is_empty() && later.iter().all(|l| self.hosts.iter().any(|m| m.covers(l))))
+    }
+
+    /// Whether every request with the fields of `later` also has these fields, or is refused.
+    pub(super) fn cover_fields(&self, later: &Conditions) -> bool {
         let all = |mine: &[(Box<str>, ValuePattern)],
                    theirs: &[(Box<str>, ValuePattern)],
                    same: fn(&str, &str) -> bool| {
             mine.iter()
                 .all(|(name, value)| theirs.iter().any(|(n, v)| same(n, name) && value.covers(v)))
         };
-        hosts
-            && all(&self.headers, &later.headers, str::eq_ignore_ascii_case)
+        all(&self.headers, &later.headers, str::eq_ignore_ascii_case)
             && all(&self.query, &later.query, |a, b| a == b)
     }
 
@@ -161,9 +169,7 @@ impl HostPattern {
         };
         let host = Host::read(name);
         if host.is_none() || (below && name.starts_with('[')) {
-            return Err(format!(
-                "{text:?} is not a host; write store.test, or *.store.test for all of its subdomains, and add a port only if the rule is for this port"
-            ));
+            return Err(no_host(text));
         }
         Ok(HostPattern {
             text: text.into(),
@@ -235,9 +241,8 @@ impl ValuePattern {
 
     /// Whether every value that fits `later` also fits this pattern.
     fn covers(&self, later: &ValuePattern) -> bool {
-        self.takes_all()
-            || self == later
-            || (!later.0.is_empty() && !later.0.contains('*') && fits(&self.0, &later.0))
+        // Only a star of this pattern can take a star of the later one.
+        self.takes_all() || (!later.takes_all() && fits(&self.0, &later.0))
     }
 
     fn compare(&self, value: &str, fold_case: bool) -> Likeness {
@@ -259,6 +264,25 @@ impl ValuePattern {
         }
         Likeness::Other
     }
+}
+
+/// The error for a text that is not a pattern of hosts.
+fn no_host(text: &str) -> String {
+    let place = text.split_once("://").map_or(text, |(_, place)| place);
+    // A URL can have a password before its host.
+    let (shown, place) = match place.rsplit_once('@') {
+        Some((_, place)) => ("a text with an @".into(), place),
+        None => (format!("{text:?}"), place),
+    };
+    let host = place.split('/').next().unwrap_or_default().trim();
+    let cure = match host.split_once("}.") {
+        Some((_, domain)) => format!("write \"*.{domain}\", and {{host}} in the resource for the whole name"),
+        None if Host::read(host.trim_start_matches("*.")).is_some() && host != text => {
+            format!("write {host:?}, without a scheme or a path")
+        }
+        None => "write store.test, or *.store.test for all of its subdomains, and add a port only if the rule is for this port".into(),
+    };
+    format!("{shown} is not a host; {cure}")
 }
 
 fn fold(text: &str) -> String {

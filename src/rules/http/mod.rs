@@ -10,11 +10,14 @@ mod demands;
 mod destination;
 mod host;
 mod judge;
+mod mixed;
 mod path;
 mod pattern;
 mod query;
+mod reach;
 mod renamed;
 mod request;
+mod segment;
 mod source;
 mod special_fields;
 mod template;
@@ -163,10 +166,8 @@ impl AnyRule for Rule {
 
     fn covers(&self, later: &Rule) -> bool {
         include(self.methods.as_deref(), later.methods.as_deref())
-            && self.conditions.cover(&later.conditions)
             && (self.takes_reads() || !later.takes_reads())
-            && (self.fold_case || !later.fold_case)
-            && self.path.covers(&later.path)
+            && self.covers_place(later, &later.conditions.hosts)
     }
 
     fn may_meet(&self, other: &Rule) -> bool {

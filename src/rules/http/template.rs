@@ -12,7 +12,7 @@ use httparse::Header;
 
 use super::host::{self, Host};
 use super::path::Segments;
-use super::pattern::Pattern;
+use super::pattern::{Capture, Pattern};
 use super::query::{Plus, decode, same_key};
 use super::request::Asked;
 use crate::base::Reason;
@@ -31,7 +31,7 @@ pub struct Template {
 #[derive(Clone, Debug)]
 enum Part {
     Text(Box<str>),
-    Capture { segment: usize, rest: bool },
+    Capture(Capture),
     Host,
     Header(Box<str>),
     Query(Box<str>),
@@ -67,8 +67,8 @@ impl Template {
     pub fn shape(&self) -> Shape {
         let parts = self.parts.iter().map(|part| match part {
             Part::Text(text) => ShapePart::Text(text.clone()),
-            Part::Capture { rest: false, .. } | Part::Host => ShapePart::Segment,
-            Part::Capture { rest: true, .. } | Part::Header(_) | Part::Query(_) => ShapePart::Any,
+            Part::Capture(Capture { rest: false, .. }) | Part::Host => ShapePart::Segment,
+            Part::Capture(_) | Part::Header(_) | Part::Query(_) => ShapePart::Any,
         });
         Shape::new(&self.text, parts)
     }
@@ -99,7 +99,10 @@ impl Template {
         for part in &self.parts {
             match part {
                 Part::Text(text) => into.push_str(text),
-                Part::Capture { segment, rest } => into.push_str(captured(segments, *segment, *rest)?),
+                Part::Capture(capture) if capture.is_whole() => {
+                    into.push_str(segments_of(capture, segments)?)
+                }
+                Part::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
                 Part::Host => host(asked.request.host, fields)?.push(into),
                 Part::Header(name) => into.push_str(header_value(fields, name)?),
                 Part::Query(name) => into.push_str(&query_value(asked.query.unwrap_or(""), name)?),
@@ -133,7 +136,7 @@ fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
     }
     let plain = name.strip_prefix('*').unwrap_or(name);
     match pattern.find_capture(plain) {
-        Some((segment, rest)) => Ok(Part::Capture { segment, rest }),
+        Some(capture) => Ok(Part::Capture(capture)),
         None => Err(format!(
             "{{{name}}} is not in the rule's path: {}; {{host}}, {{header.NAME}} and {{query.NAME}} may also be used",
             list_captures(pattern.as_str(), pattern.captures())
@@ -158,8 +161,20 @@ fn ambiguous(detail: &'static str) -> Unnamed {
     (Reason::AmbiguousPath, detail)
 }
 
-fn captured(segments: &Segments, segment: usize, rest: bool) -> Result<&str, Unnamed> {
-    let text = match (rest, segments.tail) {
+/// What a capture takes of a segment that it shares with fixed text. Like a whole segment, it can't be `.` or
+/// `..`: backends and lock services make paths of such parts.
+fn part_of<'s>(capture: &Capture, segments: &'s Segments, fold_case: bool) -> Result<Cow<'s, str>, Unnamed> {
+    let is_odd = |part: &str| matches!(part, "" | "." | "..");
+    let text = capture.cut(segments_of(capture, segments)?, fold_case);
+    text.filter(|text| !text.split('/').any(is_odd)).ok_or(ambiguous(
+        "the part of the path that names the resource is . or .., or starts or ends with a slash",
+    ))
+}
+
+/// The segments that a capture stands in.
+pub(super) fn segments_of<'s>(capture: &Capture, segments: &'s Segments) -> Result<&'s str, Unnamed> {
+    let segment = capture.segment;
+    let text = match (capture.rest, segments.tail) {
         (false, _) => segments.at(segment),
         (true, None) => segments.from(segment),
         (true, Some(_)) => {

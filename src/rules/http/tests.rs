@@ -665,7 +665,7 @@ fn a_refusal_says_which_claim_it_is_about() {
 #[test]
 fn invalid_patterns_and_templates_are_refused() {
     for bad in [
-        "", "orders", "/a/", "//", "/a//b", "/./a", "/..", "/{a", "/a}", "/{}", "/{*}", "/x{a}", "/{a}x",
+        "", "orders", "/a/", "//", "/a//b", "/./a", "/..", "/{a", "/a}", "/{}", "/{*}", "/{a}{b}", "/{a};x",
         "/{*a}/b", "/{a}/{a}", "/{host}", "/{a.b}", "/*", "/a/**", "/%61", "/a\\b", "/a?b",
     ] {
         assert!(Pattern::parse(bad).is_err(), "{bad:?}");

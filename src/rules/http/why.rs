@@ -1,8 +1,12 @@
 //! Explains in words why a rule takes a request or not, and what the request has as its token.
 
+use super::path::{self, Segments};
+use super::request::split_target;
+use super::template::segments_of;
 use crate::base::TokenFormat;
 use crate::rules::{
-    Carrier, Conditions, FenceRule, Request, Rule, RuleSet, Scratch, Sent, TokenSource, Tried, ValuePattern,
+    Carrier, Conditions, FenceRule, Paths, Request, Rule, RuleSet, Scratch, Sent, TokenSource, Tried,
+    ValuePattern,
 };
 
 /// The first rule for the request's path, and why it doesn't take the request. `None` if no rule is for this
@@ -19,7 +23,11 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
     let methods = rule.methods.as_deref().unwrap_or_default().join(", ");
     let conditions = &rule.conditions;
     match tried {
-        Tried::Matches => format!("matches, by the path {path}{}", further(conditions)),
+        Tried::Matches => format!(
+            "matches, by the path {path}{}{}",
+            captures(rule, request),
+            further(conditions)
+        ),
         Tried::OtherPath => format!("does not match: the path is not {path}"),
         Tried::OtherMethod if rule.methods.is_none() => {
             format!("does not match: it is only for writes, and {method} is a read")
@@ -29,6 +37,9 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
         }
         Tried::MethodCase => {
             format!("ambiguous: {method} differs from one of {methods} only in letter case")
+        }
+        Tried::Parameters if rule.path.is_mixed() => {
+            format!("ambiguous: a segment of {path} has a ;, and some backends cut off what follows it")
         }
         Tried::Parameters => {
             format!("ambiguous: the path is {path} only for a backend that cuts off a ; and what follows it")
@@ -51,6 +62,24 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
         ),
         Tried::Unclear(detail) => format!("ambiguous: {detail}"),
     }
+}
+
+/// What each capture takes. Empty if all take whole segments, because that is plain to see.
+fn captures(rule: &Rule, request: &Request<'_>) -> String {
+    let (pattern, mut segments) = (&rule.path, Segments::default());
+    let (target, _) = split_target(request.target);
+    if !pattern.is_mixed() || path::read(target, Paths::Lenient, &mut segments).is_err() {
+        return String::new();
+    }
+    if pattern.fit(&segments, rule.fold_case) != Tried::Matches {
+        return String::new();
+    }
+    let shown = pattern.captures().filter_map(|name| {
+        let capture = pattern.find_capture(name)?;
+        let text = capture.cut(segments_of(&capture, &segments).ok()?, rule.fold_case)?;
+        Some(format!(", {{{name}}} is {text:?}"))
+    });
+    shown.collect()
 }
 
 /// The conditions beside path and method, for a request that meets them.

@@ -1,12 +1,17 @@
 //! Patterns of Redis keys, such as `orders:{id}*`, and the names that they give to resources.
+//!
+//! A capture takes at least one byte. Before a colon, a `*` or the end of the pattern, it runs to the next colon.
+//! Before any other fixed text, it ends where that text first appears; a text that ends the pattern is compared
+//! with the end of the key. So each key has one reading.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
 
 use crate::rules::fold::fold;
+use crate::rules::foreign::{Foreign, Syntax};
 use crate::rules::index::Sketch;
-use crate::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, split};
+use crate::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, no_border, quoted, split};
 use crate::rules::{Shape, ShapePart};
 
 /// A pattern of keys.
@@ -24,6 +29,8 @@ enum Part {
     Text(String),
     /// One or more bytes, up to the next colon.
     Capture,
+    /// One or more bytes, up to the text of the next part.
+    CaptureToText,
 }
 
 /// Where the captures stand in a key.
@@ -35,6 +42,72 @@ impl KeyPattern {
     /// # Errors
     /// What is wrong, and how to write it.
     pub fn parse(text: &str) -> Result<KeyPattern, String> {
+        KeyPattern::read(text).map_err(|problem| {
+            let foreign = || Foreign::read(text, Syntax::Key)?.cure(is_valid);
+            match foreign().or_else(|| cure_of_hash_tag(text)) {
+                Some(cure) => format!("{problem}; {cure}"),
+                None => problem,
+            }
+        })
+    }
+
+    /// A warning if an accepted pattern has the syntax of another tool, or looks like a prefix.
+    pub(crate) fn doubt(text: &str) -> Option<String> {
+        if let Some(foreign) = Foreign::read(text, Syntax::Key) {
+            return Some(foreign.warning(text, is_valid));
+        }
+        let start = text.strip_suffix([':', '/'])?;
+        let literal = format!("{start}{{'{}'}}", &text[start.len()..]);
+        Some(format!(
+            "{text:?} matches no key that goes on after it; write \"{text}*\", or {literal:?} if you mean only such keys"
+        ))
+    }
+
+    /// A warning if a capture that names no resource looks like a hash tag: it is a number, or all that the
+    /// pattern asks of a key.
+    pub(crate) fn doubt_of_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
+        let is_all = |name: &str| {
+            self.text
+                .strip_prefix(&format!("{{{name}}}"))
+                .is_some_and(|rest| matches!(rest, "*" | ":*" | ".*"))
+        };
+        let is_number = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_digit())
+                || name.bytes().filter(u8::is_ascii_digit).count() > 1
+        };
+        let is_tag =
+            |name: &&str| !name.starts_with('_') && !is_used(name) && (is_number(name) || is_all(name));
+        let name = self.captures().find(is_tag)?;
+        let with = |new: String| self.text.replace(&format!("{{{name}}}"), &new);
+        Some(format!(
+            "{{{name}}} is a capture here, which takes any text, not a hash tag; for the hash tag write {:?}, for any text {:?}",
+            with(format!("{{{{{name}}}}}")),
+            with(format!("{{_{name}}}")),
+        ))
+    }
+
+    /// The names of the captures, in the order of the key.
+    pub(crate) fn captures(&self) -> impl Iterator<Item = &str> {
+        self.captures.iter().map(|name| &**name)
+    }
+
+    /// What each capture takes of a key, in words. `None` if the pattern doesn't take the key, or if all captures
+    /// run to a colon, because that is plain to see.
+    pub(crate) fn show_captures(&self, key: &[u8]) -> Option<String> {
+        let mut captured = Captured::new();
+        (self.parts.contains(&Part::CaptureToText) && self.take(key, &mut captured)).then(|| {
+            let show = |(name, place): (&str, Range<usize>)| {
+                format!("{{{name}}} is \"{}\"", key[place].escape_ascii())
+            };
+            self.captures()
+                .zip(captured)
+                .map(show)
+                .collect::<Vec<_>>()
+                .join(", ")
+        })
+    }
+
+    fn read(text: &str) -> Result<KeyPattern, String> {
         if text.is_empty() || text.len() > TEXT_BYTES_MAX {
             return Err(format!(
                 "{text:?} is not a pattern of keys: it needs 1 to {TEXT_BYTES_MAX} bytes, as in \"orders:{{id}}*\""
@@ -64,8 +137,16 @@ impl KeyPattern {
                         "{text:?} closes a brace that it did not open; write }}}} for a brace in the key"
                     ));
                 }
+                '{' if quoted(rest).is_some() => {
+                    let (fixed, tail) = quoted(rest).unwrap_or_default();
+                    fixed.chars().for_each(|c| push(&mut parts, c));
+                    tail
+                }
                 '{' => {
                     let (name, tail) = read_capture(text, tail)?;
+                    if let (Some(Part::Capture), Some(first)) = (parts.last(), captures.last()) {
+                        return Err(no_border(first, name));
+                    }
                     if captures.iter().any(|known| **known == *name) {
                         return Err(format!("{text:?} has {{{name}}} twice"));
                     }
@@ -104,30 +185,79 @@ impl KeyPattern {
             return false;
         }
         let mut at = 0;
-        for part in &self.parts {
-            match part {
-                Part::Text(text) if key[at..].starts_with(text.as_bytes()) => at += text.len(),
-                Part::Text(_) => return false,
-                Part::Capture => {
-                    let end = memchr::memchr(b':', &key[at..]).map_or(key.len(), |found| at + found);
-                    if end == at {
-                        return false;
-                    }
-                    captured.push(at..end);
-                    at = end;
+        for (index, part) in self.parts.iter().enumerate() {
+            let end = match part {
+                Part::Text(text) if key[at..].starts_with(text.as_bytes()) => {
+                    at += text.len();
+                    continue;
                 }
+                Part::Text(_) => return false,
+                Part::Capture => memchr::memchr(b':', &key[at..]).map_or(key.len(), |found| at + found),
+                Part::CaptureToText => self.end_of_capture(index, key, at).unwrap_or(at),
+            };
+            if end == at {
+                return false;
             }
+            captured.push(at..end);
+            at = end;
         }
         self.is_open || at == key.len()
+    }
+
+    /// Where the [`Part::CaptureToText`] with this index ends, if it starts at `start`.
+    fn end_of_capture(&self, index: usize, key: &[u8], start: usize) -> Option<usize> {
+        let Some(Part::Text(text)) = self.parts.get(index + 1) else {
+            return None;
+        };
+        let after = key.get(start + 1..)?;
+        let found = match !self.is_open && index + 2 == self.parts.len() {
+            true => after.strip_suffix(text.as_bytes())?.len(),
+            false => memchr::memmem::find(after, text.as_bytes())?,
+        };
+        Some(start + 1 + found)
     }
 
     /// Whether this pattern takes every key that `later` takes. False if that is not plain to see.
     #[must_use]
     pub fn covers(&self, later: &KeyPattern) -> bool {
-        match self.is_open {
+        let is_alike = match self.is_open {
             true => starts_with(&later.parts, &self.parts),
             false => self.parts == later.parts && !later.is_open,
+        };
+        is_alike || self.may_meet(later) && self.takes_sample(later)
+    }
+
+    /// Gives this pattern a key of `later` in which bytes that no fixed text has stand for the parts that vary.
+    /// Then checks that the result is the same for whatever these parts are.
+    fn takes_sample(&self, later: &KeyPattern) -> bool {
+        let (mut sample, mut captured) = (Vec::new(), Captured::new());
+        for part in &later.parts {
+            sample.extend_from_slice(match part {
+                Part::Text(text) => text.as_bytes(),
+                Part::Capture => &[NO_COLON],
+                Part::CaptureToText => &[ANY_BYTES],
+            });
         }
+        if (later.is_open && !self.is_open) || !self.take(&sample, &mut captured) {
+            return false;
+        }
+        let mut is_exact = true;
+        let captures = self
+            .parts
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| !matches!(part, Part::Text(_)));
+        captures.zip(captured).all(|((index, part), place)| {
+            let taken = &sample[place];
+            if *part == Part::CaptureToText {
+                // The text can also appear inside a part that varies. A later capture of this kind then takes
+                // more, but one that runs to a colon could fail.
+                is_exact &= !taken.contains(&NO_COLON) && !taken.contains(&ANY_BYTES);
+                return true;
+            }
+            let needs_one_byte = self.is_open && index + 1 == self.parts.len();
+            is_exact && !taken[..if needs_one_byte { 1 } else { taken.len() }].contains(&ANY_BYTES)
+        })
     }
 
     /// The pattern for the index. Its separator is the colon.
@@ -138,6 +268,7 @@ impl KeyPattern {
             .fold(Sketch::default(), |sketch, part| match part {
                 Part::Text(text) => sketch.text(text),
                 Part::Capture => sketch.gap(),
+                Part::CaptureToText => sketch.any(),
             });
         if self.is_open { sketch.any() } else { sketch }
     }
@@ -153,7 +284,41 @@ impl KeyPattern {
     }
 }
 
+/// These bytes are never a part of UTF-8. In a sample, they stand for a capture without colons, and for any
+/// capture.
+const NO_COLON: u8 = 0xfe;
+const ANY_BYTES: u8 = 0xff;
+
+fn is_valid(text: &str) -> bool {
+    KeyPattern::read(text).is_ok()
+}
+
+/// The pattern with the braces of its first hash tag doubled, for `{user:{id}}:*` and `{user:42}:*`.
+fn cure_of_hash_tag(text: &str) -> Option<String> {
+    let (mut depth, mut start) = (0, 0);
+    for (at, brace) in text.match_indices(['{', '}']) {
+        depth += if brace == "{" { 1 } else { -1 };
+        match (brace, depth) {
+            ("{", 1) => start = at,
+            ("}", 0) if !is_capture_name(&text[start + 1..at]) && at > start + 1 => {
+                let meant = format!("{}{{{}}}{}", &text[..start], &text[start..=at], &text[at + 1..]);
+                return is_valid(&meant)
+                    .then(|| format!("if this is a hash tag, double its braces: write {meant:?}"));
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+fn is_capture_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+}
+
 fn push(parts: &mut Vec<Part>, c: char) {
+    if let Some(last @ Part::Capture) = parts.last_mut().filter(|_| c != ':') {
+        *last = Part::CaptureToText;
+    }
     match parts.last_mut() {
         Some(Part::Text(text)) => text.push(c),
         _ => parts.push(Part::Text(c.into())),
@@ -175,15 +340,9 @@ fn read_capture<'t>(text: &str, inside: &'t str) -> Result<(&'t str, &'t str), S
     let (name, tail) = inside
         .split_once('}')
         .ok_or_else(|| format!("{text:?} opens a brace and does not close it"))?;
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    if name.is_empty() || !name.bytes().all(is_plain) {
+    if !is_capture_name(name) {
         return Err(format!(
             "{name:?} can't name a part of a key; use letters, digits and _"
-        ));
-    }
-    if !(tail.is_empty() || tail.starts_with([':', '*'])) {
-        return Err(format!(
-            "{text:?}: {{{name}}} takes everything up to the next colon, so only a colon, * or the end can follow it"
         ));
     }
     Ok((name, tail))
@@ -275,7 +434,12 @@ fn index_of(name: &str, pattern: Option<&KeyPattern>) -> Result<usize, String> {
     let found = pattern.captures.iter().position(|capture| **capture == *name);
     found.ok_or_else(|| {
         let known = list_captures(&pattern.text, pattern.captures.iter());
-        format!("{{{name}}} is not in the rule's keys: {known}")
+        let tag = format!("{{{{{name}}}}}");
+        let cure = match pattern.text.contains(&tag) {
+            true => format!("; {tag} is a hash tag with fixed text, and {{{tag}}} is one with a capture"),
+            false => String::new(),
+        };
+        format!("{{{name}}} is not in the rule's keys: {known}{cure}")
     })
 }
 

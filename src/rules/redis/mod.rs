@@ -5,6 +5,7 @@ mod identity;
 mod judge;
 mod keys;
 mod notes;
+mod reach;
 mod renamed;
 mod table;
 #[cfg(test)]
@@ -134,14 +135,9 @@ impl AnyRule for RedisRule {
 
     fn covers(&self, later: &RedisRule) -> bool {
         let commands = include(self.commands.as_deref(), later.commands.as_deref());
-        let keys = match (&self.keys, &later.keys) {
-            (None, None) => self.undeclared_keys == later.undeclared_keys,
-            (Some(mine), Some(theirs)) => mine.covers(theirs),
-            (None, Some(_)) | (Some(_), None) => false,
-        };
         // Reads go past a rule that denies.
         let reads = self.action == Action::Fence || later.action == Action::Deny;
-        commands && keys && reads && (self.fold_case || !later.fold_case)
+        commands && reads && self.covers_keys(later)
     }
 
     fn may_meet(&self, other: &RedisRule) -> bool {

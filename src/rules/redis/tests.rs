@@ -112,7 +112,7 @@ fn a_capture_takes_everything_up_to_the_next_colon() {
     let mut captured = Default::default();
     assert!(exact.take(b"a:1:b:2", &mut captured) && !exact.take(b"a:1:b:2:c", &mut captured));
     assert!(pattern("{{tag}}:*").take(b"{tag}:", &mut captured));
-    for bad in ["", "a*b", "a{b}c", "a{", "a}", "{a}{b}", "{a}:{a}", "{}", "{a b}"] {
+    for bad in ["", "a*b", "a{", "a}", "{a}{b}", "{a}:{a}", "{}", "{a b}"] {
         assert!(KeyPattern::parse(bad).is_err(), "{bad}");
     }
 }
@@ -419,7 +419,7 @@ fn an_open_pattern_covers_patterns_that_start_with_it() {
         ("orders:{id}", "orders:{id}", true),
         ("orders:{id}", "orders:{id}*", false),
         ("orders:1*", "orders:{id}*", false),
-        ("orders:{id}*", "orders:1", false),
+        ("orders:{id}*", "orders:1", true),
         ("ord", "orders:{id}*", false),
         ("orders:{id}:*", "orders:{id}*", false),
     ] {

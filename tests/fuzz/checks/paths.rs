@@ -39,12 +39,14 @@ struct Case {
     fold_case: bool,
 }
 
-/// Each set has these rules: a resource for a bucket with many keys, one for each key of any depth, and one
-/// for each single path segment.
-const RULES: [(&str, &str); 3] = [
+/// Each set has these rules: a resource for a bucket with many keys, one for each key of any depth, one for
+/// each single path segment, and two whose captures share a segment with fixed text.
+const RULES: [(&str, &str); 5] = [
     ("/b/{bucket}/{*key}", "bucket/{bucket}"),
     ("/o/{*key}", "object/{key}"),
     ("/orders/{id}", "order/{id}"),
+    ("/s/{name}.tfstate", "state/{name}"),
+    ("/l/log-{*key}.csv", "log/{key}"),
 ];
 
 static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
@@ -396,7 +398,14 @@ fn escape_at(text: &[u8]) -> Option<u8> {
 /// The rule's index in `RULES` and the name of the resource, found without the crate's own patterns.
 fn resource_of(segments: &[String], fold_case: bool) -> Option<(usize, String)> {
     let is = |text: &str, word: &str| is_same_name(text, word, fold_case);
+    let between = |text: &str, start: &str, end: &str| {
+        let text = if fold_case { folded(text) } else { text.to_owned() };
+        let inside = text.strip_prefix(start)?.strip_suffix(end)?;
+        (!inside.is_empty()).then(|| inside.to_owned())
+    };
     match segments {
+        [s, name] if is(s, "s") => Some((3, format!("state/{}", between(name, "", ".tfstate")?))),
+        [l, key @ ..] if is(l, "l") => Some((4, format!("log/{}", between(&key.join("/"), "log-", ".csv")?))),
         [b, bucket, key @ ..] if is(b, "b") && !key.is_empty() => Some((0, format!("bucket/{bucket}"))),
         [o, key @ ..] if is(o, "o") && !key.is_empty() => Some((1, format!("object/{}", key.join("/")))),
         [orders, id] if is(orders, "orders") => Some((2, format!("order/{id}"))),
@@ -406,6 +415,9 @@ fn resource_of(segments: &[String], fold_case: bool) -> Option<(usize, String)> 
 
 /// Whether a store that ignores case could treat the two names as one. Stores use different case tables.
 fn is_same_name(a: &str, b: &str, fold_case: bool) -> bool {
-    let folded = |text: &str| text.to_lowercase().to_uppercase().to_lowercase();
     a == b || (fold_case && folded(a) == folded(b))
+}
+
+fn folded(text: &str) -> String {
+    text.to_lowercase().to_uppercase().to_lowercase()
 }

@@ -1,0 +1,119 @@
+//! Warnings about patterns and rules that are accepted, but probably don't match what their author means.
+
+use super::key::{Kind, Scalar};
+use super::reader::{Item, Places, Reader};
+use super::rule::ReadRule;
+use super::shape::Shape;
+use super::tree::Value;
+use crate::rules::{AnyRule, Shadow};
+
+/// A single value that can deserve a warning.
+pub trait Doubtful: Scalar {
+    /// What is doubtful about an accepted text, and what to write in its place.
+    fn doubt(text: &str) -> Option<String>;
+}
+
+/// Reads a value, and warns at its place if it is doubtful.
+#[derive(Debug)]
+pub struct Doubted<K>(K);
+
+impl<K: Doubtful> Kind for Doubted<K> {
+    type Value = K::Value;
+
+    fn shape() -> Shape {
+        <K as Kind>::shape()
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<K::Value> {
+        let value = <K as Kind>::read(reader, item)?;
+        if let Value::Text(text) = &item.node.value
+            && let Some(doubt) = K::doubt(text)
+        {
+            reader.warn(item.node.at, format!("{}: {doubt}", item.path));
+        }
+        Some(value)
+    }
+}
+
+impl Reader {
+    /// Warns at the place of a key's value, if there is a doubt.
+    pub(crate) fn doubt(&mut self, places: &Places, name: &str, doubt: Option<String>) {
+        if let Some(doubt) = doubt {
+            self.warn(places.value(name), format!("{}: {doubt}", places.path(name)));
+        }
+    }
+
+    /// Shows a list as the gate uses it, in place of the spelling in the file.
+    pub(crate) fn show_list<'w>(
+        &mut self,
+        places: &Places,
+        name: &str,
+        words: impl Iterator<Item = &'w str>,
+    ) {
+        self.shown.push((places.path(name), words.collect()));
+    }
+}
+
+/// Warns of rules whose writes all go to earlier rules. `shadow` finds these among some of the earlier rules.
+pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
+    reader: &mut Reader,
+    read: &[ReadRule<K, F>],
+    rules: &[R],
+    shadow: impl Fn(&R, &[R]) -> Option<Shadow>,
+) {
+    for (index, (rule, read)) in rules.iter().zip(read).enumerate() {
+        let earlier = &rules[index.saturating_sub(EARLIER_RULES_MAX)..index];
+        // `build_rules` warns of a rule that one rule covers.
+        let is_news = |_: &Shadow| !earlier.iter().any(|first| first.covers(rule));
+        let Some(shadow) = shadow(rule, earlier).filter(is_news) else {
+            continue;
+        };
+        let names: Vec<String> = shadow.rules.iter().map(|name| format!("{name:?}")).collect();
+        let takers = match &names[..] {
+            [one] => format!("rule {one} before it takes"),
+            several => format!("the rules {} before it take", several.join(" and ")),
+        };
+        let (what, taken) = match shadow.leaves_reads {
+            true => ("never matches a write", "writes"),
+            false => ("never matches", "requests"),
+        };
+        let message = format!(
+            "rule {:?} {what}: {takers} all of its {taken}; move it up, or remove it",
+            rule.name
+        );
+        reader.warn(read.terms.places.at, message);
+    }
+}
+
+/// The most similar of these words, if it is similar enough for a slip of the fingers.
+pub(crate) fn nearest<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> Option<&'w str> {
+    let distances = known.map(|known| (strsim::damerau_levenshtein(word, known), known));
+    let (distance, known) = distances.min_by_key(|(distance, _)| *distance)?;
+    (distance <= (known.len().max(word.len()) / 3).clamp(1, 2)).then_some(known)
+}
+
+/// A warning if a resource's name refers to a capture in the syntax of another tool. All requests would share
+/// this one name.
+pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &'c str>) -> Option<String> {
+    captures.enumerate().find_map(|(index, name)| {
+        let (own, number) = (format!("{{{name}}}"), index + 1);
+        let signs = [
+            format!("${name}"),
+            format!("<{name}>"),
+            format!("/:{name}"),
+            format!("${number}"),
+            format!("\\{number}"),
+        ];
+        let sign = signs
+            .iter()
+            .find(|sign| text.contains(*sign) && !text.contains(&own))?;
+        let sign = sign.trim_start_matches('/');
+        let meant = text.replace(sign, &own);
+        Some(format!(
+            "{sign:?} in {text:?} is fixed text here, not a capture; write {meant:?}"
+        ))
+    })
+}
+
+/// How many rules before a rule are asked together. The bound keeps the time linear in the number of rules.
+const EARLIER_RULES_MAX: usize = 64;
