@@ -68,6 +68,11 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         identity: &identity,
         from: Sender::at(asked.from),
     };
+    for key in keys.of(&words, write) {
+        if let Some(captures) = settings.rules.show_captures(&act, key) {
+            lines.add("captures", &captures);
+        }
+    }
     let mut notes = Notes::default();
     settings.rules.extract(&act, keys.of(&words, write), &mut notes);
     for claim in notes.claims.all() {

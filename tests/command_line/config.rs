@@ -135,7 +135,7 @@ fn every_mistake_is_reported_at_once_with_its_place() {
         .replace("127.0.0.1:8080", "127.0.0.1:notaport")
         .replace("admin: {", "shutdown_timeout: 3 parsecs\nadmin: {")
         .replace("http://127.0.0.1:9000", "ftp://127.0.0.1:9000")
-        .replace("[PUT, POST, PATCH, DELETE]", "[PUT, post]");
+        .replace("[PUT, POST, PATCH, DELETE]", "[PUT, P*ST]");
     let file = File::with(&text);
     let (code, out, err) = file.check();
     assert_eq!((code, out.as_str()), (Some(2), ""));
@@ -1389,7 +1389,7 @@ fn what_is_wrong_with_a_redis_listener_is_said() {
             "tcp://127.0.0.1:6380",
             "the listener's own address",
         ),
-        ("orders:{id}*", "orders:{id}x", "only a colon, * or the end"),
+        ("orders:{id}*", "orders:{id}{x}", "can be read in several ways"),
         ("orders/{id}", "orders/{ID}", "{ID} is not in the rule's keys"),
         ("connection: true", "connection: false", "write true"),
         (

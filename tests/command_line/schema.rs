@@ -70,7 +70,7 @@ fn what_is_wrong_or_not_built_does_not_fit() {
             "name: store\n    limits: { max_header_bytes: 64kb }",
         ),
         ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", keys: \"a\""),
-        ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: [put]"),
+        ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: [\"*\"]"),
         ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: []"),
         ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: PUT"),
         ("resource:", "action: perhaps\n        resource:"),

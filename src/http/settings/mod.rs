@@ -1,5 +1,6 @@
 //! The keys of a listener that speaks HTTP. Checks whether they fit together.
 
+mod doubts;
 mod rule;
 mod words;
 
@@ -10,8 +11,8 @@ use self::words::{Method, Status};
 use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
 use crate::config::{
-    Choice, Configured, Count, Credentials, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional, Positive,
-    Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
+    Choice, Configured, Count, Credentials, Doubted, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional,
+    Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
 };
 use crate::rules::{Former, Mode, Paths, Rule, RuleSet};
 use crate::{section, words};
@@ -66,7 +67,7 @@ section! {
         /// that no resource is named after.
         paths: Choice<Paths> = "strict",
         /// The methods that only read. Every other method is a write.
-        safe_methods: List<WithPlace<Method>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
+        safe_methods: List<WithPlace<Doubted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
         upgrades: Choice<Upgrades> = "refuse",
@@ -193,6 +194,7 @@ pub fn check(reader: &mut Reader, keys: HttpKeys) -> Option<Configured<Settings>
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
     warn_of_rules(reader, &keys, &rules);
+    rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
     Some(Configured {
         listener,
@@ -216,6 +218,11 @@ pub fn check(reader: &mut Reader, keys: HttpKeys) -> Option<Configured<Settings>
 
 fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {
     let path = keys.places.path("safe_methods");
+    reader.show_list(
+        &keys.places,
+        "safe_methods",
+        keys.safe_methods.iter().map(|method| &*method.value),
+    );
     for method in &keys.safe_methods {
         let name = &*method.value;
         if let "PUT" | "POST" | "PATCH" | "DELETE" | "MOVE" | "COPY" | "MKCOL" | "PROPPATCH" = name {
