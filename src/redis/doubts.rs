@@ -134,13 +134,13 @@ const READS: &str = "\
     georadius_ro georadiusbymember_ro geosearch get getbit getrange hexists hexpiretime hget hgetall hkeys \
     hlen hmget hpexpiretime hpttl hrandfield hscan hstrlen httl hvals lcs lindex llen lpos lrange \
     memory|usage mget object|encoding object|freq object|idletime object|refcount pexpiretime pfcount pttl \
-    scard sdiff sinter sintercard sismember smembers smismember sort_ro spublish srandmember sscan strlen \
+    scard sdiff sinter sintercard sismember smembers smismember sort_ro srandmember sscan strlen \
     substr sunion touch ttl type vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vsim \
     watch xinfo|consumers xinfo|groups xinfo|stream xlen xpending xrange xread xrevrange zcard zcount zdiff \
     zinter zintercard zlexcount zmscore zrandmember zrange zrangebylex zrangebyscore zrank zrevrange \
     zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion";
 
-/// Commands without keys that a rule can take by their names.
+/// Commands without keys that a rule can take by their names. The channel of `spublish` is no key.
 const KEYLESS: &str = "\
     acl|cat acl|deluser acl|dryrun acl|genpass acl|getuser acl|help acl|list acl|load acl|log acl|save \
     acl|setuser acl|users acl|whoami asking bgrewriteaof bgsave cluster|addslots cluster|addslotsrange \
@@ -159,7 +159,7 @@ const KEYLESS: &str = "\
     module|loadex module|unload object|help pfselftest publish pubsub|channels pubsub|help pubsub|numpat \
     pubsub|numsub pubsub|shardchannels pubsub|shardnumsub readonly readwrite replicaof role save \
     script|debug script|exists script|flush script|help script|kill script|load script|show shutdown slaveof \
-    slowlog|get slowlog|help slowlog|len slowlog|reset swapdb time trimslots unwatch wait waitaof \
+    slowlog|get slowlog|help slowlog|len slowlog|reset spublish swapdb time trimslots unwatch wait waitaof \
     xgroup|help xinfo|help";
 
 /// Commands without keys that the server calls reads.
