@@ -38,6 +38,8 @@ pub use self::current::CurrentKeeper;
 pub use self::flight::{Cut, Flight, Lost, Watch};
 pub use self::issuers::{Issuers, LockNews};
 pub use self::lapse_waiters::LapseWaiter;
+// The name that the first release had for it.
+pub use self::lapse_waiters::LapseWaiter as Place;
 use self::lapse_waiters::LapseWaiters;
 pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};

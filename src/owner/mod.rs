@@ -18,7 +18,9 @@ use std::time::Duration;
 
 pub use self::outcome::{Attempt, Revision, StoredMark, Verdict, judge};
 pub use self::overlap::Overlap;
+// The name that the first release had for it.
 use crate::base::Moment;
+pub use StoredMark as Held;
 
 /// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. No
 /// clock is wrong by so much.

@@ -49,7 +49,9 @@ pub use self::sent::{Sent, TokenPattern};
 pub(crate) use self::shadow::Shadow;
 pub use self::shape::{Shape, ShapePart};
 pub use self::tcp::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
+// The name that the first release had for it.
 use crate::base::TokenFormat;
+pub use Denial as Refusal;
 
 /// What happens to requests that no rule takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

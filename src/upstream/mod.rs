@@ -22,11 +22,13 @@ use smallvec::SmallVec;
 pub use self::connect::connect;
 pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
+// The name that the first release had for it.
 use self::silence::SilenceWatch;
 use crate::base::Buf;
 use crate::config::{Target, Upstream};
 use crate::keeper::{Cut, Flight};
 use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
+pub use QueuedRequest as Ride;
 
 /// One connection to the backend.
 #[derive(Debug)]

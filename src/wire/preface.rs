@@ -5,7 +5,7 @@
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
 //! are no preface.
 
-use super::Malformed;
+pub use super::Malformed;
 
 /// What the line begins with.
 const WORD: &[u8; 6] = b"FENCE ";
