@@ -11,6 +11,7 @@ mod events;
 mod fences;
 mod guard;
 mod listeners;
+mod older;
 mod operate;
 mod page;
 mod problem;
@@ -210,8 +211,14 @@ fn wanted(headers: &HeaderMap) -> TextFormat {
     }
 }
 
-async fn config(State(admin): State<Admin>) -> Response {
-    Json(&admin.effective.load().json).into_response()
+async fn config(State(admin): State<Admin>) -> Result<Response, Problem> {
+    let effective = admin.effective.load_full();
+    blocking(move || {
+        let mut json = effective.json.clone();
+        older::add_members(&mut json);
+        Json(json).into_response()
+    })
+    .await
 }
 
 /// Does slow work on another thread, because this thread also accepts the clients' connections.

@@ -65,7 +65,7 @@ function description({ name, mode }, listener) {
 function inline(value) {
   if (Array.isArray(value)) return value.join(" ");
   if (value === null || typeof value !== "object") return String(value);
-  const given = Object.entries(value).filter(([, member]) => member !== false);
+  const given = Object.entries(value).filter(([, member]) => member !== false && member !== null);
   return given.map(([name, member]) => `${name}: ${inline(member)}`).join(", ");
 }
 
