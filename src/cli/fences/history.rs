@@ -2,6 +2,7 @@
 
 mod event;
 mod line;
+mod older;
 mod timeline;
 
 use std::fs::File;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::event::{Event, Kind};
 use self::line::{Line, Time, Unread, shown};
+use self::older::Older;
 use self::timeline::Timeline;
 use crate::cli::failed::{Failed, print};
 use crate::cli::text::{plain, table};
@@ -74,6 +76,7 @@ struct LogFile {
     span: Option<(Time, Time)>,
     /// Lines that are damaged, or that fencegate did not write.
     skipped: u64,
+    older: Older,
 }
 
 impl LogFile {
@@ -119,9 +122,13 @@ impl LogFile {
     }
 
     fn add(&mut self, text: &str, number: u64, resource: &str) {
-        let event = Line::parse(text).and_then(|line| {
+        let event = Line::parse(text).and_then(|mut line| {
             let (from, to) = self.span.unwrap_or((line.time, line.time));
             self.span = Some((from.min(line.time), to.max(line.time)));
+            if self.older.translate(&mut line) {
+                self.events
+                    .push(Event::new(line.time, Kind::Gap, NO_RAISES.to_owned()));
+            }
             Event::of(&line, resource)
         });
         self.skipped += u64::from(event.is_err());
@@ -171,4 +178,5 @@ fn time(text: &str) -> Result<Time, &'static str> {
     Err("write '2026-03-17 14:00' for local time, or 2026-03-17T14:00:00Z")
 }
 
+const NO_RAISES: &str = "a build before 0.1.0 wrote these lines: it may not have logged raises";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

@@ -51,6 +51,8 @@ impl Event {
             record::RAISED | record::SHUT_OUT => (Kind::Raised, "drained_ms"),
             record::RESET => (Kind::Reset, "peer"),
             record::REFUSED | record::REFUSED_AGAIN => (Kind::Refused, "listener"),
+            // For HTTP and plain TCP, the first release named no listener here.
+            record::OBSERVED if line.get("listener").is_none() => (Kind::WouldRefuse, "reason"),
             record::OBSERVED | record::OBSERVED_AGAIN => (Kind::WouldRefuse, "listener"),
             record::ANSWER_LOST => (Kind::AnswerLost, "listener"),
             _ => return Ok(Event::of_gate(line)),

@@ -18,6 +18,7 @@ pub(super) struct Line {
     pub(super) message: String,
     /// `None` if they can't be read.
     pub(super) fields: Option<BTreeMap<String, String>>,
+    pub(super) is_json: bool,
 }
 
 /// Why a line isn't used.
@@ -65,6 +66,7 @@ fn from_json(text: &str) -> Option<Line> {
         time: fields.remove("timestamp")?.parse().ok()?,
         message: fields.remove("message").unwrap_or_default(),
         fields: Some(fields),
+        is_json: true,
     })
 }
 
@@ -80,6 +82,7 @@ fn from_text(text: &str) -> Option<Line> {
         time: time.parse().ok()?,
         message: message.to_owned(),
         fields: fields(rest),
+        is_json: false,
     })
 }
 
@@ -90,6 +93,8 @@ fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
         let (name, text) = rest.strip_prefix(' ')?.split_once('=')?;
         let (value, after) = match text.strip_prefix('"') {
             Some(quoted) => unquote(quoted)?,
+            // For plain TCP, the first release wrote this sentence without quotes, as the last field.
+            None if name == "detail" => (text.to_owned(), ""),
             None => {
                 let (word, after) = text.split_at(text.find(' ').unwrap_or(text.len()));
                 (word.to_owned(), after)
@@ -104,7 +109,7 @@ fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
 }
 
 /// Undoes the escapes of `{:?}` up to the closing quote. Also returns the text after it.
-fn unquote(text: &str) -> Option<(String, &str)> {
+pub(super) fn unquote(text: &str) -> Option<(String, &str)> {
     let (mut value, mut chars) = (String::new(), text.chars());
     loop {
         let next = match chars.next()? {
