@@ -17,6 +17,7 @@ mod examples;
 mod history;
 mod install;
 mod patterns;
+mod released;
 mod schema;
 mod service;
 mod spellings;

@@ -2,6 +2,8 @@
 //! so that older versions can still read it. `tests/stores/released/FORMAT` has files that a version with
 //! this format has written.
 
+mod snapshots;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -20,6 +22,17 @@ fn released_file(name: &str) -> Vec<u8> {
             .join(name),
     )
     .unwrap()
+}
+
+/// Writes keys to etcd. The text has a line for each key, and one for its value.
+fn load(etcd: &Etcd, text: &str) {
+    let control = etcd.control();
+    let cluster = control.must(async |mut client| client.get("x", None).await);
+    let cluster = format!("{:016x}", cluster.header().unwrap().cluster_id());
+    let lines: Vec<&str> = text.lines().collect();
+    for pair in lines.chunks(2) {
+        control.put(pair[0], &pair[1].replace("CLUSTER", &cluster));
+    }
 }
 
 fn marks() -> BTreeMap<String, u128> {
@@ -56,13 +69,7 @@ fn a_folder_of_format_1_is_read_and_stays_one() {
 fn an_etcd_of_format_1_is_read_and_stays_one() {
     let etcd = Etcd::one();
     let control = etcd.control();
-    let cluster = control.must(async |mut client| client.get("x", None).await);
-    let cluster = format!("{:016x}", cluster.header().unwrap().cluster_id());
-    let text = String::from_utf8(released_file("etcd.txt")).unwrap();
-    let lines: Vec<&str> = text.lines().collect();
-    for pair in lines.chunks(2) {
-        control.put(pair[0], &pair[1].replace("CLUSTER", &cluster));
-    }
+    load(&etcd, &String::from_utf8(released_file("etcd.txt")).unwrap());
     let (instance, owner) = Instance::owning(Settings {
         prefix: PREFIX.into(),
         ..settings(etcd.endpoints())
