@@ -1,6 +1,7 @@
 //! The error of a verb, and how a verb prints its result.
 
 use std::io::{ErrorKind, Write};
+use std::ops::ControlFlow;
 use std::process::ExitCode;
 
 /// Why a verb failed: the text for standard error, and the exit code.
@@ -36,10 +37,14 @@ impl Failed {
 /// Writes a text and a line end to standard output. It is no error if the reader has closed the pipe, as
 /// `head` does.
 pub(super) fn print(text: &str) -> Result<(), Failed> {
+    print_part(text).map(drop)
+}
+
+/// As [`print`], for output that goes on. It breaks if the reader has closed the pipe.
+pub(super) fn print_part(text: &str) -> Result<ControlFlow<()>, Failed> {
     match writeln!(std::io::stdout(), "{}", text.trim_end()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Failed::now(format!("standard output can't be written: {error}")))
-        }
-        Ok(()) | Err(_) => Ok(()),
+        Ok(()) => Ok(ControlFlow::Continue(())),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
+        Err(error) => Err(Failed::now(format!("standard output can't be written: {error}"))),
     }
 }

@@ -5,24 +5,63 @@ use serde_json::Value;
 /// A table of JSON objects. Each column shows the member that it is named after, and is as wide as its widest
 /// cell.
 pub(super) fn table(members: &[&str], objects: &[Value]) -> String {
-    let heading = members
-        .iter()
-        .map(|member| member.replace('_', " ").to_uppercase());
-    let mut lines = vec![heading.collect::<Vec<_>>()];
-    lines.extend(
-        objects
-            .iter()
-            .map(|object| members.iter().map(|member| cell(&object[member])).collect()),
-    );
-    for column in 0..members.len() {
-        let widths = lines.iter().map(|line| line[column].chars().count());
-        let width = widths.max().unwrap_or(0);
-        for line in &mut lines {
-            line[column] = format!("{:<width$}", line[column]);
+    Table::new(members).lines(objects)
+}
+
+/// A [`table`] that is printed in parts. It keeps only the widths of its columns, which grow when a later
+/// part has a wider cell.
+pub(super) struct Table<'m> {
+    members: &'m [&'m str],
+    widths: Vec<usize>,
+    has_begun: bool,
+}
+
+impl<'m> Table<'m> {
+    pub(super) fn new(members: &'m [&'m str]) -> Table<'m> {
+        Table {
+            members,
+            widths: vec![0; members.len()],
+            has_begun: false,
         }
     }
-    let lines = lines.iter().map(|line| line.join("  ").trim_end().to_owned());
-    lines.collect::<Vec<_>>().join("\n")
+
+    /// The lines of these objects. The first part begins with the heading.
+    pub(super) fn lines(&mut self, objects: &[Value]) -> String {
+        let members = self.members.iter();
+        let mut rows: Vec<Vec<String>> = Vec::new();
+        if !std::mem::replace(&mut self.has_begun, true) {
+            rows.push(
+                members
+                    .clone()
+                    .map(|member| member.replace('_', " ").to_uppercase())
+                    .collect(),
+            );
+        }
+        rows.extend(
+            objects
+                .iter()
+                .map(|object| members.clone().map(|member| cell(&object[member])).collect()),
+        );
+        for row in &rows {
+            for (width, cell) in self.widths.iter_mut().zip(row) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+        rows.iter()
+            .map(|row| self.line(row))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    fn line(&self, row: &[String]) -> String {
+        let mut line = String::new();
+        for (cell, width) in row.iter().zip(&self.widths) {
+            line.push_str(cell);
+            // Not `{:width$}`, which panics above 65,535.
+            line.push_str(&" ".repeat(width - cell.chars().count() + 2));
+        }
+        line.trim_end().to_owned()
+    }
 }
 
 /// One value of a JSON object; `-` if there is none.
