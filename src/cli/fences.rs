@@ -3,6 +3,7 @@
 
 mod change;
 mod history;
+mod list;
 
 use std::time::Duration;
 
@@ -29,20 +30,7 @@ pub(super) struct Arguments {
 #[derive(clap::Subcommand)]
 enum Verb {
     /// List the fences, sorted by name.
-    List {
-        /// Only names that start with this.
-        #[arg(long, default_value = "")]
-        prefix: String,
-        /// Only names that come after this one.
-        #[arg(long)]
-        after: Option<String>,
-        /// At most this many.
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
-        limit: u64,
-        /// List all fences.
-        #[arg(long, conflicts_with = "limit")]
-        all: bool,
-    },
+    List(list::Arguments),
     /// Show one fence.
     Show {
         /// The resource.
@@ -73,12 +61,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let json = arguments.json;
     let session = || arguments.admin.client().map(|client| Session { client, json });
     match &arguments.verb {
-        Verb::List {
-            prefix,
-            after,
-            limit,
-            all,
-        } => session()?.list(prefix, after.clone(), if *all { 1000 } else { *limit }, *all),
+        Verb::List(list) => list::run(list, &session()?),
         Verb::Show { name } => session()?.show(name),
         Verb::Raise(change) => session()?.raise(change),
         Verb::Reset { change, reason } => session()?.reset(change, reason),
@@ -93,41 +76,6 @@ struct Session {
 }
 
 impl Session {
-    fn list(&self, prefix: &str, mut after: Option<String>, limit: u64, all: bool) -> Result<(), Failed> {
-        let mut fences = Vec::new();
-        loop {
-            let mut query = format!("prefix={}&limit={limit}", encoded(prefix));
-            if let Some(after) = &after {
-                query += &format!("&after={}", encoded(after));
-            }
-            let page = self.get(&format!("{FENCES}?{query}"))?;
-            if self.json {
-                print(&page.text)?;
-            }
-            fences.extend_from_slice(array(&page, "fences")?);
-            after = page.value["next"].as_str().map(String::from);
-            if after.is_none() || !all {
-                break;
-            }
-        }
-        if !self.json {
-            let members = [
-                "resource",
-                "highest",
-                "in_flight",
-                "in_doubt",
-                "waiting",
-                "refused",
-                "raised_at",
-            ];
-            print(&table(&members, &fences))?;
-        }
-        if let Some(after) = after {
-            eprintln!("there are more after {}; --all lists all of them", plain(&after));
-        }
-        Ok(())
-    }
-
     fn show(&self, name: &str) -> Result<(), Failed> {
         let reply = self.look(name)?;
         match array(&reply, "fences")? {

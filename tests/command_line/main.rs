@@ -16,6 +16,7 @@ mod documents;
 mod examples;
 mod history;
 mod install;
+mod listing;
 mod patterns;
 mod released;
 mod schema;
