@@ -12,12 +12,14 @@
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
 //! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
+//! - `FENCEGATE_MARKS` is the number of marks in the case `list`. The default is a million.
 
 mod configs;
 mod cores;
 mod databases;
 mod http;
 mod http1;
+mod listing;
 mod options;
 mod process;
 mod proxy;
@@ -37,5 +39,6 @@ fn main() {
     http::measure_cores(&mut table);
     rules::measure(&mut table);
     store::measure(&mut table);
+    listing::measure(&mut table);
     table.print();
 }

@@ -40,7 +40,7 @@ pub fn measure(table: &mut Table) {
         );
     }
     if is_selected("marks-5m") {
-        let store = imported_store(setup, &builds[0]);
+        let store = imported_store(setup, &builds[0], MARKS);
         let costs = in_turns(&builds, |build| restart(setup, build, &store));
         table.add(
             "marks-5m",
@@ -109,14 +109,14 @@ fn restart(mut setup: Setup, build: &Candidate, store: &Path) -> (f64, f64) {
 }
 
 /// The import is slow, so its store stays for later runs. Delete the folder when the store's format changes.
-fn imported_store(setup: Setup, build: &Candidate) -> PathBuf {
-    let folder = cache().join("marks-5m");
+pub fn imported_store(setup: Setup, build: &Candidate, marks: usize) -> PathBuf {
+    let folder = cache().join(format!("marks-{marks}"));
     let [config, export, complete] = ["config.yaml", "export", "complete"].map(|name| folder.join(name));
     if !complete.exists() {
-        eprintln!("importing {MARKS} marks into {}", folder.display());
+        eprintln!("importing {marks} marks into {}", folder.display());
         fs::create_dir_all(&folder).unwrap();
         fs::write(&config, configs::fencegate(setup, free_port(), &folder)).unwrap();
-        write_export(&export).unwrap();
+        write_export(&export, marks).unwrap();
         output(
             Command::new(&build.program)
                 .args(["store", "import", "-c"])
@@ -128,13 +128,13 @@ fn imported_store(setup: Setup, build: &Candidate) -> PathBuf {
     folder
 }
 
-fn write_export(path: &Path) -> std::io::Result<()> {
+fn write_export(path: &Path, marks: usize) -> std::io::Result<()> {
     let mut out = BufWriter::new(File::create(path)?);
     writeln!(
         out,
         r#"{{"is":"export","format":1,"version":"","kind":"file","clean":true,"settle_after_ms":0,"at":""}}"#
     )?;
-    for name in (0..MARKS).map(resource) {
+    for name in (0..marks).map(resource) {
         writeln!(
             out,
             r#"{{"is":"mark","resource":"{name}","token":"34","format":"integer","raised_at_ms":1}}"#
@@ -144,7 +144,7 @@ fn write_export(path: &Path) -> std::io::Result<()> {
     let sum = &output(Command::new("openssl").args(["sha256", "-r"]).arg(path))[..64];
     writeln!(
         out,
-        r#"{{"is":"end","marks":{MARKS},"resets":0,"sha256":"{sum}"}}"#
+        r#"{{"is":"end","marks":{marks},"resets":0,"sha256":"{sum}"}}"#
     )?;
     out.flush()
 }
