@@ -3,12 +3,14 @@
 //! The schema finds fewer mistakes than `fencegate check`: it doesn't know which keys fit together. A text
 //! can hold a variable, so each pattern also accepts `${…}`.
 
+mod reference;
+
 use std::fmt::Write;
 
 use serde_json::{Map, Value as Json, json};
 
+pub use self::reference::reference;
 use super::listener::{ProtocolEntry, keys_of};
-use super::reader::key_path;
 use super::root_keys;
 use super::shape::{Form, Key, Shape, below};
 use super::values::synonyms;
@@ -105,89 +107,6 @@ fn any_case(words: &[&str]) -> Json {
     let words = words.iter().flat_map(|word| synonyms(word));
     let words: Vec<String> = words.map(|word| word.chars().map(letter).collect()).collect();
     text(&words.join("|"))
-}
-
-// ---- the reference
-
-/// Every key, in Markdown.
-#[must_use]
-pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
-    let mut out = String::from(
-        "# Every key of the configuration\n\n\
-         This page is made by the program: `fencegate schema --as reference` prints it. You can leave out every key that isn't marked as \
-         *required*. Write durations as `500ms`, `3s`, `2m` or `1h`, and sizes as `64KiB`. In values, `${NAME}` and `${NAME:-default}` \
-         stand for environment variables.\n",
-    );
-    chapter(&mut out, "At the top", "", &root_keys());
-    for one in protocols {
-        let heading = format!("A listener with `protocol: {}`\n\n{}", one.word, one.about);
-        let keys = keys_of(one.word, one.about, one.keys);
-        chapter(&mut out, &heading, &format!(" ({})", one.word), &keys);
-    }
-    out
-}
-
-/// A table of these keys, and one for each map below them. `mark` follows the name of each map.
-fn chapter(out: &mut String, heading: &str, mark: &str, keys: &[Key]) {
-    let _ = write!(out, "\n## {heading}\n");
-    table(out, keys);
-    for (path, keys) in sections("", keys) {
-        let _ = write!(out, "\n### `{path}`{mark}\n");
-        table(out, &keys);
-    }
-}
-
-/// The maps below these keys, each with the way to it.
-fn sections(path: &str, keys: &[Key]) -> Vec<(String, Vec<Key>)> {
-    let mut all = Vec::new();
-    for key in keys {
-        let Some((_, inner)) = below(&key.shape) else {
-            continue;
-        };
-        let path = key_path(path, key.name);
-        let deeper = sections(&path, &inner);
-        all.push((path, inner));
-        all.extend(deeper);
-    }
-    all
-}
-
-fn table(out: &mut String, keys: &[Key]) {
-    out.push_str("\n| key | value | default | |\n| --- | --- | --- | --- |\n");
-    for key in keys {
-        let default = match (key.required, key.default) {
-            (true, _) => "*required*".to_owned(),
-            (false, Some("{}") | None) => String::new(),
-            (false, Some(default)) => format!("`{default}`"),
-        };
-        let row = format!(
-            "`{}` | {} | {default} | {}",
-            key.name,
-            in_words(&key.shape),
-            key.text
-        );
-        let _ = writeln!(out, "| {row} |");
-    }
-}
-
-fn in_words(of: &Shape) -> String {
-    match of {
-        Shape::Scalar(what, ..) => (*what).to_owned(),
-        Shape::Words(words) => words
-            .iter()
-            .map(|word| format!("`{word}`"))
-            .collect::<Vec<_>>()
-            .join(", "),
-        Shape::List(inner) => match &**inner {
-            Shape::Scalar(_, several, _) => format!("a list of {several}"),
-            _ => "a list of maps".to_owned(),
-        },
-        Shape::OneOrMore(inner) => format!("{}, or a list", in_words(inner)),
-        Shape::Pairs => "names and their values".to_owned(),
-        Shape::Section(..) => "a map".to_owned(),
-        Shape::Either(value, _) => format!("{}, or a map", in_words(value)),
-        Shape::Listeners => "a list of maps".to_owned(),
-    }
 }
 
 // ---- the example

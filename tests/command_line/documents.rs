@@ -1,5 +1,6 @@
 //! Checks the documentation: its configurations are valid, its links work, and it describes every refusal.
 
+use std::collections::HashSet;
 use std::fs;
 
 use fencegate::base::Reason;
@@ -8,6 +9,7 @@ use fencegate::gate::Config;
 use fencegate::http::Answer;
 use fencegate::protocols;
 use regex::Regex;
+use serde_json::Value;
 
 use crate::harness::pages;
 
@@ -52,6 +54,72 @@ fn what_is_made_from_the_keys_is_what_is_checked_in() {
         );
     }
 }
+
+#[test]
+fn the_reference_has_no_row_twice() {
+    let reference = config::reference(protocols::PROTOCOLS);
+    let mut rows = HashSet::new();
+    for row in reference.lines().filter(|line| line.starts_with("| `")) {
+        assert!(row.contains(SHARED) || rows.insert(row), "{row}");
+    }
+}
+
+#[test]
+fn the_links_of_the_reference_lead_to_each_key_of_each_protocol() {
+    let reference = config::reference(protocols::PROTOCOLS);
+    let schema: Value = serde_json::from_str(&config::json_schema(protocols::PROTOCOLS)).unwrap();
+    let listeners = schema["properties"]["listeners"]["items"]["anyOf"]
+        .as_array()
+        .unwrap();
+    assert_described(&reference, "at-the-top", &schema);
+    for (protocol, keys) in protocols::PROTOCOLS.iter().zip(listeners) {
+        assert_described(
+            &reference,
+            &format!("a-listener-with-protocol-{}", protocol.word),
+            keys,
+        );
+    }
+}
+
+/// Asserts that a reader who begins at this heading finds each key of this map, with the schema's description.
+fn assert_described(reference: &str, heading: &str, map: &Value) {
+    for (key, schema) in map["properties"].as_object().unwrap() {
+        let mut row = row_of(reference, heading, key);
+        if row.contains(SHARED) {
+            row = row_of(reference, &links(row)[0][1..], key);
+        }
+        let description = schema["description"].as_str().unwrap();
+        assert!(row.ends_with(&format!("| {description} |")), "{heading}: {row}");
+        if let Some(inner) = map_in(schema).filter(|_| key != "listeners") {
+            assert_described(reference, &links(row)[0][1..], inner);
+        }
+    }
+}
+
+/// The row of the reference that names this key, in the table below this heading.
+fn row_of<'r>(reference: &'r str, heading: &str, key: &str) -> &'r str {
+    let mut lines = reference.lines();
+    lines.find(|line| headings(line).any(|name| name == heading));
+    let mut table = lines.take_while(|line| !line.starts_with('#'));
+    let row = table.find(|row| {
+        row.split('|')
+            .nth(1)
+            .is_some_and(|keys| keys.contains(&format!("`{key}`")))
+    });
+    row.unwrap_or_else(|| panic!("{heading} lacks {key}"))
+}
+
+/// The map with known keys that this schema allows: alone, in a list, or as one of several forms.
+fn map_in(schema: &Value) -> Option<&Value> {
+    if schema.get("properties").is_some() {
+        return Some(schema);
+    }
+    let forms = schema["anyOf"].as_array().into_iter().flatten();
+    forms.chain(schema.get("items")).find_map(map_in)
+}
+
+/// In a row of the reference that links to the description of its keys.
+const SHARED: &str = "| | | See [";
 
 #[test]
 fn the_configurations_in_the_documents_are_right() {

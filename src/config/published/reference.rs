@@ -1,0 +1,174 @@
+//! Makes the reference for people: a table for each map of the configuration.
+//!
+//! The protocols share most of their keys, and the page describes each key once. A map that equals an earlier
+//! one gets no table: its key links to the earlier one. Any other table names its shared keys in a row that
+//! links to their description.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+
+use crate::config::listener::{ProtocolEntry, keys_of};
+use crate::config::reader::key_path;
+use crate::config::root_keys;
+use crate::config::shape::{Key, Shape, below};
+
+/// Every key, in Markdown.
+#[must_use]
+pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
+    let mut tables = Tables::default();
+    tables.add_chapter("At the top".into(), "", &root_keys());
+    let mut links = Vec::new();
+    for one in protocols {
+        let title = format!("A listener with `protocol: {}`", one.word);
+        links.push(link(one.word, &title));
+        let keys = keys_of(one.word, one.about, one.keys);
+        tables.add_chapter(title, &format!(" ({})", one.word), &keys);
+    }
+    let mut out = format!(
+        "{OPENING}\nThe keys of a listener depend on its protocol: {}.\n",
+        links.join(", ")
+    );
+    let mut described = HashMap::new();
+    for table in &tables.0 {
+        table.write(&mut out, &mut described);
+    }
+    out
+}
+
+/// The tables, in the order of the page.
+#[derive(Default)]
+struct Tables(Vec<Table>);
+
+struct Table {
+    title: String,
+    /// The ways to the maps that have these keys. The title names the first one. A chapter has none.
+    paths: Vec<String>,
+    rows: Vec<Row>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct Row {
+    key: &'static str,
+    /// The cells behind the key.
+    cells: String,
+}
+
+impl Tables {
+    /// Adds a table of these keys, and those of the maps below them. `mark` follows the name of each map.
+    fn add_chapter(&mut self, title: String, mark: &str, keys: &[Key]) {
+        let at = self.0.len();
+        let rows = self.rows("", mark, keys);
+        let paths = Vec::new();
+        self.0.insert(at, Table { title, paths, rows });
+    }
+
+    /// Adds the table of a map, unless there is an equal one. Returns the title of that table.
+    fn add_map(&mut self, path: String, mark: &str, keys: &[Key]) -> String {
+        let at = self.0.len();
+        let rows = self.rows(&path, mark, keys);
+        if let Some(equal) = self.0.iter_mut().find(|table| table.rows == rows) {
+            if !equal.paths.contains(&path) {
+                equal.paths.push(path);
+            }
+            return equal.title.clone();
+        }
+        let (title, paths) = (format!("`{path}`{mark}"), vec![path]);
+        self.0.insert(at, Table { title, paths, rows });
+        self.0[at].title.clone()
+    }
+
+    /// The rows of these keys. It adds the tables that they link to.
+    fn rows(&mut self, path: &str, mark: &str, keys: &[Key]) -> Vec<Row> {
+        let row = |key: &Key| {
+            let mut value = in_words(&key.shape);
+            if let Some((_, inner)) = below(&key.shape) {
+                value = link(&value, &self.add_map(key_path(path, key.name), mark, &inner));
+            }
+            let cells = format!("{value} | {} | {}", default(key), key.text);
+            Row { key: key.name, cells }
+        };
+        keys.iter().map(row).collect()
+    }
+}
+
+impl Table {
+    /// `described` has the rows that are on the page already, each with the title of its table.
+    fn write<'t>(&'t self, out: &mut String, described: &mut HashMap<&'t Row, &'t str>) {
+        self.write_heading(out);
+        out.push_str("\n| key | value | default | |\n| --- | --- | --- | --- |\n");
+        let shared = self
+            .rows
+            .iter()
+            .filter_map(|row| Some((*described.get(row)?, row.key)));
+        for (title, keys) in grouped(shared) {
+            let _ = writeln!(out, "| {} | | | See {}. |", listed(&keys), link(title, title));
+        }
+        for row in &self.rows {
+            described.entry(row).or_insert_with(|| {
+                let _ = writeln!(out, "| `{}` | {} |", row.key, row.cells);
+                &self.title
+            });
+        }
+    }
+
+    fn write_heading(&self, out: &mut String) {
+        let _ = match &self.paths[..] {
+            [] => writeln!(out, "\n## {}", self.title),
+            [_] => writeln!(out, "\n### {}", self.title),
+            [_, others @ ..] => writeln!(out, "\n### {}\n\nAlso for {}.", self.title, listed(others)),
+        };
+    }
+}
+
+/// The keys of each title, in the order in which the titles come first.
+fn grouped<'t>(pairs: impl Iterator<Item = (&'t str, &'t str)>) -> Vec<(&'t str, Vec<&'t str>)> {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for (title, key) in pairs {
+        match groups.iter_mut().find(|(known, _)| *known == title) {
+            Some((_, keys)) => keys.push(key),
+            None => groups.push((title, vec![key])),
+        }
+    }
+    groups
+}
+
+/// A link to a heading of this page. GitHub and mdBook both name a heading in this way.
+fn link(text: &str, title: &str) -> String {
+    let mut name = title.to_lowercase().replace(' ', "-");
+    name.retain(|c| c.is_alphanumeric() || "-_".contains(c));
+    format!("[{text}](#{name})")
+}
+
+fn listed(words: &[impl AsRef<str>]) -> String {
+    let words: Vec<String> = words.iter().map(|word| format!("`{}`", word.as_ref())).collect();
+    words.join(", ")
+}
+
+fn default(key: &Key) -> String {
+    match (key.required, key.default) {
+        (true, _) => "*required*".to_owned(),
+        (false, Some("{}") | None) => String::new(),
+        (false, Some(default)) => format!("`{default}`"),
+    }
+}
+
+fn in_words(of: &Shape) -> String {
+    match of {
+        Shape::Scalar(what, ..) => (*what).to_owned(),
+        Shape::Words(words) => listed(words),
+        Shape::List(inner) => match &**inner {
+            Shape::Scalar(_, several, _) => format!("a list of {several}"),
+            _ => "a list of maps".to_owned(),
+        },
+        Shape::OneOrMore(inner) => format!("{}, or a list", in_words(inner)),
+        Shape::Pairs => "names and their values".to_owned(),
+        Shape::Section(..) => "a map".to_owned(),
+        Shape::Either(value, _) => format!("{}, or a map", in_words(value)),
+        Shape::Listeners => "a list of maps".to_owned(),
+    }
+}
+
+const OPENING: &str = "# Every key of the configuration\n\n\
+    This page is made by the program: `fencegate schema --as reference` prints it. You can leave out every key that isn't marked as \
+    *required*. Write durations as `500ms`, `1.5s`, `1m30s` or `1h`, and sizes as `64KiB`. In values, `${NAME}` and `${NAME:-default}` \
+    stand for environment variables.\n";
