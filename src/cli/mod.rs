@@ -50,7 +50,7 @@ enum Verb {
     Serve(Configured),
     /// Check a configuration.
     Check(check::Arguments),
-    /// Say what the gate would do with a request, and why.
+    /// Say what the gate would do with a request, and why. For Redis, it asks the server about the command.
     Explain(explain::Arguments),
     /// Print the configuration's JSON Schema, its reference, or an example with every key.
     Schema(schema::Arguments),

@@ -30,13 +30,13 @@ pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
             endpoint,
             version = status.version(),
             "this version of etcd can revoke leases early after a pause of its leader; then another instance takes \
-             over without need, and new holders wait for owner_ttl and settle_after. Upgrade to etcd 3.4.31, 3.5.13 \
-             or later"
+             over without need, and new holders wait for owner_ttl and settle_after. This is rarer, but still \
+             possible, in etcd 3.4.31, 3.5.13 and later: upgrade etcd"
         );
     }
 }
 
-/// etcd's changelog has the fix under 3.4.31 and 3.5.13. False if the text is no version.
+/// etcd's changelog has a fix under 3.4.31 and 3.5.13, which makes the fault rarer. False if the text is no version.
 fn revokes_leases_early(version: &str) -> bool {
     let mut numbers = version
         .split(['.', '-', '+'])
