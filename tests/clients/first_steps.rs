@@ -10,7 +10,7 @@ use std::path::Path;
 use regex::Regex;
 use tempfile::TempDir;
 
-use crate::harness::backends::{ACCESS_KEY, Apache, S3, SECRET_KEY, free_port, program, run};
+use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY, free_port, program, run};
 use crate::harness::etcd::Etcd;
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::pages::{blocks, page, section};
@@ -18,25 +18,38 @@ use crate::harness::redis::Server;
 
 #[test]
 fn the_readmes_steps_protect_a_folder_and_run_a_job_under_a_lock() {
-    let (apache, etcd) = (Apache::start(), Etcd::one());
     let readme = page("README.md");
     let steps = Steps::new(&[
         section(&readme, "## Protect your own store"),
         section(&readme, "## Run a job under a lock"),
     ]);
-    let lock = etcd.endpoint(0).replace("http://", "etcd://");
-    let steps = steps.with("127.0.0.1:9000", apache.port);
-    steps.with_text("etcd://127.0.0.1:2379", &lock).run();
-    assert_eq!(
-        fs::read_to_string(apache.file("/scratch/report")).unwrap(),
-        "from 34"
+    let etcd = free_port();
+    let mut steps = steps
+        .with("127.0.0.1:9000", free_port())
+        .with("127.0.0.1:2379", etcd);
+    // The README's command starts etcd at its usual ports. These variables move it.
+    let (clients, peers) = (
+        format!("http://127.0.0.1:{etcd}"),
+        format!("http://127.0.0.1:{}", free_port()),
     );
-    assert!(fs::read_to_string(apache.file("/reports/today")).is_ok());
+    steps.script = format!(
+        "export ETCD_LISTEN_CLIENT_URLS={clients} ETCD_ADVERTISE_CLIENT_URLS={clients} ETCD_LISTEN_PEER_URLS={peers}\n\
+         {}wait\necho stopped # prints: stopped\n",
+        steps.script
+    );
+    let folder = steps.run();
+    assert_eq!(stored(&folder, "scratch/report"), "from 34");
+    assert_eq!(stored(&folder, "reports/today"), "the report");
+}
+
+/// The content of a file in the store that the README starts.
+fn stored(folder: &TempDir, path: &str) -> String {
+    fs::read_to_string(folder.path().join("files").join(path)).unwrap()
 }
 
 #[test]
 fn the_commands_of_the_other_pages_work_with_the_readmes_gate() {
-    let (apache, etcd) = (Apache::start(), Etcd::one());
+    let etcd = Etcd::one();
     let mut steps = Steps::new(&[section(&page("README.md"), "## Protect your own store")]);
     let block = |name: &str, start: &str| {
         let mut all = blocks(&page(&format!("docs/{name}.md"))).into_iter();
@@ -64,14 +77,9 @@ fn the_commands_of_the_other_pages_work_with_the_readmes_gate() {
         .replace("127.0.0.1:8080", &binds[0][1])
         .replace("127.0.0.1:9901", &binds[1][1]);
     let lock = etcd.endpoint(0).replace("http://", "etcd://");
-    steps
-        .with("127.0.0.1:9000", apache.port)
-        .with_text("etcd://127.0.0.1:2379", &lock)
-        .run();
-    assert_eq!(
-        fs::read_to_string(apache.file("/reports/today")).unwrap(),
-        "sums\n"
-    );
+    let steps = steps.with("127.0.0.1:9000", free_port());
+    let folder = steps.with_text("etcd://127.0.0.1:2379", &lock).run();
+    assert_eq!(stored(&folder, "reports/today"), "sums\n");
 }
 
 #[test]
@@ -130,13 +138,11 @@ impl Steps {
         for block in parts.iter().flat_map(|part| blocks(part)) {
             match block.language.as_str() {
                 "yaml" => config = block.text + "\n",
-                // `cargo install` is not needed: the program has been built already.
-                "sh" if !block.text.contains("cargo install") => script += &(block.text + "\n"),
+                "sh" => script += &(block.text + "\n"),
                 _ => {}
             }
         }
         let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("README.md"), "the report").unwrap();
         let admin = free_port();
         config += &format!("admin: {{ bind: \"127.0.0.1:{admin}\" }}\n");
         let steps = Steps {
@@ -147,8 +153,14 @@ impl Steps {
         steps.ready_at(admin).listening_at(free_port())
     }
 
-    /// Lets the script wait until the gate is ready.
+    /// Lets the script wait until the gate is ready, unless it does that by itself.
     fn ready_at(mut self, admin: u16) -> Steps {
+        if self.script.contains("/readyz") {
+            self.script = self
+                .script
+                .replace("127.0.0.1:9901", &format!("127.0.0.1:{admin}"));
+            return self;
+        }
         let wait = format!("until curl -sf http://127.0.0.1:{admin}/readyz; do sleep 0.05; done");
         let (before, start) = self.script.split_once("fencegate serve").unwrap();
         let (start, after) = start.split_once('\n').unwrap();
@@ -176,9 +188,10 @@ impl Steps {
         self
     }
 
-    /// Runs the commands, and checks each against its comment.
-    fn run(self) {
-        let mut script = String::from("set -m\n");
+    /// Runs the commands, and checks each against its comment. Returns the folder in which they ran.
+    fn run(self) -> TempDir {
+        // The trap also ends the servers if the time limit ends the script.
+        let mut script = String::from("set -m\ntrap 'kill $(jobs -p); wait' EXIT\n");
         let mut expected = Vec::new();
         for line in self.script.lines() {
             match line
@@ -194,17 +207,17 @@ impl Steps {
             }
         }
         assert!(expected.len() > 2, "{}", self.script);
-        script += "kill %1; wait\n";
         fs::write(self.folder.path().join("fence.yaml"), &self.config).unwrap();
         let printed = run(self.shell().args(["-c", &script]));
         for (name, (command, comment)) in expected.into_iter().enumerate() {
-            let out = fs::read_to_string(self.folder.path().join(format!("{name}.out"))).unwrap();
+            let out = fs::read_to_string(self.folder.path().join(format!("{name}.out"))).unwrap_or_default();
             assert!(
                 is_as_said(&out, comment),
                 "{command} # {comment}\n{out}\n{}",
                 printed.err
             );
         }
+        self.folder
     }
 
     fn shell(&self) -> std::process::Command {
@@ -239,6 +252,6 @@ fn is_as_said(out: &str, comment: &str) -> bool {
     }
     match comment.get(..3).and_then(|status| status.parse::<u16>().ok()) {
         Some(status) => out.contains(&format!("HTTP/1.1 {status} ")),
-        None => !out.contains("exit code 0"),
+        None => out.contains("exit code") && !out.contains("exit code 0"),
     }
 }
