@@ -159,20 +159,26 @@ impl Keeper {
         views.filter(|view| view.highest.is_some()).collect()
     }
 
-    /// The first `limit` names that the table knows.
+    /// The first `limit` names of fences that may not be in the ledger yet.
     fn slow_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
         let mut names = BTreeSet::new();
-        self.table.each_active(|_, active| {
-            if let Some(name) = &active.name
+        for fence in self
+            .table
+            .bare_keys()
+            .into_iter()
+            .filter_map(|key| self.table.get(key))
+        {
+            let name = fence.active().as_ref().and_then(|active| active.name.clone());
+            if let Some(name) = name
                 && name.starts_with(prefix)
-                && after.is_none_or(|after| &**name > after)
+                && after.is_none_or(|after| &*name > after)
             {
-                names.insert(Arc::clone(name));
+                names.insert(name);
                 if names.len() > limit {
                     names.pop_last();
                 }
             }
-        });
+        }
         names
     }
 

@@ -99,6 +99,11 @@ impl<S> Table<S> {
         }
     }
 
+    /// The keys of the fences that may have no mark. The time for this doesn't grow with the marks.
+    pub(crate) fn bare_keys(&self) -> Vec<Key> {
+        self.bare.iter().map(|bare| *bare.key()).collect()
+    }
+
     fn shard(&self, key: Key) -> &Shard<S> {
         &self.shards[key.shard(SHARDS)]
     }
