@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
@@ -19,9 +20,14 @@ use crate::gate::{AnyGate, Asked};
 pub type Gates = Vec<(Arc<Listener>, Arc<dyn AnyGate>)>;
 
 /// `GET /api/v1/rules`. The requests that no rule matches have an entry without a name.
-pub(super) async fn rules(State(admin): State<Admin>) -> Json<Value> {
+pub(super) async fn rules(State(admin): State<Admin>) -> Result<Response, Problem> {
+    let gates = admin.gates.load_full();
+    blocking(move || counters(&gates).into_response()).await
+}
+
+fn counters(gates: &Gates) -> Json<Value> {
     let mut rules = Vec::new();
-    for (listener, gate) in admin.gates.load().iter() {
+    for (listener, gate) in gates {
         for (rule, counters) in gate.rule_counters() {
             let decisions: Map<String, Value> = counters
                 .counts()

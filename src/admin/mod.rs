@@ -182,7 +182,7 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
     (code, body)
 }
 
-async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Response, Problem> {
     let keeper = admin.keeper();
     let levels = Levels {
         in_flight: keeper.in_flight(),
@@ -194,7 +194,7 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     };
     let format = wanted(&headers);
     let kind = [(header::CONTENT_TYPE, format.content_type())];
-    (kind, admin.metrics.text(levels, format)).into_response()
+    blocking(move || (kind, admin.metrics.text(levels, format)).into_response()).await
 }
 
 /// `OpenMetrics` for clients that ask for it. All others get the older text format.
