@@ -5,7 +5,7 @@ use super::reader::{Item, Places, Reader};
 use super::rule::ReadRule;
 use super::shape::Shape;
 use super::tree::Value;
-use crate::rules::{AnyRule, Shadow};
+use crate::rules::{AnyRule, Shadow, rivals};
 
 /// A single value that can deserve a warning.
 pub trait Doubtful: Scalar {
@@ -59,13 +59,12 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     reader: &mut Reader,
     read: &[ReadRule<K, F>],
     rules: &[R],
-    shadow: impl Fn(&R, &[R]) -> Option<Shadow>,
+    shadow: impl Fn(&R, &[&R]) -> Option<Shadow>,
 ) {
-    for (index, (rule, read)) in rules.iter().zip(read).enumerate() {
-        let earlier = &rules[index.saturating_sub(EARLIER_RULES_MAX)..index];
+    for ((rule, read), earlier) in rules.iter().zip(read).zip(rivals(rules, EARLIER_RULES_MAX)) {
         // `build_rules` warns of a rule that one rule covers.
         let is_news = |_: &Shadow| !earlier.iter().any(|first| first.covers(rule));
-        let Some(shadow) = shadow(rule, earlier).filter(is_news) else {
+        let Some(shadow) = shadow(rule, &earlier).filter(is_news) else {
             continue;
         };
         let names: Vec<String> = shadow.rules.iter().map(|name| format!("{name:?}")).collect();
@@ -115,5 +114,5 @@ pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &
     })
 }
 
-/// How many rules before a rule are asked together. The bound keeps the time linear in the number of rules.
+/// How many of the rules that share requests with a later rule are asked together. The bound keeps the time linear in the number of rules.
 const EARLIER_RULES_MAX: usize = 64;

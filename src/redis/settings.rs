@@ -288,7 +288,9 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         .listener(reader, &[], &backend.shared, &backend.url, settle_after)?;
     let read = keys.rules.as_deref().unwrap_or_default();
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
-    warn_of_shadows(reader, read, &rules, |rule, earlier| rule.shadow(earlier.iter()));
+    warn_of_shadows(reader, read, &rules, |rule, earlier| {
+        rule.shadow(earlier.iter().copied())
+    });
     if let Some(credentials) = &backend.credentials {
         credentials.check_clients(reader, &keys.listener, &backend.places);
         rules

@@ -287,7 +287,7 @@ impl AnyRule for DatabaseRule {
     fn may_meet(&self, other: &Self) -> bool {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
         (self.fold_case || other.fold_case || meet(&self.database, &other.database))
-            && meet(&self.user, &other.user)
+            && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
     }
 
     fn demands(&self) -> Demands {

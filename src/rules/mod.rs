@@ -43,7 +43,7 @@ pub use self::http::{
 pub use self::index::Demands;
 pub use self::kinds::{Fenced, Kinds, Misfits};
 pub(crate) use self::namesakes::Namesakes;
-pub(crate) use self::overlap::covered;
+pub(crate) use self::overlap::{covered, rivals};
 pub use self::scratch::{Claim, Scratch, Unfit};
 pub use self::sent::{Sent, TokenPattern};
 pub(crate) use self::shadow::Shadow;

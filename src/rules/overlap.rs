@@ -1,6 +1,8 @@
 //! Compares rules with each other: which rule covers another, which rules of one list could get the requests of a
 //! rule of another list, and whether one list stops a write that the other lets through.
 
+use std::collections::BTreeSet;
+
 use super::index::{Demands, Index};
 use super::shortcuts::Comparison;
 use super::{Action, AnyRule, Mode, Policy, Renaming};
@@ -27,6 +29,21 @@ pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
         Some((rule, &rules[list.index.first_cover(&list.demands[at], covers)?]))
     });
     found.collect()
+}
+
+/// For each rule, up to `most` of the rules before it that may share requests with it, in order.
+pub(crate) fn rivals<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item = Vec<&R>> {
+    let list = Indexed::new(rules);
+    (0..rules.len()).map(move |own| {
+        let (mut found, demands) = (BTreeSet::new(), &list.demands[own]);
+        list.index.first_meeting(demands, |at| {
+            if at < own && found.len() < most && list.demands[at].may_meet(demands) {
+                found.insert(at);
+            }
+            at >= own || found.len() == most
+        });
+        found.into_iter().map(|at| &rules[at]).collect()
+    })
 }
 
 /// Compares two lists. Each comes with its policy for writes that no rule takes.

@@ -197,7 +197,7 @@ pub(super) fn warn_of_reach(
 ) {
     let is_safe = |method: &str| safe_methods.iter().any(|safe| *safe.value == *method);
     warn_of_shadows(reader, read, rules, |rule, earlier| {
-        rule.shadow(earlier.iter(), is_safe)
+        rule.shadow(earlier.iter().copied(), is_safe)
     });
     let folders = Folders::of(rules, unmatched_writes);
     for (rule, read) in rules.iter().zip(read) {

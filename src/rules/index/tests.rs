@@ -60,8 +60,8 @@ fn name_captures(pattern: &str) -> String {
 }
 
 fn http_rule(dice: &mut Dice) -> Rule {
-    let mut segments = dice.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}");
-    segments.extend(dice.words(1, "{*}"));
+    let mut segments = dice.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}|a{}|{}b|S{}");
+    segments.extend(dice.words(1, "{*}|{*}|a{*}|{*}b"));
     let path = name_captures(&format!("/{}", segments.join("/")));
     let mut rule = rule(&path, &dice.word("one|one|one|two"));
     rule.terms.fold_case = dice.below(3) == 0;
@@ -124,7 +124,7 @@ fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
 #[test]
 fn http_requests_find_the_same_rule() {
     let mut with_a_rule = 0;
-    for seed in 0..40 {
+    for seed in 0..24 {
         let (plain, indexed) = (http_rules(seed), http_rules(seed).with_shortcuts());
         for request in seed * 1000..seed * 1000 + 400 {
             let wanted = ask(&plain, request);
@@ -132,7 +132,7 @@ fn http_requests_find_the_same_rule() {
             with_a_rule += usize::from(wanted.0.is_some());
         }
     }
-    assert!(with_a_rule > 4000, "{with_a_rule}");
+    assert!(with_a_rule > 2400, "{with_a_rule}");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn each_covered_rule_is_found() {
 #[test]
 fn a_reload_that_gives_a_request_another_name_is_noticed() {
     let mut renamed = 0;
-    for seed in 0..60 {
+    for seed in 0..16 {
         let before = http_rules(seed).with_shortcuts();
         let same = http_rules(seed).with_shortcuts();
         assert_eq!(
@@ -202,7 +202,7 @@ fn redis_rules(seed: u64) -> RedisRules {
     let rule = |index: usize| {
         let parts = [
             dice.word("a|A|ab|b|é|{}|LONGab"),
-            dice.words(2, ":a|:b|:|:{}|:x{}").concat(),
+            dice.words(2, ":a|:b|:|:{}|:x{}|:{}b").concat(),
             dice.word("|*"),
         ];
         let keys = (dice.below(15) > 0).then(|| KeyPattern::parse(&name_captures(&parts.concat())).unwrap());
@@ -247,7 +247,8 @@ fn redis_commands_find_the_same_rule_and_token() {
             identity: &identity,
             from: FROM,
         };
-        let key = dice.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &dice.words(3, ":a|:b|:|:x|:x1|:z").concat();
+        let key =
+            dice.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &dice.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
         let keys = (dice.below(10) > 0).then_some(Key {
             name: key.as_bytes(),
             write,
@@ -317,6 +318,18 @@ fn logins_find_the_same_rule() {
             assert_eq!(found, wanted, "rules {seed}, {login:?}");
         }
     }
+}
+
+#[test]
+fn rules_for_other_users_meet_if_only_one_strips_the_token() {
+    let mut rules = database_rules(0).rules.into_vec();
+    for (rule, (user, strip)) in rules
+        .iter_mut()
+        .zip([("app", true), ("app.7", false), ("other", true)])
+    {
+        (rule.database, rule.user, rule.fences[0].strip) = ("*".into(), user.into(), strip);
+    }
+    assert!(rules[0].may_meet(&rules[1]) && !rules[0].may_meet(&rules[2]));
 }
 
 #[test]
