@@ -12,7 +12,8 @@ version: 1
   # one instance at a time is active. memory loses the marks when fencegate stops.
   #kind: file
 
-  # The folder for `kind: file`. A relative path begins at the folder in which you start fencegate.
+  # The folder for `kind: file`. A relative path begins at the folder in which you start fencegate, and ~/ at the home
+  # folder.
   #path: ./fencegate-data
 
   # The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
@@ -42,8 +43,8 @@ version: 1
 # The address for operators: health, readiness, metrics and the fences.
 #admin:
 
-  # The IP address and port to listen on. It must be a loopback address, unless you set token_file, or client_ca_file
-  # under tls.
+  # The IP address and port to listen on. It must be a loopback address or localhost, unless you set token_file, or
+  # client_ca_file under tls. :PORT is all IPv4 addresses.
   #bind: "127.0.0.1:9901"
 
   # A file with a secret token. If set, clients must send it as `Authorization: Bearer TOKEN`. Only health and readiness
@@ -88,7 +89,7 @@ listeners:
     # The name of the listener in metrics and logs.
   - name: objects
 
-    # The IP address and port to listen on.
+    # The IP address and port to listen on. localhost:PORT is 127.0.0.1, and :PORT is all IPv4 addresses.
     bind: "127.0.0.1:8080"
 
     # Clients speak HTTP/1.1 or HTTP/2.
