@@ -94,6 +94,11 @@ pub(crate) fn nearest<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> O
 /// A warning if a resource's name refers to a capture in the syntax of another tool. All requests would share
 /// this one name.
 pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &'c str>) -> Option<String> {
+    if text.starts_with(['“', '„', '‘']) {
+        return Some(format!(
+            "the quotation marks in {text} are a part of the name; write plain ones (\")"
+        ));
+    }
     captures.enumerate().find_map(|(index, name)| {
         let (own, number) = (format!("{{{name}}}"), index + 1);
         let signs = [
@@ -102,6 +107,7 @@ pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &
             format!("/:{name}"),
             format!("${number}"),
             format!("\\{number}"),
+            "%s".to_owned(),
         ];
         let sign = signs
             .iter()
@@ -114,5 +120,6 @@ pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &
     })
 }
 
-/// How many of the rules that share requests with a later rule are asked together. The bound keeps the time linear in the number of rules.
+/// How many of the rules that share requests with a later rule are asked together. The bound keeps the time linear
+/// in the number of rules.
 const EARLIER_RULES_MAX: usize = 64;

@@ -110,6 +110,12 @@ fn variable(inside: &str, environment: Environment<'_>) -> Result<String, String
             "${{{inside}}} is not a variable; write ${{NAME}} or ${{NAME:-default}}, or $$ for a dollar sign"
         ));
     }
+    if default.is_some_and(|default| default.contains("${")) {
+        return Err(format!(
+            "the default of {name} has another variable, and defaults can't nest; write ${{{name}:-TEXT}}, and set {name} from \
+             the other variable where fencegate is started"
+        ));
+    }
     match (environment(name), default) {
         (Some(value), None) => Ok(value),
         (Some(value), Some(_)) if !value.is_empty() => Ok(value),
@@ -151,7 +157,14 @@ mod tests {
 
     #[test]
     fn what_is_not_set_or_not_a_variable_is_a_problem() {
-        for bad in ["${NONE}", "${HOST", "${}", "${1A}", "${A B}"] {
+        for bad in [
+            "${NONE}",
+            "${HOST",
+            "${}",
+            "${1A}",
+            "${A B}",
+            "${HOST:-${NONE:-x}}",
+        ] {
             assert!(with(bad).is_err(), "{bad}");
         }
     }

@@ -49,8 +49,12 @@ pub(super) fn doubt_about(path: &Path) -> Option<String> {
             .into()
     } else if name.starts_with(|c: char| c.is_ascii_uppercase()) {
         format!("write ${{{name}}} for the environment variable")
-    } else if text.starts_with('%') {
+    } else if text.starts_with('%') || text.contains("$(") || text.contains("{{") {
         "write ${NAME} for an environment variable".into()
+    } else if text.contains('\\') {
+        "write / between folders".into()
+    } else if matches!(text, "-" | "stdout" | "stderr" | "off" | "none") {
+        format!("leave the key out for its default, or write ./{text} for this name")
     } else {
         return None;
     };

@@ -179,6 +179,8 @@ impl Reader {
                 let mut message = format!("{} must be {what}, and this is {is}", item.path);
                 if what == "a folder" && matches!(other, Value::Nothing) {
                     message += "; in YAML a lone ~ is empty too, and \"~\" is the home folder";
+                } else if matches!(other, Value::Map(entries) if entries.iter().any(is_bare_key)) {
+                    message += "; put a text that begins with { in quotes";
                 }
                 self.problem(item.node.at, message);
                 None
@@ -306,6 +308,11 @@ fn repeated_names(nodes: &[Node]) -> usize {
     keys.filter(|entry| &*entry.key == "name")
         .filter(|entry| matches!(&entry.node.value, Value::Text(name) if !seen.insert(name)))
         .count()
+}
+
+/// Whether the entry is a key without a value, as YAML reads `{name}`.
+fn is_bare_key(entry: &Entry) -> bool {
+    matches!(entry.node.value, Value::Nothing)
 }
 
 /// What the value is, as in "this is a list".

@@ -78,7 +78,7 @@ fn decide(
             let warning = format!(
                 "there are no marks in {shown}, so a gate starts there with an empty store. If fencegate 0.1.0 has run with this \
                  path, its marks are in a folder named {name} below the folder in which it was started, and without them old \
-                 tokens are accepted. Then start from that folder. To find it, run: find / -path {} 2>/dev/null",
+                 tokens are accepted. Then start from that folder; this warning ends with the first start. To find it, run: find / -path {} 2>/dev/null",
                 quoted(&Path::new("*").join(written).join("marks"))
             );
             Ok((at_home, Some(warning)))
@@ -99,7 +99,12 @@ fn decide(
 fn uniting(old: &[PathBuf], new: &Path, config: &Path) -> String {
     let (new, config) = (quoted(new), quoted(config));
     let one = |old: &PathBuf| {
-        let (old, moved) = (quoted(old), quoted(&old.with_added_extension("moved")));
+        let mut moved = old.with_added_extension("moved");
+        // An earlier run of this command may have used the name.
+        while moved.symlink_metadata().is_ok() {
+            moved.add_extension("again");
+        }
+        let (old, moved) = (quoted(old), quoted(&moved));
         format!(
             "fencegate store export -c {config} --folder {old} | fencegate store import -c {config} --folder {new} - && mv -T {old} {moved}"
         )

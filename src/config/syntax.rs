@@ -38,6 +38,12 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     if value.is_some_and(|(_, value)| value.contains(": ") && !value.starts_with(['"', '\'', '{', '['])) {
         return "this value has a colon and a space in it; put it in quotes".into();
     }
+    // An address or a pattern, which YAML takes for a list, an alias or a map.
+    let begins_oddly = |value: &str| ["[::", "*:", "*."].iter().any(|start| value.starts_with(start));
+    let has_capture = |value: &str| value.starts_with('{') && value.contains('}') && !value.contains(": ");
+    if value.is_some_and(|(_, value)| has_capture(value)) || line.split(": ").skip(1).any(begins_oddly) {
+        return "a text that begins with [, * or { means something else in YAML; put it in quotes".into();
+    }
     format!("this is not YAML: {info}")
 }
 

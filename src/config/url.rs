@@ -87,7 +87,9 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
         return Ok(Url { scheme, target });
     }
     let known = Parts::split(text).and_then(|parts| {
-        let (scheme, port) = schemes.iter().find(|(scheme, _)| *scheme == parts.scheme)?;
+        let (scheme, port) = schemes
+            .iter()
+            .find(|(scheme, _)| scheme.eq_ignore_ascii_case(parts.scheme))?;
         Some((*scheme, *port, parts))
     });
     let (scheme, default_port, parts) =

@@ -102,8 +102,8 @@ section! {
         fences: Optional<List<FenceKeys>>,
         /// ignore lets reads pass as if their connection had no token.
         reads: Choice<Reads> = "raise",
-        /// Whether letter case is ignored. Then keys that differ only in letter case belong to the same
-        /// resource.
+        /// Whether the resource's name is put into lower case, so that captures which differ only in letter case
+        /// give the same resource. The fixed text of a pattern must still match exactly.
         fold_case: Flag = "false",
         /// deny refuses the writes that the rule matches.
         action: Choice<Action> = "fence",

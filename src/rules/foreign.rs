@@ -53,7 +53,9 @@ impl Foreign {
         };
         let mut at = 0;
         while let Some(next) = text[at..].chars().next() {
-            let own = own_syntax(&text[at..], syntax);
+            // No sign starts with a letter or a digit.
+            let own = next.is_ascii_alphanumeric().then_some(1);
+            let own = own.or_else(|| own_syntax(&text[at..], syntax));
             let found = own.is_none().then(|| read.translate(text, at)).flatten();
             at += found.unwrap_or_else(|| read.keep(&text[at..at + own.unwrap_or(next.len_utf8())]));
         }
@@ -66,6 +68,9 @@ impl Foreign {
             _ if self.has_choices => ", and one more rule for each other choice",
             Path if self.sign == "*" && self.meant.rsplit('/').next()?.contains("{name}") => {
                 " ({*name} in place of {name} also takes the folders below)"
+            }
+            Key if self.sign == "*" && self.meant.contains("{name}:") => {
+                " ({name} takes no colon here, so keys with more parts need more rules)"
             }
             _ => "",
         };
@@ -126,6 +131,10 @@ impl Foreign {
             inner.map(|inner| inner.as_str()),
             &rest[whole.len()..],
         );
+        // In a glob, the star of `order:[0-9]*` takes the whole rest of the key.
+        if self.syntax == Key && whole == rest && whole.ends_with("]*") {
+            self.meant.push('*');
+        }
         Some(whole.len())
     }
 

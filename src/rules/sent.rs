@@ -70,7 +70,13 @@ impl TokenPattern {
         let regex = RegexBuilder::new(text)
             .size_limit(SIZE_BYTES_MAX)
             .build()
-            .map_err(|error| format!("{text:?} is not a regular expression: {}", last_line(&error)))?;
+            .map_err(|error| match error {
+                regex::Error::CompiledTooBig(_) => format!(
+                    "{text:?} compiles to more than 1 MiB; write [0-9] and [0-9A-Za-z_] for \\d and \\w, which stand for all \
+                     digits and letters of Unicode"
+                ),
+                error => format!("{text:?} is not a regular expression: {}", last_line(&error)),
+            })?;
         // The whole match counts as a group too.
         match regex.captures_len() - 1 {
             1 => Ok(TokenPattern(regex)),

@@ -162,6 +162,7 @@ fn a_value_without_one_reading_is_refused_once_and_with_its_cure() {
         "url: \"unix:/home/me/s.sock\"",
         "endpoints: [\"http://127.0.0.1:2379\"]",
     );
+    let long_path = "/a".repeat(3000);
     let huge = format!("{}h1s", "9".repeat(60));
     let table: &[(&str, &[&str], &str)] = &[
         (settle, &["60", "1.5", "0", "1m30"], "has no unit"),
@@ -205,6 +206,14 @@ fn a_value_without_one_reading_is_refused_once_and_with_its_cure() {
             &["\":9901\""],
             "is not a loopback address",
         ),
+        (
+            "bind: \"0.0.0.0:8080\"",
+            &["[::]:8080", "*:8080", "{port}", "{host}:80"],
+            "in quotes",
+        ),
+        ("file: /home/me/gate.log", &["\"${A:-${B:-x}}\""], "can't nest"),
+        ("header: T", &["T, pattern: '(\\w{1,32})'"], "write [0-9] and"),
+        ("path: \"/{b}\"", &[&long_path], "can have 4096 bytes"),
         ("watch: false", &["1", "y", "maybe"], "neither true nor false"),
         ("preface: true", &["no"], "leave the key out"),
         (
@@ -238,6 +247,33 @@ fn a_value_without_one_reading_is_refused_once_and_with_its_cure() {
             assert!(!said.contains("hunter2"), "{said}");
         }
     }
+}
+
+#[test]
+fn a_path_in_the_syntax_of_another_tool_gets_a_warning() {
+    for path in [
+        "$(DIR)/log",
+        "'{{ dir }}/log'",
+        "C:\\log",
+        ".\\log",
+        "stdout",
+        "'-'",
+        "off",
+    ] {
+        let (_, warnings) = protocols::parse("f", &with("file: /home/me/gate.log", path), &|_| None).unwrap();
+        assert!(
+            warnings
+                .iter()
+                .any(|warning| warning.message.contains("log.file")),
+            "{path}"
+        );
+    }
+}
+
+#[test]
+fn the_scheme_of_a_backend_can_have_capitals() {
+    let config = parse(&CLEAN.replace("tcp://", "TCP://")).unwrap();
+    assert_eq!(config.listeners[1].listener.upstream.url.scheme, "tcp");
 }
 
 const RULE: &str =

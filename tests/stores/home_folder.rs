@@ -74,8 +74,9 @@ fn fill(folder: &Path, token: u64) {
 #[test]
 fn marks_in_a_folder_named_like_the_home_folder_are_told_and_the_command_unites_them() {
     type Stores = &'static [(&'static str, u64)];
-    let table: [(&str, Stores, i32); 7] = [
+    let table: [(&str, Stores, i32); 8] = [
         ("~/marks", &[("a/~/marks", 34)], 0),
+        ("~/marks", &[("a/~/marks", 34), ("a/~/marks.moved", 33)], 0),
         ("$HOME/marks/", &[("a/$HOME/marks", 34)], 0),
         ("\"%h/marks\"", &[("a/%h/marks", 34)], 0),
         ("~/marks", &[("b/~/marks", 34)], 2),

@@ -71,6 +71,12 @@ fn is_known(method: &str) -> bool {
 
 /// A warning about the name of a header field that a rule asks for.
 pub(super) fn doubt_of_header(name: &str) -> Option<String> {
+    if let Some(field) = name.strip_prefix("$http_") {
+        let field = field.replace('_', "-");
+        return Some(format!(
+            "{name:?} is the name of a field here, not a variable of nginx; write {field:?}"
+        ));
+    }
     name.contains('*').then(|| {
         format!("\"*\" in the name {name:?} is fixed text, not a wildcard; write a rule for each field")
     })

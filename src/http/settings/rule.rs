@@ -20,7 +20,8 @@ section! {
         ..terms: TermKeys,
         /// The requests that the rule takes.
         r#match: MatchKeys,
-        /// The name of the resource. {name} stands for a part of the path.
+        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// {query.NAME} for these parts of the request.
         resource: Optional<Text> => "orders/{id}",
         /// Where the token is in the request.
         token: Optional<TokenKeys>,
@@ -58,7 +59,8 @@ section! {
 section! {
     /// A resource and its token.
     pub struct FenceKeys = "a fence" {
-        /// The name of the resource. {name} stands for a part of the path.
+        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// {query.NAME} for these parts of the request.
         resource: Text => "orders/{id}",
         /// Where the token is in the request.
         token: TokenKeys,

@@ -21,12 +21,20 @@ pub struct Pattern {
     takes_rest: bool,
 }
 
+/// The longest path that Linux knows.
+const TEXT_BYTES_MAX: usize = 4096;
+
 impl Pattern {
     /// Reads a pattern.
     ///
     /// # Errors
     /// What is wrong, and how to write it.
     pub fn parse(text: &str) -> Result<Pattern, String> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!(
+                "a path pattern can have {TEXT_BYTES_MAX} bytes; write {{*rest}} for its end"
+            ));
+        }
         Pattern::read(text).map_err(|problem| with_cure(text, problem))
     }
 

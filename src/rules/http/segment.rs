@@ -175,7 +175,7 @@ fn check_text(text: &str, part: &str) -> Result<(), String> {
     }
     if text.contains('%') {
         return Err(format!(
-            "patterns match the decoded path: write {part:?} without percent-encoding"
+            "patterns match the decoded path: write {part:?} without percent-encoding, as a space for %20, and {{'%'}} for a %"
         ));
     }
     check_characters(text, &['\\', '?', '#'])

@@ -79,6 +79,7 @@ fn a_key_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
     let keys = r"
         order:? => order:{name}
         order:[ab]:* => order:{name}:*
+        order:[0-9]* => order:{name}*
         order:\d+ => order:{name}
         order:.* => order:*
         ^order:.+$ => order:*
@@ -178,6 +179,7 @@ fn other_values_that_never_match_get_a_warning() {
         headers: { X-A: 'order-{id}' } => write "order-*"
         headers: { X-A: 'order-%' } => write "order-*"
         headers: { X-Amz-*: a } => not a wildcard
+        headers: { $http_x_a: a } => write "x-a"
         headers: { X-A: a, X_A: b } => never matches
         query: { a: '(x|y)' } => write "x", and one more rule
         query: { a: x%2Fy } => without percent-encoding
@@ -213,6 +215,12 @@ fn other_values_that_never_match_get_a_warning() {
         &["match: { keys: 'o:{id}' }, resource: o/<id>"],
         r#"write "o/{id}""#,
     );
+    assert_warns(
+        "http",
+        &["match: { path: '/{id}' }, resource: o/%s"],
+        r#"write "o/{id}""#,
+    );
+    assert_warns("http", &["match: {}, resource: “o”"], "write plain ones");
     assert_warns("mysql", &["resource: db/$database"], r#"write "db/{database}""#);
     let (_, warnings) = parse(&file("http", "safe_methods: [GET, HAED]", &["match: {}"])).unwrap();
     assert!(warnings[0].contains("did you mean HEAD?"), "{warnings:?}");
@@ -242,6 +250,7 @@ fn a_refused_pattern_is_told_its_cure() {
         path: '/a/x.{csv,json}' => write "/a/x.csv", and one more rule
         path: '~ ^/a/\d+\.csv$' => write "/a/{name}.csv"
         path: '/a/%' => write "/a/{*rest}"
+        path: '/a/100%25' => {'%'} for a %
         path: '/a/' => write "/a/{*rest}"
         path: '/a?delete' => match.query
         path: 'https://ann:hunter2@store.test/a/{id}' => write "/a/{id}"
@@ -254,6 +263,7 @@ fn a_refused_pattern_is_told_its_cure() {
         keys: '{user:{id}}:*' => write "{{user:{id}}}:*"
         keys: '{user:42}:cart' => write "{{user:42}}:cart"
         keys: 'a:*:b' => write "a:{name}:b"
+        keys: '*:lock' => takes no colon here
         keys: 'a:{*rest}' => write "a:*""#;
     for (protocol, cases) in [("http", http), ("redis", redis)] {
         for (keys, words) in table(cases) {
