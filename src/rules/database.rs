@@ -1,19 +1,17 @@
 //! Rules for the sessions of a database. They read only the login, never SQL.
 
+mod compare;
+
 use std::ops::Deref;
 
 use super::fold::{fold, folded};
 use super::glob::fits;
-use super::index::{Field, Seen, Sketch};
+use super::index::{Field, Seen};
 use super::pieces::{Piece, split};
 use super::scratch::{Scratch, Unfit};
 use super::sent::only;
-use super::shortcuts::Comparison;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
-use super::{
-    AnyRule, Demands, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Sent, Shape, ShapePart,
-    TokenPattern, Unmatched, overlap,
-};
+use super::{Former, Policy, RuleTerms, Sender, Sent, Shape, ShapePart, TokenPattern, Unmatched};
 use crate::base::{Reason, TokenFormat};
 
 /// The rules of one listener.
@@ -142,12 +140,6 @@ impl DatabaseRules {
         self.former.shortcuts.samples(&self.rules)
     }
 
-    fn compare(&self, before: &Self) -> Comparison {
-        self.former.shortcuts.compare(&before.former.shortcuts, || {
-            overlap::compare((&self.rules, self.unmatched), (&before.rules, before.unmatched))
-        })
-    }
-
     /// Reads the resources and tokens of a session into the scratch.
     ///
     /// # Errors
@@ -238,76 +230,11 @@ impl DatabaseRules {
     }
 }
 
-impl Rules for DatabaseRules {
-    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
-        self.rules.iter().map(|rule| &rule.terms)
-    }
-
-    fn former(&self) -> &Former<Self> {
-        &self.former
-    }
-
-    fn renaming(&self, before: &Self) -> Renaming {
-        self.compare(before).renaming
-    }
-
-    fn is_stricter_than(&self, before: &Self) -> bool {
-        self.compare(before).is_stricter
-    }
-}
-
 impl Deref for DatabaseRule {
     type Target = RuleTerms;
 
     fn deref(&self) -> &RuleTerms {
         &self.terms
-    }
-}
-
-impl AnyRule for DatabaseRule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
-        self.fences
-            .iter()
-            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format))
-    }
-
-    fn covers(&self, later: &Self) -> bool {
-        let database = match self.fold_case {
-            true => {
-                let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
-                fits(&mine, &theirs)
-            }
-            false => (!later.fold_case || self.database == "*") && fits(&self.database, &later.database),
-        };
-        // A rule compares the user's name without what it strips.
-        let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
-        database && fits(&self.user, &later.user) && same_user()
-    }
-
-    fn may_meet(&self, other: &Self) -> bool {
-        let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
-        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
-            && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
-    }
-
-    fn demands(&self) -> Demands {
-        let mut demands = Demands::default();
-        demands.one_of(&Field::Whole, &[Sketch::glob(&self.database)]);
-        // Otherwise the pattern is for what is left of the user's name without the token.
-        if !self.fences.iter().any(|fence| fence.strip) {
-            demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);
-        }
-        demands
-    }
-
-    fn naming(&self) -> impl PartialEq {
-        (
-            self.fold_case,
-            self.fences
-                .iter()
-                .map(|fence| &fence.resource)
-                .collect::<Vec<_>>(),
-        )
     }
 }
 
@@ -337,11 +264,6 @@ impl DatabaseRule {
         };
         fits(&plain(&self.database), &plain(&login.database))
             && fits(&self.user, &self.user_for_server(login))
-    }
-
-    fn stripped(&self) -> impl Iterator<Item = &LoginSource> {
-        let fences = self.fences.iter().filter(|fence| fence.strip);
-        fences.map(|fence| &fence.token)
     }
 
     fn takes_all(&self) -> bool {

@@ -7,6 +7,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::Rules;
+use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
@@ -17,17 +18,6 @@ pub struct Former<R> {
     /// Those of the present rules. They are here because other crates build lists of rules field by field, so
     /// these types can't get another field.
     pub(super) shortcuts: Shortcuts,
-}
-
-/// What new rules do with the requests that earlier rules fenced.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Renaming {
-    /// They fence all of them under the same names.
-    Same,
-    /// They may fence only some of them. A later configuration could fence the others under new names.
-    Fewer,
-    /// They may fence some of them under other names.
-    Renamed,
 }
 
 impl<R> Default for Former<R> {

@@ -34,7 +34,7 @@ use std::time::Duration;
 pub use self::allow::{Allow, CertPattern, Sender};
 pub(crate) use self::foreign::{Syntax, doubt_of_glob};
 pub(crate) use self::former::take_over_all;
-pub use self::former::{Former, Renaming, take_over};
+pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub use self::http::{
     Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule, RuleSet,
@@ -43,6 +43,7 @@ pub use self::http::{
 pub use self::index::Demands;
 pub use self::kinds::{Fenced, Kinds, Misfits};
 pub(crate) use self::namesakes::Namesakes;
+pub use self::overlap::Renaming;
 pub(crate) use self::overlap::{covered, rivals};
 pub use self::scratch::{Claim, Scratch, Unfit};
 pub use self::sent::{Sent, TokenPattern};

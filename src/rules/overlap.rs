@@ -4,8 +4,25 @@
 use std::collections::BTreeSet;
 
 use super::index::{Demands, Index};
-use super::shortcuts::Comparison;
-use super::{Action, AnyRule, Mode, Policy, Renaming};
+use super::{Action, AnyRule, Mode, Policy};
+
+/// What a list of rules does with the requests of an earlier list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    pub(super) renaming: Renaming,
+    pub(super) is_stricter: bool,
+}
+
+/// What new rules do with the requests that earlier rules fenced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Renaming {
+    /// They fence all of them under the same names.
+    Same,
+    /// They may fence only some of them. A later configuration could fence the others under new names.
+    Fewer,
+    /// They may fence some of them under other names.
+    Renamed,
+}
 
 /// A list of rules with its index.
 struct Indexed<'r, R> {

@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
+use super::AnyRule;
 use super::index::{FEW, Field, Index, Seen};
-use super::{AnyRule, Renaming};
+use super::overlap::Comparison;
 
 /// The shortcuts of one list of rules. Each method must get that list.
 #[derive(Debug, Default)]
@@ -20,13 +21,6 @@ struct Known {
     samples: Vec<usize>,
     /// Comparisons with earlier lists. Each open session asks for one after a reload.
     comparisons: Mutex<Vec<(Weak<Known>, Comparison)>>,
-}
-
-/// What a list of rules does with the requests of an earlier list.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Comparison {
-    pub(super) renaming: Renaming,
-    pub(super) is_stricter: bool,
 }
 
 impl Shortcuts {

@@ -7,9 +7,9 @@
 use std::ops::Deref;
 use std::{iter, slice};
 
+use super::overlap::Comparison;
 use super::scratch::{Scratch, Unfit};
 use super::sent::Sent;
-use super::shortcuts::Comparison;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
 use super::{AnyRule, Fenced, Former, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart, overlap};
 use crate::base::{Reason, TokenFormat};

@@ -35,7 +35,7 @@ pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
-use super::shortcuts::Comparison;
+use super::overlap::Comparison;
 use super::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, include, overlap};
 use crate::base::TokenFormat;
 

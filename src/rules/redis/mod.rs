@@ -19,7 +19,7 @@ pub use self::judge::{Act, Key};
 pub use self::keys::{KeyPattern, KeyTemplate};
 pub use self::notes::{Claimed, Denial, Notes, Verdict};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
-use super::shortcuts::Comparison;
+use super::overlap::Comparison;
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     Action, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched, include,
