@@ -40,6 +40,9 @@ fn commit(profile: &str) -> Option<String> {
     }
     // `cargo install --git` leaves this file. It needs no git, and names the folder after the commit.
     if Path::new(".cargo-ok").exists() {
+        // In a target folder that it has used before, cargo would take the build of another commit for this one.
+        // A missing file always counts as changed.
+        println!("cargo::rerun-if-changed={}/missing", var("OUT_DIR").ok()?);
         return head().or_else(|| Some(current_dir().ok()?.file_name()?.to_str()?.to_owned()));
     }
     // A debug build doesn't ask. Otherwise each commit would compile the program and its tests again.
