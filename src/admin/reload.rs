@@ -3,12 +3,13 @@
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::Admin;
 use super::body;
 use super::problem::Problem;
+use super::{Admin, blocking};
 
 /// An order to read the configuration file again, and to use it if it is valid.
 #[derive(Debug)]
@@ -47,7 +48,7 @@ struct Order {
 }
 
 /// `POST /api/v1/config/reload`: answers when new requests use the new configuration.
-pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Result<Json<Reloaded>, Problem> {
+pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Result<Response, Problem> {
     let order: Order = body::read_or_default(request).await?;
     let (reply, answer) = oneshot::channel();
     let order = Reload {
@@ -63,7 +64,8 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
     };
     admin.reloads.send(order).await.map_err(|_| stopping())?;
     match answer.await {
-        Ok(Ok(reloaded)) => Ok(Json(reloaded)),
+        // A rule that is put in front of thousands changes the place of each of their keys.
+        Ok(Ok(reloaded)) => blocking(move || Json(reloaded).into_response()).await,
         Ok(Err(refused)) => Err(Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "config-refused",

@@ -36,7 +36,13 @@ struct Side<'r, R> {
     list: Indexed<'r, R>,
     /// For each rule, the first rule of the other list that covers it. No request of the rule gets past that one.
     covers: Vec<Option<usize>>,
+    /// For each place, the highest of the covers up to there.
+    highest: Vec<Option<usize>>,
+    uncovered: Vec<usize>,
 }
+
+/// To look at so many rules is faster than to ask the index.
+const NEAR_MAX: usize = 64;
 
 /// Each rule that can never match, with the rule before it that takes all of its requests.
 pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
@@ -67,7 +73,7 @@ pub(crate) fn rivals<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item
 pub(super) fn compare<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy)) -> Comparison {
     let (new, old) = (Indexed::new(after.0), Indexed::new(before.0));
     let covers = (new.covers_in(&old), old.covers_in(&new));
-    let [new, old] = [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side { list, covers });
+    let [new, old] = [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side::new(list, covers));
     Comparison {
         renaming: renaming(&new, &old),
         is_stricter: is_stricter((&new, after.1), (&old, before.1)),
@@ -122,7 +128,20 @@ impl<'r, R: AnyRule> Indexed<'r, R> {
     }
 }
 
-impl<R: AnyRule> Side<'_, R> {
+impl<'r, R: AnyRule> Side<'r, R> {
+    fn new(list: Indexed<'r, R>, covers: Vec<Option<usize>>) -> Self {
+        let highest = covers.iter().scan(None, |highest, cover| {
+            *highest = (*cover).max(*highest);
+            Some(*highest)
+        });
+        Side {
+            list,
+            highest: highest.collect(),
+            uncovered: (0..covers.len()).filter(|at| covers[*at].is_none()).collect(),
+            covers,
+        }
+    }
+
     fn rules(&self) -> impl Iterator<Item = (usize, &R)> {
         self.list.rules.iter().enumerate()
     }
@@ -137,7 +156,13 @@ impl<R: AnyRule> Side<'_, R> {
                 && other.list.rules[at].may_meet(rule)
                 && wanted(&other.list.rules[at])
         };
-        other.list.index.first_meeting(demands, shares).is_some()
+        // If both lists have most rules in the same order, the first two conditions leave only a few.
+        let start = other.highest.partition_point(|highest| *highest < Some(own));
+        let near = start..self.covers[own].map_or(other.covers.len(), |last| last + 1);
+        match near.len() + other.uncovered.len() <= NEAR_MAX {
+            true => near.chain(other.uncovered.iter().copied()).any(shares),
+            false => other.list.index.first_meeting(demands, shares).is_some(),
+        }
     }
 }
 

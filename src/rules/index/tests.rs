@@ -188,6 +188,45 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
     assert!(renamed > 0);
 }
 
+#[test]
+fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
+    let mut seen = [0; 2];
+    for seed in 0..40 {
+        let (before, dice) = (http_rules(seed), &mut Dice(!seed));
+        let mut rules = http_rules(seed).rules.into_vec();
+        let len = rules.len();
+        rules.swap(dice.below(len), dice.below(len));
+        rules.insert(dice.below(len), http_rule(dice));
+        let after = set(rules);
+        let covers = |own: &[Rule], others: &[Rule]| -> Vec<usize> {
+            let cover = |rule| others.iter().position(|other| other.covers(rule));
+            own.iter().map(|rule| cover(rule).unwrap_or(usize::MAX)).collect()
+        };
+        let (of_old, of_new) = (
+            covers(&before.rules, &after.rules),
+            covers(&after.rules, &before.rules),
+        );
+        let renames = |old: &Rule, new: &Rule| {
+            new.index <= of_old[old.index]
+                && old.index <= of_new[new.index]
+                && new.may_meet(old)
+                && new.naming() != old.naming()
+                && new.demands().may_meet(&old.demands())
+        };
+        let wanted = before
+            .rules
+            .iter()
+            .any(|old| after.rules.iter().any(|new| renames(old, new)));
+        assert_eq!(
+            after.renaming(&before) == Renaming::Renamed,
+            wanted,
+            "rules {seed}"
+        );
+        seen[usize::from(wanted)] += 1;
+    }
+    assert!(seen[0] > 0 && seen[1] > 0, "{seen:?}");
+}
+
 fn terms(index: usize, dice: &mut Dice) -> RuleTerms {
     RuleTerms {
         index,
