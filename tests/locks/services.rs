@@ -364,8 +364,18 @@ fn three_redis_servers_give_locks_by_majority() {
 
 // ---- barriers
 
+/// It is killed on drop. A party that waits for ever would keep the output of the tests open.
+struct Party(Child);
+
+impl Drop for Party {
+    fn drop(&mut self) {
+        let _ended_already = self.0.kill();
+        self.0.wait().unwrap();
+    }
+}
+
 /// Starts a party. Its job writes its number into a file, and ends when the file `NAME.go` exists.
-fn party(barrier: &str, parties: usize, file: &Path) -> Child {
+fn party(barrier: &str, parties: usize, file: &Path) -> Party {
     let script = format!(
         "echo $FENCING_TOKEN > {0}.new; mv {0}.new {0}; while [ ! -e {0}.go ]; do sleep 0.05; done",
         file.display()
@@ -381,7 +391,7 @@ fn party(barrier: &str, parties: usize, file: &Path) -> Child {
         &parties.to_string(),
     ])
     .args(["--", "sh", "-c", &script]);
-    hold.spawn().unwrap()
+    Party(hold.spawn().unwrap())
 }
 
 #[test]
@@ -403,42 +413,42 @@ fn start_and_end_together(barrier: &str) {
             .unwrap()
     };
     let go = |name: &str| fs::write(file(&format!("{name}.go")), "").unwrap();
-    let mut first = ["a", "b"].map(|name| party(barrier, 3, &file(name)));
+    let start = |name| (name, party(barrier, 3, &file(name)));
+    let mut parties = Vec::from(["a", "b"].map(start));
     std::thread::sleep(Duration::from_millis(500));
     assert!(
         !file("a").exists() && !file("b").exists(),
         "both must wait for the third party"
     );
-    // The fourth party is one too many: it waits for the next round.
-    let mut others = ["c", "d"].map(|name| party(barrier, 3, &file(name)));
-    let (a, b) = (number("a"), number("b"));
-    wait_until("the third party", || file("c").exists() || file("d").exists());
-    let (third, late) = if file("c").exists() {
-        ("c", "d")
-    } else {
-        ("d", "c")
-    };
-    assert!(a == b && b == number(third));
-    go("a");
+    // One of four is too many, and waits for the next round. On a busy machine, that can be any of them.
+    parties.extend(["c", "d"].map(start));
+    let has_begun = |(name, _): &(&str, Party)| file(name).exists();
+    wait_until("three parties", || {
+        parties.iter().filter(|one| has_begun(one)).count() >= 3
+    });
+    parties.sort_by_key(|one| !has_begun(one));
+    let [first, killed, third, late] = [0, 1, 2, 3].map(|at| parties[at].0);
+    let round = number(first);
+    assert!(round == number(killed) && round == number(third));
+    go(first);
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(
-        first[0].try_wait().unwrap(),
+        parties[0].1.0.try_wait().unwrap(),
         None,
         "it must wait for the other parties"
     );
     // A killed party counts as ended.
-    first[1].kill().unwrap();
-    first[1].wait().unwrap();
+    drop(parties.remove(1));
     go(third);
-    assert!(first[0].wait().unwrap().success());
+    assert!(parties[0].1.0.wait().unwrap().success());
     assert!(!file(late).exists());
-    let mut next = ["e", "f"].map(|name| party(barrier, 3, &file(name)));
-    assert!(number(late) > a && number(late) == number("e"));
+    parties.extend(["e", "f"].map(start));
+    assert!(number(late) > round && number(late) == number("e"));
     for name in [late, "e", "f"] {
         go(name);
     }
-    for party in next.iter_mut().chain(&mut others) {
-        assert!(party.wait().unwrap().success());
+    for (_, party) in &mut parties {
+        assert!(party.0.wait().unwrap().success());
     }
 }
 
