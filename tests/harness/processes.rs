@@ -37,3 +37,18 @@ fn has_active_thread(pid: i32) -> bool {
 pub fn is_alive(pid: impl Display) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z"))
 }
+
+/// Whether the process is stopped, or will be before it runs again.
+///
+/// A shell waits in `vfork` until its child has become another program. If the child is stopped before that, the shell
+/// stays in the kernel and its own SIGSTOP stays pending.
+pub fn is_stopped(pid: impl Display) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
+    let pending = field("ShdPnd:\t").map_or(0, |bits| u64::from_str_radix(bits, 16).unwrap());
+    match field("State:\t") {
+        Some("T (stopped)") => true,
+        Some("D (disk sleep)") => pending & (1 << (libc::SIGSTOP - 1)) != 0,
+        _ => false,
+    }
+}

@@ -15,7 +15,7 @@ use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{self, program, wait_until};
 use crate::harness::locks::{PASSWORD, Service};
-use crate::harness::processes::try_signal;
+use crate::harness::processes::{is_alive, is_stopped, try_signal};
 use crate::harness::redis::Server;
 
 /// The reason why a lease ends.
@@ -136,11 +136,8 @@ impl Holder {
     }
 }
 
-/// Whether the process exists and is neither stopped nor a zombie.
 fn is_running(pid: i32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
-    !matches!(state, None | Some('T' | 'Z' | 'X'))
+    is_alive(pid) && !is_stopped(pid)
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::gate::{program, wait_until};
-use crate::harness::processes::is_alive;
+use crate::harness::processes::{is_alive, is_stopped};
 use crate::harness::redis::Server;
 use crate::hold::{hold, run, signal, text_of};
 
@@ -17,10 +17,6 @@ fn start(lock: &str, options: &[&str], folder: &tempfile::TempDir, script: &str)
     command.current_dir(folder.path()).process_group(0);
     let held = command.stdout(Stdio::piped()).spawn().unwrap();
     (held, text_of(&folder.path().join("began")))
-}
-
-fn is_stopped(pid: &str) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") T "))
 }
 
 #[test]
@@ -101,7 +97,7 @@ fn a_signal_that_stops_hold_stops_the_job_first() {
         let script = "trap '' TSTP TTIN TTOU; sleep 90 & echo $! > began; wait";
         let (mut held, worker) = start("exec:echo 7", &["--ttl", "60s"], &folder, script);
         signal(&held, number);
-        wait_until("the stop of hold", || is_stopped(&held.id().to_string()));
+        wait_until("the stop of hold", || is_stopped(held.id()));
         wait_until("the stop of the worker", || is_stopped(&worker));
         signal(&held, libc::SIGCONT);
         wait_until("the worker to go on", || !is_stopped(&worker));
