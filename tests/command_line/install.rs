@@ -38,6 +38,8 @@ fn the_crate_that_starts_protoc_is_replaced() {
 }
 
 /// The build stops before it needs the other system's standard library, so that need not be installed.
+///
+/// Cargo first downloads the crates for both systems. FreeBSD needs no others than Linux, but macOS does.
 #[test]
 fn a_build_for_another_system_stops_before_it_compiles_a_dependency() {
     let folder = tempfile::tempdir().unwrap();
@@ -46,7 +48,7 @@ fn a_build_for_another_system_stops_before_it_compiles_a_dependency() {
         "build",
         "--locked",
         "--color=never",
-        "--target=aarch64-apple-darwin",
+        "--target=x86_64-unknown-freebsd",
         &folder,
     ];
     let output = cargo(&arguments, &Path::new(ROOT).join("Cargo.toml"));
@@ -74,9 +76,6 @@ fn manifests(folder: &Path) -> Vec<PathBuf> {
 
 fn cargo(arguments: &[&str], manifest: &Path) -> Output {
     let mut command = Command::new(env!("CARGO"));
-    command
-        .args(arguments)
-        .args(["--offline", "--manifest-path"])
-        .arg(manifest);
+    command.args(arguments).arg("--manifest-path").arg(manifest);
     command.output().unwrap()
 }
