@@ -29,12 +29,19 @@ pub(super) struct Arguments {
     folder: Option<PathBuf>,
 }
 
+#[derive(clap::Args)]
+struct Configured {
+    /// The configuration. It isn't needed with --folder.
+    #[arg(short, long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
 #[derive(clap::Subcommand)]
 enum Verb {
     /// Show what the store holds.
     Inspect {
         #[command(flatten)]
-        configured: super::Configured,
+        configured: Configured,
         /// Only marks of resources whose names start with this.
         #[arg(long, default_value = "")]
         prefix: String,
@@ -48,7 +55,7 @@ enum Verb {
     /// Write all marks and resets to a file, as lines of JSON.
     Export {
         #[command(flatten)]
-        configured: super::Configured,
+        configured: Configured,
         /// A new file, or `-` for standard output.
         #[arg(value_name = "FILE", default_value = "-")]
         to: PathBuf,
@@ -56,7 +63,7 @@ enum Verb {
     /// Read an exported file into the store. Marks only go up.
     Import {
         #[command(flatten)]
-        configured: super::Configured,
+        configured: Configured,
         /// The exported file, or `-` for standard input.
         #[arg(value_name = "FILE")]
         from: PathBuf,
@@ -68,7 +75,7 @@ enum Verb {
     /// this go on.
     Adopt {
         #[command(flatten)]
-        configured: super::Configured,
+        configured: Configured,
         /// The reason, for the audit trail.
         #[arg(long, value_parser = not_blank)]
         reason: String,
@@ -101,7 +108,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     | Verb::Export { configured, .. }
     | Verb::Import { configured, .. }
     | Verb::Adopt { configured, .. }) = &arguments.verb;
-    let location = locate(&configured.config, arguments.folder.as_deref())?;
+    let location = locate(configured.config.as_deref(), arguments.folder.as_deref())?;
     match &arguments.verb {
         Verb::Inspect {
             prefix, limit, json, ..
@@ -121,11 +128,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 }
 
 /// The store in `folder`, or else the configured one.
-fn locate(config: &Path, folder: Option<&Path>) -> Result<Location, Failed> {
+fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Failed> {
     if let Some(folder) = folder {
-        super::load_for_client(config)?;
         return Ok(Location::File(folder.to_owned()));
     }
+    let config =
+        config.ok_or_else(|| Failed::wrong("name the store with --config FILE or --folder FOLDER"))?;
     let (config, warnings) = super::load(config)?;
     for mut warning in warnings.into_iter().filter(super::is_about_the_folder) {
         warning.message.insert_str(0, "warning: ");

@@ -47,6 +47,13 @@ pub(super) fn doubt_about(path: &Path) -> Option<String> {
     let cure = if text.contains('/') && home::expand(path, None).is_some() {
         "that file exists, so the home folder is not used; move the file there, or write its whole path"
             .into()
+    } else if let Some(bare) = text
+        .strip_prefix("file://")
+        .or_else(|| text.strip_prefix("file:"))
+    {
+        format!("this is no URL, so write {bare}")
+    } else if text.contains("://") {
+        "this is no URL, but a path on this machine".into()
     } else if name.starts_with(|c: char| c.is_ascii_uppercase()) {
         format!("write ${{{name}}} for the environment variable")
     } else if text.starts_with('%') || text.contains("$(") || text.contains("{{") {

@@ -8,6 +8,9 @@
 //! | in another `~` nearby, or in several places | an error, with the command that unites them |
 //! | not found | a new store in the home folder, with a warning |
 //!
+//! Other paths that were not meant as they are read, such as `$DATA/marks`, stay as they are. Their marks are named
+//! in a warning, also after the path has been corrected.
+//!
 //! This only looks at names and sizes of files. It never opens or moves a store.
 
 use std::fs;
@@ -25,12 +28,12 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
         return Some(written);
     }
     let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
-        None => (written.clone(), doubt_about(&written)),
+        None => (written.clone(), doubt_about_folder(&written)),
         Some(at_home) => {
             let config = absolute(&reader.file);
             let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
             let old = old_stores(&written, at_home.as_deref().ok(), &starts);
-            let decided = decide(&written, at_home, &old, &config);
+            let decided = decide(&written, at_home, &old);
             reader.made(places, "path", decided)?
         }
     };
@@ -48,13 +51,54 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     Some(folder)
 }
 
-/// The folder and a warning, or a problem. `old` are the stores below the written name, and `config` is the
-/// configuration's file.
+/// The warning for a path that is taken as it is written.
+fn doubt_about_folder(written: &Path) -> Option<String> {
+    let (whole, is_used) = (absolute(written), may_hold_marks(written));
+    if let Some(doubt) = doubt_about(written) {
+        let marks = match is_used {
+            true => format!("But there are marks in {}", quoted(&whole)),
+            false => {
+                "If a gate has run with this path, its marks are below the folder in which it was started"
+                    .into()
+            }
+        };
+        return Some(format!(
+            "{doubt}. {marks}, and without them old tokens are accepted. So after the change, run `fencegate check` in the \
+             folder of the gate's start: it prints the command that moves them"
+        ));
+    }
+    let old = if is_used { return None } else { misspelled(&whole) };
+    let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
+    (!old.is_empty()).then(|| {
+        format!(
+            "a gate starts in {} with an empty store, but there are marks in {}. If they are this gate's, old tokens would be \
+             accepted, so stop the gate and run: {}",
+            quoted(&whole),
+            listed.join(" and "),
+            uniting(&old, &whole)
+        )
+    })
+}
+
+/// The stores in the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
+fn misspelled(folder: &Path) -> Vec<PathBuf> {
+    let parts: Vec<_> = folder.iter().skip(1).collect();
+    let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
+    let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
+    let mut stores = Vec::new();
+    for name in names.filter(|name| doubt_about(&name.join("x")).is_some()) {
+        let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
+        stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
+    }
+    stores.sort_unstable();
+    stores
+}
+
+/// The folder and a warning, or a problem. `old` are the stores below the written name.
 fn decide(
     written: &Path,
     at_home: Result<PathBuf, String>,
     old: &[PathBuf],
-    config: &Path,
 ) -> Result<(PathBuf, Option<String>), String> {
     let is_only_here = old == [absolute(written)];
     let name = written.iter().next().unwrap_or_default().to_string_lossy();
@@ -71,7 +115,7 @@ fn decide(
         Err(why) if old.is_empty() => return Err(why),
         Err(_) => return Err(format!("{found}; write the whole path of this gate's marks")),
     };
-    let (shown, command) = (quoted(&at_home), uniting(old, &at_home, config));
+    let (shown, command) = (quoted(&at_home), uniting(old, &at_home));
     match (old.is_empty(), may_hold_marks(&at_home)) {
         (true, true) => Ok((at_home, None)),
         (true, false) => {
@@ -96,8 +140,8 @@ fn decide(
 }
 
 /// The command that imports the old stores into the new one, and renames them. An import never lowers a mark.
-fn uniting(old: &[PathBuf], new: &Path, config: &Path) -> String {
-    let (new, config) = (quoted(new), quoted(config));
+fn uniting(old: &[PathBuf], new: &Path) -> String {
+    let new = quoted(new);
     let one = |old: &PathBuf| {
         let mut moved = old.with_added_extension("moved");
         // An earlier run of this command may have used the name.
@@ -106,7 +150,7 @@ fn uniting(old: &[PathBuf], new: &Path, config: &Path) -> String {
         }
         let (old, moved) = (quoted(old), quoted(&moved));
         format!(
-            "fencegate store export -c {config} --folder {old} | fencegate store import -c {config} --folder {new} - && mv -T {old} {moved}"
+            "fencegate store export --folder {old} | fencegate store import --folder {new} - && mv -T {old} {moved}"
         )
     };
     old.iter().map(one).collect::<Vec<_>>().join(" && ")

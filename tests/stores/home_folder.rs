@@ -109,11 +109,59 @@ fn a_path_that_may_mean_something_else_is_told_with_its_cure() {
         ("~you/marks", 2, "write the whole path"),
         ("$STATE_DIRECTORY/marks", 0, "write ${STATE_DIRECTORY}"),
         ("\"%S/marks\"", 0, "/a/%S/marks"),
+        ("file:///data/marks", 0, "write /data/marks"),
+        ("etcd://127.0.0.1:2379", 0, "this is no URL"),
         ("./~/marks", 0, ": ok"),
     ] {
         let (code, said) = Machine::with(path).check("a");
         assert!(code == Some(expected) && said.contains(words), "{path}: {said}");
     }
+}
+
+#[test]
+fn marks_are_told_before_and_after_a_doubtful_path_is_corrected() {
+    for (written, corrected) in [
+        ("$HOME/marks", "${HOME}/marks"),
+        ("~/x/marks", "${HOME}/x/marks"),
+        ("$STATE_DIRECTORY", "${HOME}/state"),
+        ("%S/marks", "../b/marks"),
+        ("file:../b/marks", "../b/marks"),
+        ("file://HERE/b/marks", "HERE/b/marks"),
+    ] {
+        let machine = Machine::with("PATH");
+        let text = fs::read_to_string(machine.path("gate.yaml")).unwrap();
+        let here = |path: &str| path.replace("HERE", machine.0.path().to_str().unwrap());
+        let check = |path| {
+            fs::write(
+                machine.path("gate.yaml"),
+                text.replace("PATH", &format!("{:?}", here(path))),
+            )
+            .unwrap();
+            machine.check("a")
+        };
+        fill(&machine.path("a").join(here(written)), 34);
+        let (code, said) = check(written);
+        assert!(code == Some(0) && said.contains("there are marks in"), "{said}");
+        let (_, said) = check(corrected);
+        let (_, command) = said.split_once("stop the gate and run: ").expect(&said);
+        let (code, output) = machine.run("b", command);
+        assert_eq!(code, Some(0), "{command}: {output}");
+        assert!(check(corrected).1.contains(": ok"), "{written}");
+        let (_, marks) = machine.run("a", "fencegate store export -c ../gate.yaml");
+        assert!(marks.contains("\"34\""), "{written}: {marks}");
+    }
+}
+
+#[test]
+fn a_folder_needs_no_configuration_but_one_of_both_must_be_named() {
+    let machine = Machine::with("data");
+    fill(&machine.path("a/old"), 34);
+    for verb in ["inspect --folder old", "--folder old inspect"] {
+        let (code, said) = machine.run("a", &format!("fencegate store {verb}"));
+        assert!(code == Some(0) && said.contains("bucket/a"), "{said}");
+    }
+    let (code, said) = machine.run("a", "fencegate store inspect");
+    assert!(code == Some(2) && said.contains("--config FILE"), "{said}");
 }
 
 #[test]
