@@ -181,6 +181,11 @@ impl Reader {
                     message += "; in YAML a lone ~ is empty too, and \"~\" is the home folder";
                 } else if matches!(other, Value::Map(entries) if entries.iter().any(is_bare_key)) {
                     message += "; put a text that begins with { in quotes";
+                } else if matches!(other, Value::List(_))
+                    && item.path.contains(".match.")
+                    && !item.path.ends_with(']')
+                {
+                    message += "; write one rule for each entry";
                 }
                 self.problem(item.node.at, message);
                 None

@@ -177,6 +177,25 @@ pub(crate) fn doubt_of_glob(text: &str, syntax: Syntax) -> Option<String> {
     Some(Foreign::read(text, syntax)?.warning(text, |_| true))
 }
 
+/// The warning for a pattern of keys with a hash tag that looks like a placeholder of Jinja or Go: `{{id}}`,
+/// `{{ order }}`. Other names, as in `{{orders}}`, are usual hash tags.
+pub(crate) fn doubt_of_placeholder(text: &str) -> Option<String> {
+    let (before, rest) = text.split_once("{{")?;
+    let (inside, after) = rest.split_once("}}")?;
+    let name = inside.trim().trim_start_matches('.');
+    let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+    let is_variable = name != inside || matches!(name, "id" | "key" | "name") || name.ends_with("_id");
+    (is_name && is_variable).then(|| {
+        format!(
+            "{{{{{inside}}}}} is a hash tag with the fixed text {inside:?} here, not a capture; write {:?}, or {:?} for \
+             any hash tag; if you mean the fixed text, write {:?}",
+            format!("{before}{{{name}}}{after}"),
+            format!("{before}{{{{{{{name}}}}}}}{after}"),
+            format!("{before}{{'{{{inside}}}'}}{after}"),
+        )
+    })
+}
+
 /// The length of the capture, the quoted text or the doubled brace at the start of `rest`.
 fn own_syntax(rest: &str, syntax: Syntax) -> Option<usize> {
     if matches!(syntax, Value | Name) {
@@ -237,12 +256,19 @@ impl Place<'_> {
     }
 
     fn is_last_segment(&self) -> bool {
-        self.starts_segment() && self.after.is_empty()
+        let next = self.after.trim_start_matches([',', ';', '|', ' ']);
+        // Or another path of a list follows.
+        self.starts_segment() && (self.after.is_empty() || next != self.after && next.starts_with('/'))
     }
 
     fn follows_word(&self) -> bool {
         self.before
             .ends_with(|c: char| c.is_alphanumeric() || matches!(c, '}' | '*'))
+    }
+
+    fn precedes_capture(&self) -> bool {
+        let inside = self.after.strip_prefix('{');
+        inside.is_some_and(|inside| inside.starts_with(char::is_alphabetic))
     }
 
     fn ends_word(&self) -> bool {
@@ -310,6 +336,12 @@ const SIGNS: &[Sign] = {
         sign(("/", r"/\^"), &[Name], REGEX, Text, |at| at.before.is_empty()),
         sign(("^", r"\^"), &[Path], REGEX, Text, |at| at.starts_segment()),
         sign(("~", "~"), &[Key], "the start of a key pattern in an ACL", Text, |at| at.before.is_empty()),
+        // Several patterns in one text.
+        sign((",;| ", r"[,;| ]{1,3}/.*"), &[Path], CHOICE, Choice, |_| true),
+        sign(("*", r"(\*)[,;| ].+"), &[Key], CHOICE, Choice, |_| true),
+        sign((",", r", .+"), &[Key], CHOICE, Choice, |_| true),
+        // Ruby and Elixir.
+        sign(("#%", "[#%]"), &[Path, Key], "the start of a capture", Text, |at| at.precedes_capture() && !at.follows_word()),
         // Go, ASP.NET, API gateways, Starlette, Spring.
         sign(("{", r"\{\*\*?(ID)\}|\{(ID)(?:\.\.\.|[+*]|=\*\*|: ?(?:path|\.?\*|\.\+))\}"), &[Path, Key], CAPTURE, Rest, |_| true),
         sign(("{", r"\{(ID)(?:\?|=\*|:(?:[^{}]|\{[0-9,]+\})+)\}"), &[Path], CAPTURE, Part, |_| true),

@@ -9,7 +9,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::rules::fold::fold;
-use crate::rules::foreign::{Foreign, Syntax};
+use crate::rules::foreign::{Foreign, Syntax, doubt_of_placeholder};
 use crate::rules::index::Sketch;
 use crate::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, no_border, quoted, split};
 use crate::rules::{Shape, ShapePart};
@@ -55,6 +55,9 @@ impl KeyPattern {
     pub(crate) fn doubt(text: &str) -> Option<String> {
         if let Some(foreign) = Foreign::read(text, Syntax::Key) {
             return Some(foreign.warning(text, is_valid));
+        }
+        if let Some(doubt) = doubt_of_placeholder(text) {
+            return Some(doubt);
         }
         let start = text.strip_suffix([':', '/'])?;
         let literal = format!("{start}{{'{}'}}", &text[start.len()..]);

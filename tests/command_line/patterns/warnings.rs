@@ -64,6 +64,8 @@ fn a_path_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
         /a/(.+)$ => /a/{*rest}
         /a/[^/]+/b => /a/{name}/b
         /(a|b)/{*rest} => /a/{*rest}
+        /a/b,/c/d => /a/b
+        /a/b | /c/d => /a/b
         /a/b$ => /a/b
         /a/b  => /a/b";
     assert_cures("http", "path", paths);
@@ -89,6 +91,11 @@ fn a_key_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
         order:<id>:* => order:{id}:*
         order:$id => order:{id}
         (a|b):* => a:*
+        order:#{id}:* => order:{id}:*
+        order:%{id} => order:{id}
+        order:{{id}}:* => order:{id}:*
+        order:{{ .order }}:* => order:{order}:*
+        order:1, cart:1 => order:1
         order: => order:*
         cart:{42}:* => cart:{{42}}:*
         {order}:* => {{order}}:*";
@@ -122,8 +129,9 @@ fn real_names_get_no_warning() {
     for path in paths.split(' ') {
         assert_quiet("http", &[&matching("path", path)]);
     }
-    for keys in r"* order.* a|b|* a::b App\Models\Set:* page:/a?b=* a%20b:* {{order}}:* {_any}:* {t}:cache:*"
-        .split(' ')
+    for keys in
+        r"* order.* a|b|* a::b App\Models\Set:* page:/a?b=* a%20b:* {{order}}:* {_any}:* {t}:cache:* o#{id}"
+            .split(' ')
     {
         assert_quiet("redis", &[&matching("keys", keys)]);
     }
@@ -249,6 +257,9 @@ fn a_refused_pattern_is_told_its_cure() {
         path: '/a/{id:[0-9]{3}}' => write "/a/{id}"
         path: '/a/x.{csv,json}' => write "/a/x.csv", and one more rule
         path: '~ ^/a/\d+\.csv$' => write "/a/{name}.csv"
+        path: '/a/*,/b/*' => write "/a/{*rest}", and one more rule
+        path: '/a/{*x} /b/{*x}' => write "/a/{*x}", and one more rule
+        path: [/a, /b] => one rule for each
         path: '/a/%' => write "/a/{*rest}"
         path: '/a/100%25' => {'%'} for a %
         path: '/a/' => write "/a/{*rest}"
@@ -263,6 +274,9 @@ fn a_refused_pattern_is_told_its_cure() {
         keys: '{user:{id}}:*' => write "{{user:{id}}}:*"
         keys: '{user:42}:cart' => write "{{user:42}}:cart"
         keys: 'a:*:b' => write "a:{name}:b"
+        keys: 'a:*,b:*' => write "a:*", and one more rule
+        keys: 'a:{id}* b:{id}*' => write "a:{id}*", and one more rule
+        keys: ['a:*', 'b:*'] => one rule for each
         keys: '*:lock' => takes no colon here
         keys: 'a:{*rest}' => write "a:*""#;
     for (protocol, cases) in [("http", http), ("redis", redis)] {
