@@ -78,6 +78,7 @@ impl Expansion<'_> {
 fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
+    let mut has_pairs = true;
     while let Some(at) = rest.find('$').filter(|_| out.len() <= bytes_max) {
         out.push_str(&rest[..at]);
         rest = &rest[at + 1..];
@@ -85,8 +86,11 @@ fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Resul
             out.push('$');
             rest = tail;
         } else if let Some(inside) = rest.strip_prefix('{') {
-            let end = inside
-                .find('}')
+            // A search that fails reads the whole text, so it is not made again.
+            let paired = has_pairs.then(|| closing_brace(inside)).flatten();
+            has_pairs = paired.is_some();
+            let end = paired
+                .or_else(|| inside.find('}'))
                 .ok_or("${ is not closed; write ${NAME}, or $$ for a dollar sign")?;
             out.push_str(&variable(&inside[..end], environment)?);
             rest = &inside[end + 1..];
@@ -96,6 +100,15 @@ fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Resul
     }
     out.push_str(rest);
     Ok(out)
+}
+
+/// The first `}` that has no `{` before it. A default can have captures, as in `${P:-/t/{id}}`.
+fn closing_brace(inside: &str) -> Option<usize> {
+    let mut depth = 1;
+    inside.bytes().position(|byte| {
+        depth += i32::from(byte == b'{') - i32::from(byte == b'}');
+        depth == 0
+    })
 }
 
 fn variable(inside: &str, environment: Environment<'_>) -> Result<String, String> {
@@ -146,6 +159,9 @@ mod tests {
             ("${HOST:-x}", "store"),
             ("${NONE:-x:-y}", "x:-y"),
             ("${NONE:-}", ""),
+            ("${NONE:-/{a}/{b}-x}/y", "/{a}/{b}-x/y"),
+            ("${HOST:-/{a}}/{b}", "store/{b}"),
+            ("${NONE:-{}a", "{a"),
             ("${EMPTY:-x}", "x"),
             ("${EMPTY}", ""),
             ("$${HOST}", "${HOST}"),

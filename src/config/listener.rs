@@ -317,10 +317,18 @@ fn check_addresses<S>(reader: &mut Reader, listeners: &[Configured<S>], admin: O
         let taken = by_port.entry(bind.port()).or_default();
         if let Some((_, by)) = taken.iter().find(|(ip, _)| collide(*ip, bind.ip())) {
             reader.problem(at, format!("{path}: {bind} is taken by {by}"));
+        } else if let Some((_, by)) = taken.iter().find(|(ip, _)| [*ip, bind.ip()].contains(&ALL_IPV6)) {
+            let why = "[::] takes IPv4 too, unless net.ipv6.bindv6only is set";
+            reader.warn(
+                at,
+                format!("{path}: {bind} has the port of {by}, and {why}; choose another port"),
+            );
         }
         taken.push((bind.ip(), format!("{path} at {at}")));
     }
 }
+
+const ALL_IPV6: IpAddr = IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED);
 
 fn collide(a: IpAddr, b: IpAddr) -> bool {
     a == b || (a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified()))

@@ -34,7 +34,10 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     if let Some(wrong) = wrong_indentation(text, at.line) {
         return wrong;
     }
-    let value = line.trim_start().trim_start_matches("- ").split_once(": ");
+    let content = line.trim_start().trim_start_matches("- ");
+    let value = content
+        .split_once(": ")
+        .filter(|_| !content.starts_with(['{', '[']));
     if value.is_some_and(|(_, value)| value.contains(": ") && !value.starts_with(['"', '\'', '{', '['])) {
         return "this value has a colon and a space in it; put it in quotes".into();
     }
@@ -43,6 +46,10 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     let has_capture = |value: &str| value.starts_with('{') && value.contains('}') && !value.contains(": ");
     if value.is_some_and(|(_, value)| has_capture(value)) || line.split(": ").skip(1).any(begins_oddly) {
         return "a text that begins with [, * or { means something else in YAML; put it in quotes".into();
+    }
+    if info.contains("unknown anchor") {
+        return "no anchor above has this name; correct the name, or put a text that begins with * in quotes"
+            .into();
     }
     format!("this is not YAML: {info}")
 }
@@ -152,6 +159,13 @@ mod tests {
     #[test]
     fn what_is_wrong_otherwise_is_not_blamed_on_the_indentation() {
         assert!(complaint("a:\n  b: c: d\n").1.contains("put it in quotes"));
+        for text in [
+            "a:\n  <<: *b\n",
+            "- {a: 1, b: {c: 2}, <<: *d}\n",
+            "a: {b: 1, c: *d}\n",
+        ] {
+            assert!(complaint(text).1.contains("no anchor above"), "{text}");
+        }
         for text in ["a: { b: 1\nc: 2\n", "a: [1\n", "a: \"x\n"] {
             assert!(complaint(text).1.contains("this is not YAML"), "{text}");
         }

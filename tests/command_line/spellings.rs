@@ -72,6 +72,18 @@ fn assert_same(clean: &str, other: &str) {
 }
 
 #[test]
+fn all_ipv6_addresses_on_the_port_of_an_ipv4_address_get_a_warning() {
+    for (port, count) in [(8081, 1), (9901, 1), (8080, 0)] {
+        let text = with("bind: \"0.0.0.0:8080\"", &format!("\"[::]:{port}\""));
+        let (_, warnings) = protocols::parse("f", &text, &|_| None).unwrap();
+        let told = warnings
+            .iter()
+            .filter(|one| one.message.contains("takes IPv4 too"));
+        assert_eq!(told.count(), count, "{warnings:?}");
+    }
+}
+
+#[test]
 fn each_spelling_of_a_value_gives_the_result_of_the_clean_one() {
     let settle = "settle_after: 60s";
     let size = "max_header_bytes: 64KiB";
