@@ -130,6 +130,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 /// The store in `folder`, or else the configured one.
 fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Failed> {
     if let Some(folder) = folder {
+        config.map(super::load_for_client).transpose()?;
         return Ok(Location::File(folder.to_owned()));
     }
     let config =

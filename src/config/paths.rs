@@ -51,9 +51,10 @@ pub(super) fn doubt_about(path: &Path) -> Option<String> {
         .strip_prefix("file://")
         .or_else(|| text.strip_prefix("file:"))
     {
-        format!("this is no URL, so write {bare}")
+        format!("this key takes no URL, so write {bare}")
     } else if text.contains("://") {
-        "this is no URL, but a path on this machine".into()
+        // A URL can have a password, so the warning doesn't repeat it.
+        return Some("this key takes no URL, but a path on this machine".into());
     } else if name.starts_with(|c: char| c.is_ascii_uppercase()) {
         format!("write ${{{name}}} for the environment variable")
     } else if text.starts_with('%') || text.contains("$(") || text.contains("{{") {

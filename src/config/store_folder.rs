@@ -8,8 +8,8 @@
 //! | in another `~` nearby, or in several places | an error, with the command that unites them |
 //! | not found | a new store in the home folder, with a warning |
 //!
-//! Other paths that were not meant as they are read, such as `$DATA/marks`, stay as they are. Their marks are named
-//! in a warning, also after the path has been corrected.
+//! A path such as `$DATA/marks` is taken as it is written, and a warning names its marks. If the mistake was in the
+//! path's first name, the corrected path gets a warning too, until the marks are moved.
 //!
 //! This only looks at names and sizes of files. It never opens or moves a store.
 
@@ -27,10 +27,10 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     if reader.is_for_client {
         return Some(written);
     }
+    let config = absolute(&reader.file);
     let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
-        None => (written.clone(), doubt_about_folder(&written)),
+        None => (written.clone(), doubt_about_folder(&written, &config)),
         Some(at_home) => {
-            let config = absolute(&reader.file);
             let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
             let old = old_stores(&written, at_home.as_deref().ok(), &starts);
             let decided = decide(&written, at_home, &old);
@@ -51,31 +51,36 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     Some(folder)
 }
 
-/// The warning for a path that is taken as it is written.
-fn doubt_about_folder(written: &Path) -> Option<String> {
-    let (whole, is_used) = (absolute(written), may_hold_marks(written));
-    if let Some(doubt) = doubt_about(written) {
-        let marks = match is_used {
-            true => format!("But there are marks in {}", quoted(&whole)),
-            false => {
-                "If a gate has run with this path, its marks are below the folder in which it was started"
-                    .into()
-            }
-        };
-        return Some(format!(
-            "{doubt}. {marks}, and without them old tokens are accepted. So after the change, run `fencegate check` in the \
-             folder of the gate's start: it prints the command that moves them"
-        ));
+/// The warning for a path that is taken as it is written. `config` is the configuration's file.
+fn doubt_about_folder(written: &Path, config: &Path) -> Option<String> {
+    let (whole, danger) = (absolute(written), "Without them, old tokens would be accepted");
+    match (doubt_about(written), may_hold_marks(written)) {
+        (Some(doubt), true) => Some(format!(
+            "{doubt}. But there are marks in that folder. {danger}. So stop the gate, correct the path, and run: fencegate \
+             store export --folder {} | fencegate store import -c {} -",
+            quoted(&whole),
+            quoted(config)
+        )),
+        (Some(doubt), false) => Some(format!(
+            "{doubt}. If a gate has run with this path, it has left marks. {danger}. So before you correct the path, run \
+             `fencegate check` in the folder in which that gate was started"
+        )),
+        (None, true) => None,
+        (None, false) => doubt_about_new_store(&whole),
     }
-    let old = if is_used { return None } else { misspelled(&whole) };
+}
+
+/// The warning for a folder without marks, if its path was probably misspelled before.
+fn doubt_about_new_store(whole: &Path) -> Option<String> {
+    let old = misspelled(whole);
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
         format!(
             "a gate starts in {} with an empty store, but there are marks in {}. If they are this gate's, old tokens would be \
              accepted, so stop the gate and run: {}",
-            quoted(&whole),
+            quoted(whole),
             listed.join(" and "),
-            uniting(&old, &whole)
+            uniting(&old, whole)
         )
     })
 }
@@ -122,7 +127,8 @@ fn decide(
             let warning = format!(
                 "there are no marks in {shown}, so a gate starts there with an empty store. If fencegate 0.1.0 has run with this \
                  path, its marks are in a folder named {name} below the folder in which it was started, and without them old \
-                 tokens are accepted. Then start from that folder; this warning ends with the first start. To find it, run: find / -path {} 2>/dev/null",
+                 tokens are accepted. Then start from that folder. Only the first start gives this warning. To find the folder, \
+                 run: find / -path {} 2>/dev/null",
                 quoted(&Path::new("*").join(written).join("marks"))
             );
             Ok((at_home, Some(warning)))

@@ -110,11 +110,12 @@ fn a_path_that_may_mean_something_else_is_told_with_its_cure() {
         ("$STATE_DIRECTORY/marks", 0, "write ${STATE_DIRECTORY}"),
         ("\"%S/marks\"", 0, "/a/%S/marks"),
         ("file:///data/marks", 0, "write /data/marks"),
-        ("etcd://127.0.0.1:2379", 0, "this is no URL"),
+        ("etcd://ann:hunter2@127.0.0.1:2379", 0, "takes no URL"),
         ("./~/marks", 0, ": ok"),
     ] {
         let (code, said) = Machine::with(path).check("a");
         assert!(code == Some(expected) && said.contains(words), "{path}: {said}");
+        assert!(!said.contains("hunter2"), "{said}");
     }
 }
 
@@ -153,6 +154,20 @@ fn marks_are_told_before_and_after_a_doubtful_path_is_corrected() {
 }
 
 #[test]
+fn the_warning_about_a_variable_inside_a_path_has_the_command_that_copies_its_marks() {
+    let machine = Machine::with("data/$STAGE/marks");
+    fill(&machine.path("a/data/$STAGE/marks"), 34);
+    let (_, said) = machine.check("a");
+    let (_, command) = said.split_once("correct the path, and run: ").expect(&said);
+    let text = fs::read_to_string(machine.path("gate.yaml")).unwrap();
+    fs::write(machine.path("gate.yaml"), text.replace("$STAGE", "prod")).unwrap();
+    let (code, output) = machine.run("a", command);
+    assert_eq!(code, Some(0), "{command}: {output}");
+    let marks = Offline::look(&machine.path("a/data/prod/marks")).unwrap().marks;
+    assert_eq!(marks["bucket/a"].token, Token(34));
+}
+
+#[test]
 fn a_folder_needs_no_configuration_but_one_of_both_must_be_named() {
     let machine = Machine::with("data");
     fill(&machine.path("a/old"), 34);
@@ -160,6 +175,8 @@ fn a_folder_needs_no_configuration_but_one_of_both_must_be_named() {
         let (code, said) = machine.run("a", &format!("fencegate store {verb}"));
         assert!(code == Some(0) && said.contains("bucket/a"), "{said}");
     }
+    let (code, said) = machine.run("a", "fencegate store inspect --folder old -c none.yaml");
+    assert!(code == Some(2) && said.contains("none.yaml"), "{said}");
     let (code, said) = machine.run("a", "fencegate store inspect");
     assert!(code == Some(2) && said.contains("--config FILE"), "{said}");
 }
