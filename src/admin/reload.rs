@@ -64,7 +64,7 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
     };
     admin.reloads.send(order).await.map_err(|_| stopping())?;
     match answer.await {
-        // A rule that is put in front of thousands changes the place of each of their keys.
+        // The answer can be large: a new first rule changes the index in the keys of all other rules.
         Ok(Ok(reloaded)) => blocking(move || Json(reloaded).into_response()).await,
         Ok(Err(refused)) => Err(Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,

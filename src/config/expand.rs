@@ -102,7 +102,7 @@ fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Resul
     Ok(out)
 }
 
-/// The first `}` that has no `{` before it. A default can have captures, as in `${P:-/t/{id}}`.
+/// The `}` that ends a variable. A default can have pairs of braces, as in `${P:-/t/{id}}`.
 fn closing_brace(inside: &str) -> Option<usize> {
     let mut depth = 1;
     inside.bytes().position(|byte| {
