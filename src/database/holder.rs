@@ -320,6 +320,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// # Errors
     /// The session may not run a statement.
     pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+        self.admit_as(client, true).await
+    }
+
+    /// The same for a session that may be in a transaction, or in the middle of a statement.
+    pub(super) async fn admit_as(&mut self, client: &Stream, is_at_rest: bool) -> Result<Flight<'k>, End> {
         self.take_new_rules();
         if self.open.is_outdated() {
             return Err(End::new(Reason::Draining, OUTDATED));
@@ -342,6 +347,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
         .await?;
         if let Some(observed) = &entered.observed {
             self.tell(observed, true);
+        }
+        // A session without a token is admitted again after a raise, but its open work is older than that raise.
+        if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
+            && !is_at_rest
+        {
+            return Err(self.cut(watch.cut()).into());
         }
         self.watch
             .get_or_insert_with(|| SessionWatch::of(&entered.flight));

@@ -170,7 +170,9 @@ impl<'k, D: Dialect> Session<'k, D> {
                         }
                         Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
-                            self.flight = Some(self.holder.admit(&self.link.client.stream).await?);
+                            let is_at_rest = !self.link.conversation.in_transaction();
+                            let admitted = self.holder.admit_as(&self.link.client.stream, is_at_rest);
+                            self.flight = Some(admitted.await?);
                             self.holder.note_flight(self.flight.as_ref());
                         }
                     }
@@ -203,7 +205,10 @@ impl<'k, D: Dialect> Session<'k, D> {
         }
         self.holder.take_new_rules();
         if self.link.conversation.in_transaction() {
-            self.holder.admit(&self.link.client.stream).await?.settle();
+            self.holder
+                .admit_as(&self.link.client.stream, false)
+                .await?
+                .settle();
         }
         Ok(())
     }
@@ -215,7 +220,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
             return Err(End::new(Reason::Draining, OUTDATED));
         }
-        let mut flight = self.holder.admit(&self.link.client.stream).await?;
+        let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         if !has_fences {
             // The server has messages already, so a raise has to wait for their answers.
             flight.go_on().map_err(|cut| self.holder.cut(cut))?;

@@ -21,6 +21,16 @@ pub enum Claim {
     },
 }
 
+/// How often a door has opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Generation(u32);
+
+impl Generation {
+    fn of(word: u64) -> Generation {
+        Generation(((word & GENERATION_MASK) / GENERATION) as u32)
+    }
+}
+
 /// Set while a raise or a reset is under way. No flight can commit then.
 const SHUT: u64 = 1 << 63;
 /// Set until the resource gets its first mark.
@@ -60,9 +70,17 @@ impl Door {
     #[inline]
     #[must_use]
     pub fn admits(&self, claim: Claim) -> bool {
+        self.admits_in(claim, None)
+    }
+
+    /// The same, and the door must still be in this generation. A write without a token fits every open door,
+    /// so only the generation shows it that a whole raise has happened since its admission (S15).
+    #[inline]
+    #[must_use]
+    pub fn admits_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
         loop {
             let before = self.word.load(Ordering::Acquire);
-            let fits = self.fits(before, claim);
+            let fits = self.fits(before, claim, generation);
             // Pairs with the Release stores in `open`: if `fits` read a token of a later generation, this
             // load sees a later word.
             let after = self.word.load(Ordering::Acquire);
@@ -77,9 +95,16 @@ impl Door {
     #[inline]
     #[must_use]
     pub fn commit(&self, claim: Claim) -> bool {
+        self.commit_in(claim, None)
+    }
+
+    /// The same, and the door must still be in this generation; see [`Door::admits_in`].
+    #[inline]
+    #[must_use]
+    pub fn commit_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
         let mut word = self.word.load(Ordering::Acquire);
         loop {
-            if !self.fits(word, claim) {
+            if !self.fits(word, claim, generation) {
                 // The door may have opened for another token while `fits` read it. Only an unchanged word
                 // rules that out.
                 let now = self.word.load(Ordering::Acquire);
@@ -118,6 +143,12 @@ impl Door {
     #[must_use]
     pub fn committed(&self) -> u64 {
         self.word.load(Ordering::Acquire) & COUNT_MASK
+    }
+
+    /// The present generation. It changes at the end of each raise and of each reset.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        Generation::of(self.word.load(Ordering::Acquire))
     }
 
     /// Whether a raise or a reset is under way.
@@ -183,8 +214,8 @@ impl Door {
         self.word.store(next | word & VACANT, Ordering::Release);
     }
 
-    fn fits(&self, word: u64, claim: Claim) -> bool {
-        if word & SHUT != 0 {
+    fn fits(&self, word: u64, claim: Claim, generation: Option<Generation>) -> bool {
+        if word & SHUT != 0 || generation.is_some_and(|own| own != Generation::of(word)) {
             return false;
         }
         match claim {

@@ -22,7 +22,7 @@ mod door;
 mod table;
 
 pub use self::core::{Comparison, Core, Effects, Persist, Step};
-pub use self::door::{Claim, Door};
+pub use self::door::{Claim, Door, Generation};
 pub use self::table::{Entry, Held, Key, Table, TableBuilder};
 
 use crate::base::{Moment, Token};

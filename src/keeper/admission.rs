@@ -75,7 +75,7 @@ impl Keeper {
             return self.quick_read(std::slice::from_ref(ask));
         }
         let fence_ref = match before.and_then(Flight::only_fence_ref) {
-            Some(fence_ref) => fence_ref.clone(),
+            Some(before) => FenceRef::new(before.fence.clone(), before.claim),
             None => self.fence_ref(ask)?,
         };
         fence_ref
@@ -93,10 +93,7 @@ impl Keeper {
             // A resource without a mark admits writes without a token.
             Claim::Without { .. } => self.table.get_or_bare(key),
         };
-        Some(FenceRef {
-            fence,
-            claim: ask.claim,
-        })
+        Some(FenceRef::new(fence, ask.claim))
     }
 
     /// A read leaves no trace in the fences.
@@ -257,10 +254,7 @@ impl<'k> Admission<'k, '_> {
         let fence_refs = self
             .waits
             .drain(..)
-            .map(|wait| FenceRef {
-                fence: wait.fence,
-                claim: self.asks[wait.index].claim,
-            })
+            .map(|wait| FenceRef::new(wait.fence, self.asks[wait.index].claim))
             .collect();
         Admitted {
             flight: Flight::new(self.keeper, fence_refs, self.write),

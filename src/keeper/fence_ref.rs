@@ -6,7 +6,7 @@ use std::slice;
 use smallvec::SmallVec;
 
 use super::Fence;
-use crate::fence::Claim;
+use crate::fence::{Claim, Generation};
 
 /// One fence that a request is bound to.
 #[derive(Clone, Debug)]
@@ -14,13 +14,32 @@ pub(super) struct FenceRef<'k> {
     pub fence: Fence<'k>,
     /// What the request has presented for the fence.
     pub claim: Claim,
+    /// For a write without a token, the door's generation at its admission. Any later raise cuts the write.
+    generation: Option<Generation>,
 }
 
-impl FenceRef<'_> {
+impl<'k> FenceRef<'k> {
+    /// For a request that is admitted now.
+    #[inline]
+    pub fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
+        let generation = matches!(claim, Claim::Without { .. }).then(|| fence.door.generation());
+        FenceRef {
+            fence,
+            claim,
+            generation,
+        }
+    }
+
+    /// The commit point at this fence. If this returns false, the request must not go on.
+    #[inline]
+    pub fn commit(&self) -> bool {
+        self.fence.door.commit_in(self.claim, self.generation)
+    }
+
     /// Whether the request could commit at this moment.
     #[inline]
     pub fn is_open(&self) -> bool {
-        self.fence.door.admits(self.claim)
+        self.fence.door.admits_in(self.claim, self.generation)
     }
 
     /// Whether the request may take the fast path.

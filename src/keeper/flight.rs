@@ -180,8 +180,7 @@ impl<'k> Flight<'k> {
         if self.kind == Kind::Read {
             return Ok(());
         }
-        let shut = |fence_ref: &FenceRef| !fence_ref.fence.door.commit(fence_ref.claim);
-        if let Some(at) = self.fence_refs.iter().position(shut) {
+        if let Some(at) = self.fence_refs.iter().position(|fence_ref| !fence_ref.commit()) {
             self.release(at);
             return Err(self.why_cut(at));
         }
@@ -284,7 +283,7 @@ impl<'k> Flight<'k> {
         let posts = self
             .fence_refs
             .iter()
-            .map(|fence_ref| (Fence::clone(&fence_ref.fence), fence_ref.claim, None))
+            .map(|fence_ref| (fence_ref.clone(), None))
             .collect();
         let kind = match self.committed {
             true => Sleeps::Committed,
@@ -389,7 +388,7 @@ impl Drop for Flight<'_> {
 /// A flight's registration with its fences; see [`Flight::watch`].
 #[derive(Debug)]
 pub struct Watch<'k> {
-    posts: SmallVec<[(Fence<'k>, Claim, Option<SleeperId>); 1]>,
+    posts: SmallVec<[(FenceRef<'k>, Option<SleeperId>); 1]>,
     kind: Sleeps,
     keeper: Option<&'k Arc<Keeper>>,
 }
@@ -403,25 +402,27 @@ impl<'k> Watch<'k> {
 
     /// Why [`Watch::poll_shut`] was ready.
     pub(super) fn cut(&self) -> Cut {
-        let at = self
-            .posts
-            .iter()
-            .position(|(fence, claim, _)| !fence.door.admits(*claim))
-            .unwrap_or(0);
-        let (fence, claim, _) = &self.posts[at];
-        why_cut(fence, *claim, at)
+        let at = self.first_shut().unwrap_or(0);
+        let (fence_ref, _) = &self.posts[at];
+        why_cut(&fence_ref.fence, fence_ref.claim, at)
+    }
+
+    /// The first fence at which the flight could not commit now.
+    pub(super) fn first_shut(&self) -> Option<usize> {
+        self.posts.iter().position(|(fence_ref, _)| !fence_ref.is_open())
     }
 
     /// Ready when one of the fences has shut, or has another token. A flight that has not committed is then
     /// cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for (fence, claim, sleeper) in &mut self.posts {
+        for (fence_ref, sleeper) in &mut self.posts {
+            let fence = &fence_ref.fence;
             // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
             // missed.
             let mut slot = fence.active();
             let is_late =
                 self.kind == Sleeps::Uncommitted && self.keeper.is_some_and(|keeper| keeper.is_sealed());
-            if is_late || !fence.door.admits(*claim) {
+            if is_late || !fence_ref.is_open() {
                 return Poll::Ready(());
             }
             active::open(&mut slot, fence).sleep(sleeper, self.kind, cx.waker());
@@ -432,9 +433,9 @@ impl<'k> Watch<'k> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        for (fence, _, sleeper) in self.posts.drain(..) {
+        for (fence_ref, sleeper) in self.posts.drain(..) {
             if let Some(id) = sleeper {
-                active::forget(&fence, id);
+                active::forget(&fence_ref.fence, id);
             }
         }
     }

@@ -36,6 +36,16 @@ impl<'k> SessionWatch<'k> {
         }
     }
 
+    /// Whether a raise has begun since the session got its flight. This takes no lock.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.fences.first_shut().is_some()
+    }
+
+    /// Why the session is overtaken.
+    pub(crate) fn cut(&self) -> Cut {
+        self.fences.cut()
+    }
+
     /// Ready when the flight's tokens can't commit any more.
     pub fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<Cut> {
         // Acquire: pairs with `wake`. The flag is set before the task is woken, so no wakeup is missed.

@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use fencegate::base::{Token, TokenFormat};
 use fencegate::fence::Claim;
-use fencegate::keeper::{Admitted, Ask, CurrentKeeper, Cut, Flight, Keeper, Marks, Refused, WaitLimit};
+use fencegate::keeper::{
+    Admitted, Ask, CurrentKeeper, Cut, Flight, Keeper, Marks, Refused, SessionWatch, WaitLimit,
+};
 use fencegate::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
 use fencegate::observe::Metrics;
 use fencegate::observe::events::Actor;
@@ -428,6 +430,34 @@ fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
     let raised = admit_blocking(&keeper, &asks, &wait_limit, Duration::from_secs(5));
     assert!(matches!(raised, Some(Ok(_))), "{raised:?}");
     assert!(keeper.quick(&asks, true).is_some());
+}
+
+#[test]
+fn a_write_without_a_token_is_cut_by_a_raise_that_it_has_slept_through() {
+    let keeper = new_keeper();
+    let wait_limit = WaitLimit::new(8);
+    let admit = |asks: &[Ask<'_>]| match admit_blocking(&keeper, asks, &wait_limit, Duration::from_secs(5)) {
+        Some(Ok(admitted)) => admitted.flight,
+        refused => panic!("it passes: {refused:?}"),
+    };
+    let without = [Ask {
+        claim: Claim::Without { until_fenced: false },
+        ..ask_for_orders(1)[0]
+    }];
+    let cx = &mut Context::from_waker(Waker::noop());
+    for token in 1..=2 {
+        let flights = [keeper.quick(&without, true).unwrap(), admit(&without)];
+        let mut session = SessionWatch::of(&flights[0]);
+        drop(admit(&ask_for_orders(token)));
+        assert_eq!(session.poll_cut(cx), Poll::Ready(Cut::Fenced { index: 0 }));
+        for mut flight in flights {
+            assert!(!flight.is_current() && flight.watch().poll_shut(cx).is_ready());
+            assert_eq!(flight.commit(), Err(Cut::Fenced { index: 0 }));
+            let mut next = keeper.quick_one(&without[0], true, Some(&flight)).unwrap();
+            next.commit().unwrap();
+            next.settle();
+        }
+    }
 }
 
 #[test]
