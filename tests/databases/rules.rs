@@ -1,5 +1,8 @@
 //! Which rule takes a session, where its token comes from, and what happens without a token.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
 use crate::client::Login;
 use crate::database::{BY_TLV, Database, fails, insert};
 use crate::harness::gate::{fences, sessions};
@@ -12,6 +15,7 @@ for_both!(
     token_can_come_in_a_proxy_header,
     no_kind_of_statement_passes_without_a_token,
     raise_ends_a_session_without_a_token_unless_it_is_idle,
+    raise_ends_a_transaction_without_a_token_that_goes_on_sending,
     pass_until_fenced_ends_with_the_first_token,
     observing_rule_counts_but_stops_nothing,
 );
@@ -105,6 +109,30 @@ fn raise_ends_a_session_without_a_token_unless_it_is_idle(db: &Database) {
     idle.run(&insert(3));
     assert_eq!(db.writes(), [1, 3]);
     assert!(gate.metric("fencegate_unfenced_writes_total", &["rule=\"all\""]) >= 2.0);
+}
+
+/// A statement that arrives during the raise waits for it, and must not carry its transaction past it.
+fn raise_ends_a_transaction_without_a_token_that_goes_on_sending(db: &Database) {
+    let gate = db.setup("missing: pass").start(db.port);
+    for token in 1..=10 {
+        let mut clients = [(); 4].map(|()| db.login(gate.port).open());
+        for (n, client) in (10 * token..).zip(&mut clients) {
+            client.run(&format!("BEGIN; {}", insert(n)));
+        }
+        let is_raised = &AtomicBool::new(false);
+        thread::scope(|scope| {
+            for mut client in clients {
+                scope.spawn(move || {
+                    while !is_raised.load(Ordering::Acquire) && client.ask("SELECT 1").is_ok() {}
+                    client.ask("COMMIT").unwrap_err();
+                });
+            }
+            let holder = db.login(gate.port).token(token).try_open();
+            is_raised.store(true, Ordering::Release);
+            holder.unwrap();
+        });
+    }
+    assert!(db.writes().is_empty());
 }
 
 fn pass_until_fenced_ends_with_the_first_token(db: &Database) {
