@@ -45,7 +45,7 @@ impl<'k> FenceRef<'k> {
     /// Whether the request may take the fast path.
     #[inline]
     pub fn is_open_at_once(&self) -> bool {
-        self.fence.door.admits_at_once(self.claim)
+        self.is_open() && !self.fence.door.is_vacant()
     }
 }
 
