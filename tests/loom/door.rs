@@ -11,7 +11,7 @@
 //! last tests weaken one step in a copy of the door, and loom must find each fault.
 
 use fencegate_loom::base::{Moment, Token};
-use fencegate_loom::fence::{Claim, Core, Door, Effects, Step};
+use fencegate_loom::fence::{Claim, Core, Door, Effects, Generation, Step};
 use loom::cell::UnsafeCell;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::sync::{Arc, Mutex};
@@ -58,7 +58,11 @@ impl Fence {
 
     /// A write from its commit point until it is settled. Returns false if it was cut.
     fn write(&self, claim: Claim, cells: &[usize]) -> bool {
-        if !self.door.commit(claim) {
+        self.write_in(claim, None, cells)
+    }
+
+    fn write_in(&self, claim: Claim, generation: Option<Generation>, cells: &[usize]) -> bool {
+        if !self.door.commit_in(claim, generation) {
             return false;
         }
         for at in cells {
@@ -154,6 +158,21 @@ fn a_first_raise_drains_or_cuts_a_write_without_a_token() {
         without.join().unwrap();
         new.join().unwrap();
         assert!(fence.is_raised() && !fence.write(until_fenced, &[0]));
+    });
+}
+
+#[test]
+fn a_later_raise_drains_or_cuts_a_write_that_always_passes_without_a_token() {
+    explore(2, || {
+        let fence = Fence::at(Some(PAIR_OLD));
+        let claim = Claim::Without { until_fenced: false };
+        let admitted = Some(fence.door.generation());
+        let without = spawn(&fence, move |f| f.write_in(claim, admitted, &[0]));
+        fence.raise();
+        fence.write(NEW, &[0]);
+        without.join().unwrap();
+        assert!(fence.is_raised());
+        assert!(fence.write_in(claim, Some(fence.door.generation()), &[0]));
     });
 }
 
