@@ -323,7 +323,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.admit_as(client, true).await
     }
 
-    /// The same for a session that may be in a transaction, or in the middle of a statement.
+    /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
     pub(super) async fn admit_as(&mut self, client: &Stream, is_at_rest: bool) -> Result<Flight<'k>, End> {
         self.take_new_rules();
         if self.open.is_outdated() {
@@ -348,7 +348,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         if let Some(observed) = &entered.observed {
             self.tell(observed, true);
         }
-        // A session without a token is admitted again after a raise, but its open work is older than that raise.
+        // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
+        // that began before the raise must end (S15).
         if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
             && !is_at_rest
         {

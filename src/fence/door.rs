@@ -73,8 +73,8 @@ impl Door {
         self.admits_in(claim, None)
     }
 
-    /// The same, and the door must still be in this generation. A write without a token fits every open door,
-    /// so only the generation shows it that a whole raise has happened since its admission (S15).
+    /// Like [`Door::admits`], but false if the door has left this generation. A write without a token fits every
+    /// open door, so only the generation shows that a whole raise has happened since its admission (S15).
     #[inline]
     #[must_use]
     pub fn admits_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
@@ -98,7 +98,7 @@ impl Door {
         self.commit_in(claim, None)
     }
 
-    /// The same, and the door must still be in this generation; see [`Door::admits_in`].
+    /// Like [`Door::commit`], but false if the door has left this generation; see [`Door::admits_in`].
     #[inline]
     #[must_use]
     pub fn commit_in(&self, claim: Claim, generation: Option<Generation>) -> bool {

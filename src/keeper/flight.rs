@@ -412,8 +412,8 @@ impl<'k> Watch<'k> {
         self.posts.iter().position(|(fence_ref, _)| !fence_ref.is_open())
     }
 
-    /// Ready when one of the fences has shut, or has another token. A flight that has not committed is then
-    /// cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
+    /// Ready when one of the fences has shut, or was raised since the admission. A flight that has not committed is
+    /// then cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for (fence_ref, sleeper) in &mut self.posts {
             let fence = &fence_ref.fence;
