@@ -14,7 +14,7 @@ use super::shape::Form;
 use super::values::{Name, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::rules::{
-    Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Syntax,
+    Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
     TokenPattern, Unmatched, covered, doubt_of_glob,
 };
 use crate::{scalars, section, words};
@@ -92,6 +92,7 @@ words! {
     Mode: "enforce" => Mode::Enforce, "observe" => Mode::Observe;
     Action: "fence" => Action::Fence, "deny" => Action::Deny;
     Reads: "raise" => Reads::Raise, "ignore" => Reads::Ignore;
+    Scope: "session" => Scope::Session, "transaction" => Scope::Transaction;
     Policy: "pass" => Policy::Pass, "deny" => Policy::Deny;
 }
 
@@ -277,7 +278,15 @@ pub fn fences_of<R, T, F: Section>(
 
 /// Reports keys that have no effect in a rule with `action: deny`.
 fn check_denial(reader: &mut Reader, places: &Places) {
-    let useless = ["resource", "token", "fences", "missing", "reads", "drain_timeout"];
+    let useless = [
+        "resource",
+        "token",
+        "fences",
+        "missing",
+        "reads",
+        "drain_timeout",
+        "scope",
+    ];
     if let Some(key) = places.first_of(&useless) {
         let path = places.path(key);
         reader.problem(

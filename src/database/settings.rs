@@ -9,7 +9,7 @@ use crate::config::{
     TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of,
 };
 use crate::rules::database::{DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming};
-use crate::rules::{Action, Former, Policy, RuleTerms, Syntax, doubt_of_glob};
+use crate::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -88,6 +88,9 @@ section! {
         token: Optional<TokenKeys>,
         /// Several resources, each with its token, in place of resource and token.
         fences: Optional<List<FenceKeys>>,
+        /// How long a token counts. session: for its connection. transaction: each transaction presents its own
+        /// token, so the connections can come from a pool.
+        scope: Choice<Scope> = "session",
         /// PostgreSQL only: a session without a token starts as read-only, and is not fenced. This stops
         /// mistakes, but not a client that sends BEGIN READ WRITE.
         read_only_without_token: Flag = "false",
@@ -316,15 +319,15 @@ impl RuleKeys {
 pub fn check<O>(
     reader: &mut Reader,
     (listener, server, session): (&ListenerKeys, &ServerKeys, &SessionKeys),
-    rules: &[ReadRule<RuleKeys, DatabaseFence>],
+    read: &[ReadRule<RuleKeys, DatabaseFence>],
     alpn: Alpn,
     options: O,
 ) -> Option<Configured<Settings<O>>> {
-    let (rules, fences) = build_rules(reader, listener, server.settle_after, rules, RuleKeys::build);
+    let (rules, fences) = build_rules(reader, listener, server.settle_after, read, RuleKeys::build);
     let rules = DatabaseRules {
         rules: rules.into(),
         unmatched: session.unmatched.writes,
-        former: Former::under(reader.guards()),
+        former: Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope)),
     }
     .with_shortcuts();
     Some(Configured {

@@ -11,7 +11,7 @@ use crate::config::{
     warn_of_shadows,
 };
 use crate::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
-use crate::rules::{Action, Former, Reads, RuleTerms};
+use crate::rules::{Action, Former, Reads, RuleTerms, Scope};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for Redis.
@@ -100,6 +100,9 @@ section! {
         token: Optional<TokenKeys>,
         /// Several resources, each with its token, in place of resource and token.
         fences: Optional<List<FenceKeys>>,
+        /// How long a token counts. session: for its connection. transaction: each transaction presents its own
+        /// token, so the connections can come from a pool.
+        scope: Choice<Scope> = "session",
         /// ignore lets reads pass as if their connection had no token.
         reads: Choice<Reads> = "raise",
         /// Whether the resource's name is put into lower case, so that captures which differ only in letter case
@@ -307,7 +310,8 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
                 RedisRules {
                     rules: rules.into(),
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards()),
+                    former: Former::under(reader.guards())
+                        .with_scopes(read.iter().map(|rule| rule.keys.scope)),
                 }
                 .with_shortcuts(),
             ),

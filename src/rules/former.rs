@@ -8,17 +8,18 @@ use std::sync::{Arc, OnceLock};
 
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
-use super::{Guards, Rules};
+use super::{Guards, RuleTerms, Rules, Scope};
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
 /// first request.
 #[derive(Debug)]
 pub struct Former<R> {
     earlier: OnceLock<Vec<(Arc<R>, Renaming)>>,
-    /// This field and the next belong to the present rules. They are here because other crates build lists of
+    /// This field and the next ones belong to the present rules. They are here because other crates build lists of
     /// rules field by field, so these types can't get another field.
     pub(super) shortcuts: Shortcuts,
     pub(crate) guards: Arc<Guards>,
+    scopes: Box<[Scope]>,
 }
 
 impl<R> Default for Former<R> {
@@ -34,7 +35,22 @@ impl<R> Former<R> {
             earlier: OnceLock::new(),
             shortcuts: Shortcuts::default(),
             guards,
+            scopes: Box::default(),
         }
+    }
+
+    /// Gives each of the present rules its scope, in their order.
+    pub(crate) fn with_scopes(self, scopes: impl Iterator<Item = Scope>) -> Self {
+        Former {
+            scopes: scopes.collect(),
+            ..self
+        }
+    }
+
+    /// The scope of one of the present rules.
+    #[inline]
+    pub(crate) fn scope(&self, rule: &RuleTerms) -> Scope {
+        self.scopes.get(rule.index).copied().unwrap_or_default()
     }
 
     /// The earlier rules that gave requests other names. Each request has to be named by them too.
