@@ -4,7 +4,7 @@
 //! that it owes. If the server may be waiting for the client, the gate ends its side of the connection, and
 //! the flight is settled when the server has closed its side too. Every other end leaves a doubt (S6).
 
-use std::future::{pending, poll_fn};
+use std::future::{pending, poll_fn, ready};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         outbox,
         answer_len,
         link,
+        is_overdue,
         ..
     } = session;
     let Link {
@@ -59,8 +60,9 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
         None => drain.close().await,
         Some(flight) => {
-            // If the second branch wins, the flight is in doubt.
+            // Unless the drain wins, the flight is in doubt.
             let settled = tokio::select! {
+                () = ready(()), if is_overdue => Err(Doubt::Silent),
                 settled = drain.settle(&mut last, &progress) => settled,
                 why = give_up(&dialect, &mut holder, &flight, &progress, refusal.is_some() && !is_broken) => Err(why),
             };
@@ -155,8 +157,8 @@ async fn give_up<D: Dialect>(
         }
         // A request to cancel stops one statement, and only if that has begun.
         let repeating = || async {
-            for pause_ms in (10..1000).step_by(10).chain(std::iter::repeat(1000)) {
-                sleep(Duration::from_millis(pause_ms)).await;
+            for pause in pauses() {
+                sleep(pause).await;
                 let _in_time = timeout(CANCEL_MAX, dialect.cancel(&gate, false)).await;
             }
         };
@@ -183,6 +185,12 @@ async fn give_up<D: Dialect>(
         () = cancelling => Doubt::Silent,
         () = lapsed => Doubt::Disowned,
     }
+}
+
+/// The pause before each request to cancel.
+pub(super) fn pauses() -> impl Iterator<Item = Duration> {
+    let millis = (10..1000).step_by(10).chain(std::iter::repeat(1000));
+    millis.map(Duration::from_millis)
 }
 
 /// The server's side of a session that ends.
@@ -281,7 +289,7 @@ impl<C: Conversation> Drain<C> {
 }
 
 const UNKNOWN: &str = "the last statements may or may not have taken effect";
-const CANCEL_MAX: Duration = Duration::from_secs(2);
+pub(super) const CANCEL_MAX: Duration = Duration::from_secs(2);
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The same while the listener stops.

@@ -3,7 +3,7 @@
 use crate::config::Listener;
 use crate::gate::{Asked, Lines, Unit};
 use crate::rules::database::{DatabaseRules, Label, Login, LoginField, Naming};
-use crate::rules::{Scratch, Sender};
+use crate::rules::{Scope, Scratch, Sender};
 
 /// Explains the login that is asked about.
 pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Result<String, String> {
@@ -23,16 +23,18 @@ pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Res
             .as_deref()
             .filter(|_| scratch.claims.objection().is_some()),
     );
+    let unit = match rules.scope(rule) {
+        Scope::Session => Unit::Session,
+        Scope::Transaction => Unit::Transaction,
+    };
     let passes = match rule {
+        Some(_) if unit == Unit::Transaction => {
+            "passes without a fence: it names no resource and has no token"
+        }
         Some(_) => "passes: it has no token, so it starts as read-only",
         None => "passes without a fence",
     };
-    lines.add_verdict(
-        Unit::Session,
-        &scratch.claims,
-        rule.map(|rule| &rule.terms),
-        passes,
-    );
+    lines.add_verdict(unit, &scratch.claims, rule.map(|rule| &rule.terms), passes);
     Ok(lines.0)
 }
 

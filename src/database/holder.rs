@@ -1,5 +1,7 @@
 //! The client of a session as the fences see it: its rule, its resources and its tokens.
 
+mod scope;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,7 +24,7 @@ use crate::observe::events::{self, Actor};
 use crate::observe::statement::Stated;
 use crate::rules::database::{DatabaseRule, Label, Login};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::rules::{Missing, Rules, Said, Sender};
+use crate::rules::{Missing, Rules, Said, Scope, Sender};
 use crate::upstream::{Conn, Use};
 use crate::wire::proxy::Header;
 
@@ -41,6 +43,8 @@ pub struct Holder<'k, D: Dialect> {
     origin: Origin,
     cert: Option<ClientCert>,
     login: Login,
+    /// The scope of the first login's rule.
+    scope: Option<Scope>,
     /// Who the login says the client is.
     stated: Stated,
     login_deadline: Instant,
@@ -82,6 +86,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             origin: Origin::at(peer),
             cert: None,
             login: Login::default(),
+            scope: None,
             stated: Stated::default(),
             claims,
             watch: None,
@@ -179,6 +184,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.login.database = String::from_utf8_lossy(database).into_owned();
         self.login.settings = settings;
         self.judge();
+        self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
 
     /// The client has sent a token in its open session.
@@ -340,9 +346,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
     pub(super) async fn admit_as(&mut self, client: &Stream, is_at_rest: bool) -> Result<Flight<'k>, End> {
         self.take_new_rules();
-        if self.open.is_outdated() {
-            return Err(End::new(Reason::Draining, OUTDATED));
-        }
+        self.check_is_current()?;
         self.require_read_only();
         let gate = &self.serving.gate;
         let entrance = Entrance {
@@ -378,6 +382,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// A session that a rule lets pass without claims must have started as read-only.
     fn require_read_only(&mut self) {
         if !self.is_read_only
+            && !self.is_per_transaction()
             && self.claims.verdict() == Verdict::Pass
             && let Some(rule) = self.rule()
         {
@@ -435,7 +440,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     pub fn refuse(&self, refusal: &Refusal) -> String {
         self.decisions().count_refused(refusal.reason, false);
         self.tell(refusal, false);
-        format!("fencegate: {}: {}", refusal.reason.as_str(), refusal.detail)
+        text_for_client(refusal)
     }
 
     fn tell(&self, refusal: &Refusal, observed: bool) {
@@ -462,6 +467,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
             cert: self.cert.as_ref(),
         }
     }
+}
+
+/// The text of a refusal in the client's error.
+pub(super) fn text_for_client(refusal: &Refusal) -> String {
+    format!("fencegate: {}: {}", refusal.reason.as_str(), refusal.detail)
 }
 
 /// The resources whose marks a session is compared with, each with what the session presents.

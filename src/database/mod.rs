@@ -3,7 +3,7 @@
 //!
 //! After the login, `session.rs` relays the messages. A session has a flight only while the server works for
 //! it. `holder.rs` gets these flights, and notices a newer holder. `ending.rs` then settles what is in
-//! flight, and tells the client why its session ends.
+//! flight, and tells the client why its session ends. `transaction/` is the relay for `scope: transaction`.
 
 mod ending;
 mod explain;
@@ -13,6 +13,7 @@ mod link;
 mod names;
 mod session;
 mod settings;
+pub(crate) mod transaction;
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -25,6 +26,7 @@ pub use self::holder::Holder;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
 pub use self::session::Screened;
+pub(crate) use self::session::Session;
 pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
 use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
@@ -55,6 +57,12 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         holder: &mut Holder<'_, Self>,
         client: ClientLink,
     ) -> impl Future<Output = Option<(Self, Link<Self::Conversation>)>> + Send;
+
+    /// Relays until the session has to end.
+    #[doc(hidden)]
+    fn relay(session: &mut Session<'_, Self>) -> impl Future<Output = End> + Send {
+        session.run()
+    }
 
     /// Looks at the client's next `len` bytes before they go to the server. `is_fenced` says that the session has
     /// a flight under its present tokens. Only without one, the tokens may change.
@@ -154,8 +162,8 @@ impl<D: Dialect> Protocol for Database<D> {
         if !idle.wake() {
             return;
         }
-        let mut session = session::Session::new(dialect, holder, link);
-        let end = session.run().await;
+        let mut session = Session::new(dialect, holder, link);
+        let end = D::relay(&mut session).await;
         Box::pin(ending::finish(session, end, &idle)).await;
     }
 }

@@ -27,8 +27,11 @@ impl SessionNames {
         let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
+        // In PostgreSQL, these names begin with `fencegate.`.
+        let is_mysql = holder.is_per_transaction() && reserved.starts_with("fencing_");
+        let usual = VARIABLES.into_iter().filter(|_| is_mysql);
         SessionNames {
-            names: Names::new(names.map(|(name, _)| name).chain([reserved])),
+            names: Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual)),
             reserved,
             rules: Arc::downgrade(rules),
             rule: holder.rule().map(|rule| rule.index),
@@ -49,6 +52,7 @@ impl SessionNames {
 /// Refuses a login with one of the gate's names that its rule doesn't read. The login may repeat its token under
 /// such a name, as a client does that can fall under several rules.
 pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> Result<(), End> {
+    holder.check_scope()?;
     let Some(rule) = holder.rule().filter(|rule| !rule.fences.is_empty()) else {
         return Ok(());
     };
@@ -99,6 +103,14 @@ pub(crate) fn not_read(rule: Option<&DatabaseRule>, name: &[u8]) -> Refusal {
 pub(crate) fn shown(name: &[u8]) -> String {
     name[..name.len().min(63)].escape_ascii().to_string()
 }
+
+/// The variables with which a transaction of MySQL says more than its token.
+const VARIABLES: [&str; 4] = [
+    "fencing_resource",
+    "fencing_lock",
+    "fencing_tokens",
+    "fencing_holder",
+];
 
 /// Whether the name can only be meant for the gate. Clients also set `application_name` and the like for other
 /// reasons, so these belong to the gate only in the sessions of a rule that reads them.

@@ -36,9 +36,11 @@ pub struct Session<'k, D: Dialect> {
     /// The flight has carried only messages that change no data, so no token was compared for it.
     is_harmless: bool,
     /// The inbox has no bytes that could be handled.
-    wants_client: bool,
+    pub(super) wants_client: bool,
     /// The client will send no more.
-    has_quit: bool,
+    pub(super) has_quit: bool,
+    /// A cancelled statement has had its `response_timeout` already.
+    pub(super) is_overdue: bool,
     moved_at: Instant,
     alarm: Alarm,
 }
@@ -59,6 +61,21 @@ pub enum Screened {
     Early,
 }
 
+/// A way to move a session's bytes.
+pub(super) trait Relay<D: Dialect>: Send {
+    /// Moves the bytes that can be moved, and waits for more.
+    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send;
+}
+
+/// The relay for `scope: session`.
+struct Whole;
+
+impl<D: Dialect> Relay<D> for Whole {
+    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send {
+        session.turn()
+    }
+}
+
 impl<'k, D: Dialect> Session<'k, D> {
     pub fn new(dialect: D, holder: Holder<'k, D>, link: Link<D::Conversation>) -> Self {
         Session {
@@ -71,6 +88,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             is_harmless: false,
             wants_client: false,
             has_quit: false,
+            is_overdue: false,
             moved_at: Instant::now(),
             alarm: Alarm::default(),
         }
@@ -78,6 +96,10 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     /// Relays until the session has to end.
     pub async fn run(&mut self) -> End {
+        self.run_as(&mut Whole).await
+    }
+
+    pub(super) async fn run_as(&mut self, relay: &mut impl Relay<D>) -> End {
         let phase = Arc::clone(&self.holder.gate().phase);
         let mut closing = pin!(phase.closing());
         // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
@@ -88,14 +110,13 @@ impl<'k, D: Dialect> Session<'k, D> {
             let mut replacing = pin!(latest.replacing());
             let _is_replaced = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
             while !latest.is_replaced() {
-                if let Err(end) = self.turn().await {
+                if let Err(end) = relay.turn(self).await {
                     return end;
                 }
             }
         }
     }
 
-    /// Moves the bytes that can be moved, and waits for more.
     async fn turn(&mut self) -> Result<(), End> {
         self.read_server()?;
         self.write_client()?;
@@ -104,14 +125,23 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.take_messages().await?;
         self.write_server()?;
         self.settle();
-        if self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
-            return Err(End::Over);
-        }
+        self.check_has_quit()?;
         if self.needs_new_fences() {
             Box::pin(self.take_new_rules()).await?;
         }
-        self.moved_at = Instant::now();
+        self.note_move();
         poll_fn(|cx| self.poll_wait(cx)).await
+    }
+
+    pub(super) fn check_has_quit(&self) -> Result<(), End> {
+        match self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
+            true => Err(End::Over),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn note_move(&mut self) {
+        self.moved_at = Instant::now();
     }
 
     // ---- client → server
@@ -120,7 +150,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.wants_client && !self.has_quit && self.outbox.is_empty()
     }
 
-    fn read_client(&mut self) -> Result<(), End> {
+    pub(super) fn read_client(&mut self) -> Result<(), End> {
         if !self.reads_client() {
             return Ok(());
         }
@@ -166,20 +196,17 @@ impl<'k, D: Dialect> Session<'k, D> {
                         Screened::AsBefore if self.flight.is_some() => {}
                         // An open transaction has to be watched under its present rules.
                         Screened::Harmless if !self.link.conversation.in_transaction() => {
-                            (self.flight, self.is_harmless) = (Some(Flight::unfenced()), true);
+                            self.fly(Flight::unfenced(), true);
                         }
                         Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
                             let is_at_rest = !self.link.conversation.in_transaction();
                             let admitted = self.holder.admit_as(&self.link.client.stream, is_at_rest);
-                            self.flight = Some(admitted.await?);
-                            self.holder.note_flight(self.flight.as_ref());
+                            let flight = admitted.await?;
+                            self.fly(flight, false);
                         }
                     }
-                    let piece = &self.link.client.inbox.filled()[..len];
-                    self.link.conversation.send(piece);
-                    self.outbox.end().extend_from_slice(piece);
-                    self.link.client.inbox.consume(len);
+                    self.queue(len);
                 }
                 Upcoming::ForGate(len) => {
                     self.write_server()?;
@@ -198,8 +225,26 @@ impl<'k, D: Dialect> Session<'k, D> {
         }
     }
 
+    /// The next messages go under this flight.
+    #[inline]
+    pub(super) fn fly(&mut self, flight: Flight<'k>, is_harmless: bool) {
+        (self.flight, self.is_harmless) = (Some(flight), is_harmless);
+        if !is_harmless {
+            self.holder.note_flight(self.flight.as_ref());
+        }
+    }
+
+    /// Moves the client's next `len` bytes to the outbox.
+    #[inline]
+    pub(super) fn queue(&mut self, len: usize) {
+        let piece = &self.link.client.inbox.filled()[..len];
+        self.link.conversation.send(piece);
+        self.outbox.end().extend_from_slice(piece);
+        self.link.client.inbox.consume(len);
+    }
+
     /// An open transaction is admitted at once, so that a newer holder can end it.
-    async fn take_new_rules(&mut self) -> Result<(), End> {
+    pub(super) async fn take_new_rules(&mut self) -> Result<(), End> {
         if self.is_fenced() {
             return self.admit_open_flight().await;
         }
@@ -231,16 +276,16 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     /// Whether a raise can stop the flight. Under a rule that only observes, an admitted flight has no fences.
-    fn has_fences(&self) -> bool {
+    pub(super) fn has_fences(&self) -> bool {
         self.flight.as_ref().is_some_and(Flight::is_fenced_write)
     }
 
     /// Whether the session has a flight for which it was admitted.
-    fn is_fenced(&self) -> bool {
+    pub(super) fn is_fenced(&self) -> bool {
         self.flight.is_some() && !self.is_harmless
     }
 
-    fn write_server(&mut self) -> Result<(), End> {
+    pub(super) fn write_server(&mut self) -> Result<(), End> {
         let Some(flight) = &mut self.flight else {
             return Ok(());
         };
@@ -252,7 +297,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     /// Settles the flight if nothing that was sent can take effect any more.
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         let conversation = &self.link.conversation;
         if let Some(flight) = &mut self.flight
             && self.outbox.is_empty()
@@ -269,7 +314,7 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     // ---- server → client
 
-    fn read_server(&mut self) -> Result<(), End> {
+    pub(super) fn read_server(&mut self) -> Result<(), End> {
         if self.answer_len > 0 {
             return Ok(());
         }
@@ -290,7 +335,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         Ok(())
     }
 
-    fn write_client(&mut self) -> Result<(), End> {
+    pub(super) fn write_client(&mut self) -> Result<(), End> {
         if self.answer_len == 0 {
             return Ok(());
         }
@@ -313,7 +358,7 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     // ---- waiting
 
-    fn is_flushed(&self) -> bool {
+    pub(super) fn is_flushed(&self) -> bool {
         self.outbox.is_empty() && self.answer_len == 0
     }
 
@@ -323,7 +368,7 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     /// An open transaction or pipeline falls under new rules without waiting for its client, which may be paused.
     /// Otherwise a new holder could not end it, and would wait for its row locks.
-    fn needs_new_fences(&self) -> bool {
+    pub(super) fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
             Activity::Unfinished => true,
@@ -337,7 +382,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             }
     }
 
-    fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+    pub(super) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
         if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
             return Poll::Ready(Err(refusal.into()));

@@ -10,6 +10,8 @@ use crate::config::{
 };
 use crate::rules::database::{DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming};
 use crate::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
+use crate::wire::steps::Listed;
+use crate::wire::{mysql, postgres};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -25,6 +27,14 @@ pub struct Settings<O> {
     pub response_timeout: Duration,
     /// The settings that only the listener's dialect has.
     pub options: O,
+}
+
+impl<O> Settings<O> {
+    /// The statements that a rule has listed as harmless.
+    pub(crate) fn harmless(&self, rule: Option<&DatabaseRule>) -> &Listed {
+        let listed = rule.and_then(|rule| self.rules.former.harmless.get(rule.index));
+        listed.unwrap_or(Listed::NONE)
+    }
 }
 
 section! {
@@ -91,6 +101,9 @@ section! {
         /// How long a token counts. session: for its connection. transaction: each transaction presents its own
         /// token, so the connections can come from a pool.
         scope: Choice<Scope> = "session",
+        /// With scope: transaction, further whole statements that need no token, such as a pool's health check. They
+        /// must change no data. A parameter in them stands for any string, number or parameter.
+        harmless_statements: Optional<List<Text>> => "[\"SELECT 1 FROM health\"]",
         /// PostgreSQL only: a session without a token starts as read-only, and is not fenced. This stops
         /// mistakes, but not a client that sends BEGIN READ WRITE.
         read_only_without_token: Flag = "false",
@@ -288,15 +301,58 @@ impl RuleKeys {
             self.fences.take(),
             one,
         )?;
-        let fences = fences
+        let fences: Vec<_> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
             .collect();
+        self.check_scope(reader, &fences);
         Some(ReadRule {
             fences,
             terms: self.terms.clone(),
             keys: self,
         })
+    }
+
+    /// Reports keys that don't fit the rule's scope.
+    fn check_scope(&self, reader: &mut Reader, fences: &[Placed<DatabaseFence>]) {
+        let is_settable = |fence: &Placed<DatabaseFence>| matches!(&fence.value.token.field, LoginField::Setting(name) if name != "application_name");
+        let (key, problem) = match self.scope {
+            Scope::Session if self.harmless_statements.is_some() => {
+                ("harmless_statements", "needs scope: transaction")
+            }
+            Scope::Session => return,
+            Scope::Transaction if self.read_only_without_token => (
+                "read_only_without_token",
+                "can't be used with scope: transaction; give readers a rule of their own",
+            ),
+            Scope::Transaction if !fences.iter().all(is_settable) => match reader.protocol() {
+                "mysql" => (
+                    "scope",
+                    "needs a token that a statement can set; write token: { connection_attribute: fencing_token }",
+                ),
+                _ => (
+                    "scope",
+                    "needs a token that a statement can set; write token: { startup_option: fencegate.token }",
+                ),
+            },
+            Scope::Transaction if self.harmless(reader).is_none() => (
+                "harmless_statements",
+                "needs one short statement in each entry, and none that writes",
+            ),
+            Scope::Transaction => return,
+        };
+        reader.problem(
+            self.places.key(key),
+            format!("{} {problem}", self.places.path(key)),
+        );
+    }
+
+    fn harmless(&self, reader: &Reader) -> Option<Listed> {
+        let texts = self.harmless_statements.iter().flatten().map(String::as_str);
+        match reader.protocol() {
+            "mysql" => mysql::listed(texts),
+            _ => postgres::listed(texts),
+        }
     }
 
     fn build(&self, fences: Box<[DatabaseFence]>, terms: RuleTerms) -> DatabaseRule {
@@ -324,10 +380,15 @@ pub fn check<O>(
     options: O,
 ) -> Option<Configured<Settings<O>>> {
     let (rules, fences) = build_rules(reader, listener, server.settle_after, read, RuleKeys::build);
+    let mut former = Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope));
+    former.harmless = read
+        .iter()
+        .map(|rule| rule.keys.harmless(reader).unwrap_or_default())
+        .collect();
     let rules = DatabaseRules {
         rules: rules.into(),
         unmatched: session.unmatched.writes,
-        former: Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope)),
+        former,
     }
     .with_shortcuts();
     Some(Configured {

@@ -164,13 +164,15 @@ pub(crate) enum Unit {
     Read,
     Write,
     Session,
+    /// A transaction of a database that presents its own token.
+    Transaction,
 }
 
 impl Unit {
     /// What happens to a read with the tokens of other locks.
     pub(crate) fn foreign(self) -> &'static str {
         match self {
-            Unit::Read | Unit::Write => {
+            Unit::Read | Unit::Write | Unit::Transaction => {
                 "passes like a read without a token: the client doesn't hold this resource's lock"
             }
             Unit::Session => "passes: it doesn't hold this resource's lock, so it starts as read-only",
@@ -178,10 +180,10 @@ impl Unit {
     }
 
     fn refused(self, reason: Reason, detail: &str) -> String {
-        let end = if self == Unit::Session {
-            "; the session is ended"
-        } else {
-            ""
+        let end = match self {
+            Unit::Session => "; the session is ended",
+            Unit::Transaction => "; the transaction fails, and the session goes on",
+            Unit::Read | Unit::Write => "",
         };
         format!("refused ({}): {detail}{end}", reason.as_str())
     }
@@ -193,6 +195,10 @@ impl Unit {
                 "compared: the request is refused (stale-token) if its token is lower than the highest one that the \
                  resource has seen; a higher token raises the mark, and the request waits up to {wait:?} for older writes"
             ),
+            Unit::Transaction => format!(
+                "compared in each transaction: a token lower than the highest seen for its resource is refused, an equal \
+                 one goes on, a higher one raises the mark and waits up to {wait:?} until older transactions are rolled back"
+            ),
             Unit::Session => format!(
                 "compared: a token lower than the highest seen for its resource is refused, an equal one goes on, \
                  a higher one raises the mark, cuts older sessions and waits for them, for up to {wait:?}"
@@ -203,7 +209,7 @@ impl Unit {
             (Missing::Pass, Unit::Write) => {
                 "; without a token it passes, and counts as older than all tokens"
             }
-            (Missing::Pass, Unit::Session) => {
+            (Missing::Pass, Unit::Session | Unit::Transaction) => {
                 "; without a token it passes, and counts as older than every token"
             }
             (Missing::PassUntilFenced, _) => "; without a token it passes until the resource has seen one",
@@ -215,7 +221,7 @@ impl Unit {
             Unit::Read | Unit::Write => {
                 "; the rule only observes: refusals are counted and logged, and the request goes through"
             }
-            Unit::Session => {
+            Unit::Session | Unit::Transaction => {
                 "; the rule only observes: this is counted and logged, and the session goes through"
             }
         }

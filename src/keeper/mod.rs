@@ -179,6 +179,11 @@ impl Keeper {
         self.lapse_waiters.wake_all();
     }
 
+    /// A waiter that is ready when ownership lapses. `None` if that can't happen.
+    pub(crate) fn lapse_waiter(&self) -> Option<LapseWaiter> {
+        self.leased.then(|| self.lapse_waiters.enter(self.lapses()))
+    }
+
     /// The tenure is over. The keeper does nothing more, and the timer stops too.
     fn retire(&self) {
         self.lapse();

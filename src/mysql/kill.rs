@@ -1,11 +1,15 @@
 //! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
 //! connection before the statement has ended, so the gate would not learn when it has.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 use super::packets::Packets;
 use crate::base::Secret;
@@ -15,33 +19,64 @@ use crate::observe::paced;
 use crate::upstream::Conn;
 use crate::wire::mysql::{LoginPacket, OK};
 
-/// The sessions whose statements are to be stopped by the next login that waits at the same server.
-static OVERTAKEN: Mutex<Vec<(Url, u64)>> = Mutex::new(Vec::new());
+/// The sessions whose statements are to be stopped by the next holder that waits at the same server.
+static OVERTAKEN: Mutex<Vec<Arc<Victim>>> = Mutex::new(Vec::new());
 
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
 pub struct ServerSession {
-    key: (Url, u64),
+    victim: Arc<Victim>,
     /// How often the session was put into [`OVERTAKEN`].
     listings: AtomicU64,
 }
 
+#[derive(Debug)]
+struct Victim {
+    server: Url,
+    id: u64,
+    /// It stays locked until a new holder's `KILL QUERY` is answered.
+    order: tokio::sync::Mutex<Order>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Order {
+    Stands,
+    /// The new holder has left before the answer came.
+    Unanswered,
+}
+
 impl ServerSession {
     pub fn new(server: Url, id: u64) -> ServerSession {
+        let order = tokio::sync::Mutex::new(Order::Stands);
         ServerSession {
-            key: (server, id),
+            victim: Arc::new(Victim { server, id, order }),
             listings: AtomicU64::new(0),
         }
     }
 
+    pub fn url(&self) -> &Url {
+        &self.victim.server
+    }
+
+    fn is(&self, victim: &Arc<Victim>) -> bool {
+        Arc::ptr_eq(&self.victim, victim)
+    }
+
+    /// The statement has ended, and the session goes on. False if a `KILL QUERY` could still hit its next one.
+    pub async fn withdraw(&self) -> bool {
+        OVERTAKEN.lock().retain(|victim| !self.is(victim));
+        self.listings.store(0, Ordering::Relaxed);
+        *self.victim.order.lock().await == Order::Stands
+    }
+
     /// Whether the statement is left to a new holder, and none has come yet.
     pub fn awaits_new_holder(&self) -> bool {
-        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().contains(&self.key)
+        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().iter().any(|victim| self.is(victim))
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
     pub async fn kill(&self, killer: Option<&Killer>) {
-        let (server, id) = &self.key;
+        let Victim { server, id, .. } = &*self.victim;
         if let Some(killer) = killer {
             let Err(error) = killer.kill(server, *id).await else {
                 return;
@@ -49,8 +84,8 @@ impl ServerSession {
             paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
         }
         let mut overtaken = OVERTAKEN.lock();
-        if !overtaken.contains(&self.key) {
-            overtaken.push(self.key.clone());
+        if !overtaken.iter().any(|victim| self.is(victim)) {
+            overtaken.push(Arc::clone(&self.victim));
             self.listings.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -58,18 +93,52 @@ impl ServerSession {
 
 impl Drop for ServerSession {
     fn drop(&mut self) {
-        OVERTAKEN.lock().retain(|session| *session != self.key);
+        OVERTAKEN.lock().retain(|victim| !self.is(victim));
     }
 }
 
-/// Stops the statements of overtaken sessions at the server `url`, on the idle connection of a new holder.
-pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
-    let sessions: Vec<_> = OVERTAKEN
+/// While a new holder waits, its idle connection to the server `url` stops the statements of older ones. The server
+/// has the time `patience` for each round.
+pub async fn while_waiting<T>(
+    admitting: impl Future<Output = Result<T, End>>,
+    (url, server): (&Url, &mut Conn),
+    login: &LoginPacket,
+    patience: Duration,
+) -> Result<T, End> {
+    let mut admitting = pin!(admitting);
+    loop {
+        match timeout(LOOK_AGAIN, &mut admitting).await {
+            Ok(admitted) => return admitted,
+            Err(_still_waits) => timeout(patience, kill_overtaken(url, server, login))
+                .await
+                .map_err(End::unreachable)??,
+        }
+    }
+}
+
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+    let victims: Vec<_> = OVERTAKEN
         .lock()
-        .extract_if(.., |(other, _)| other == url)
+        .iter()
+        .filter(|victim| victim.server == *url)
+        .cloned()
         .collect();
-    for (_, id) in sessions {
-        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {id}"))).await?;
+    for victim in victims {
+        let mut order = victim.order.lock().await;
+        // Its session may have withdrawn it meanwhile.
+        if OVERTAKEN
+            .lock()
+            .extract_if(.., |other| Arc::ptr_eq(other, &victim))
+            .count()
+            == 0
+        {
+            continue;
+        }
+        let before = std::mem::replace(&mut *order, Order::Unanswered);
+        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", victim.id))).await?;
+        *order = before;
         if answer.first() != Some(&OK) {
             paced!(warn, server = %url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
         }

@@ -4,13 +4,8 @@
 //! Even a stale client is logged in first. The server counts logins that are broken off, and would block the
 //! gate's host after `max_connect_errors` of them.
 
-use std::pin::pin;
-use std::time::Duration;
-
-use tokio::time::timeout;
-
 use super::Mysql;
-use super::kill::{ServerSession, kill_overtaken};
+use super::kill::{ServerSession, while_waiting};
 use super::packets::Packets;
 use crate::base::Reason;
 use crate::database::{ClientLink, End, Holder, Link, check_login, send_server};
@@ -186,6 +181,9 @@ async fn admit(
     login: &LoginPacket,
 ) -> Result<(), End> {
     check_login(holder, RESERVED)?;
+    if holder.is_per_transaction() {
+        return Ok(());
+    }
     if server.is_reserved() && !holder.has_token() {
         return Err(End::new(
             Reason::Overloaded,
@@ -194,20 +192,13 @@ async fn admit(
     }
     let url = server.same_server(&holder.gate().listener.upstream).url;
     let patience = holder.gate().settings.response_timeout;
-    let mut admitting = pin!(holder.admit(&client.stream));
-    loop {
-        match timeout(LOOK_AGAIN, &mut admitting).await {
-            Ok(admitted) => return admitted.map(drop),
-            Err(_still_waits) => timeout(patience, kill_overtaken(&url, server, login))
-                .await
-                .map_err(End::unreachable)??,
-        }
-    }
+    while_waiting(holder.admit(&client.stream), (&url, server), login, patience)
+        .await
+        .map(drop)
 }
 
 /// The usual name of the token belongs to the gate, also if no rule reads it.
 pub const RESERVED: &str = "fencing_token";
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// `caching_sha2_password` sends this if it has not cached the password. A client with TLS answers in clear text.
 const ASKS_FOR_PASSWORD: [u8; 2] = [1, 4];
 const NEEDS_TLS: &str =

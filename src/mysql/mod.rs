@@ -4,6 +4,7 @@
 mod kill;
 mod login;
 mod packets;
+mod transaction;
 
 use self::kill::{Killer, ServerSession};
 use self::packets::Packets;
@@ -11,14 +12,14 @@ use crate::admission::Refusal;
 use crate::base::Reason;
 use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text, in_file};
 use crate::database::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, SessionKeys,
-    SessionNames, Settings, shown,
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
+    SessionKeys, SessionNames, Settings, shown,
 };
 use crate::gate::Gate;
 use crate::rules::database::Login;
 use crate::section;
 use crate::wire::mysql::{
-    COM_INIT_DB, HEADER, LoginPacket, MysqlConversation, MysqlStatements, OK, Reading, error,
+    COM_INIT_DB, HEADER, LoginPacket, MysqlCommands, MysqlConversation, MysqlStatements, OK, Reading, error,
 };
 
 /// A session with a MySQL server.
@@ -29,6 +30,7 @@ pub struct Mysql {
     at_server: ServerSession,
     names: SessionNames,
     statements: MysqlStatements,
+    commands: MysqlCommands,
 }
 
 section! {
@@ -94,7 +96,11 @@ impl Dialect for Mysql {
         login::log_in(holder, client).await
     }
 
-    /// Only a login presents a token. A command that tries it in another way ends the session.
+    async fn relay(session: &mut Session<'_, Self>) -> End {
+        database::transaction::relay(session).await
+    }
+
+    /// Under `scope: session`, only a login presents a token. A command that tries it in another way ends the session.
     fn screen(
         &mut self,
         holder: &mut Holder<'_, Self>,
@@ -154,6 +160,7 @@ impl Mysql {
         Mysql {
             names: SessionNames::new(holder, login::RESERVED),
             statements: MysqlStatements::new(&login),
+            commands: MysqlCommands::new(&login),
             login,
             at_server,
         }
@@ -167,7 +174,7 @@ impl Mysql {
         command: &[u8],
     ) -> Result<(), End> {
         let login = self.login.parse_change(command)?;
-        self.statements = MysqlStatements::new(&login);
+        (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
         link.conversation =
             login::authenticate(holder, packets, (&mut link.client, &mut link.server), login).await?;
         Ok(())
@@ -186,13 +193,15 @@ async fn change_database(
         database,
         ..holder.login().clone()
     };
-    if holder.would_change(&login) {
+    if holder.would_change(&login) || holder.would_change_rule(&login) {
         let detail = "this database has another rule or resource; open a new connection to it";
         let text = holder.refuse(&Refusal::new(Reason::NotAllowed, detail));
         return link.client.send(&error(packets.to_client, &text)).await;
     }
     let answer = holder.in_time(Packets::ask(&mut link.server, command)).await?;
-    if answer.first() == Some(&OK) {
+    if answer.first() == Some(&OK) && holder.is_per_transaction() {
+        holder.note_database(login.database);
+    } else if answer.first() == Some(&OK) {
         holder.present(login.user.as_bytes(), &command[1..], login.settings);
         holder.admit(&link.client.stream).await?.settle();
     }

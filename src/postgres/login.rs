@@ -5,6 +5,7 @@ use super::Postgres;
 use super::authentication::Authentication;
 use super::cancel::{self, CancelKey};
 use super::set::{self, SessionSettings};
+use super::transaction::Pooled;
 use crate::base::Reason;
 use crate::database::{ClientLink, End, Holder, Link, check_login, read_server, send_server};
 use crate::rules::database::Label;
@@ -105,6 +106,7 @@ async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) ->
     let session = Postgres {
         cancel_key: None,
         settings: None,
+        pooled: Pooled::default(),
     };
     Ok((session, connect(holder).await?, PostgresConversation::encrypted()))
 }
@@ -130,7 +132,7 @@ async fn open(
         }
     }
     let mut conversation = PostgresConversation::default();
-    if holder.must_only_read() {
+    if holder.must_only_read() && !holder.is_per_transaction() {
         startup.set("default_transaction_read_only", "on");
         (holder.is_read_only, conversation) = (true, PostgresConversation::read_only());
     }
@@ -152,13 +154,14 @@ async fn open(
     let session = Postgres {
         cancel_key: key,
         settings: Some(SessionSettings::new(holder)),
+        pooled: Pooled::default(),
     };
     Ok((session, server, conversation))
 }
 
 async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
     let mut server = holder
-        .connect(if holder.has_token() {
+        .connect(if holder.has_token() || holder.is_per_transaction() {
             Use::FencedWrite
         } else {
             Use::Other

@@ -5,14 +5,16 @@ mod authentication;
 mod cancel;
 mod login;
 mod set;
+mod transaction;
 
 use self::cancel::CancelKey;
 use self::set::SessionSettings;
+use self::transaction::Pooled;
 use crate::base::Reason;
 use crate::config::{Configured, Flag, List, ListenerKeys, Reader};
 use crate::database::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, SessionKeys,
-    Settings,
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
+    SessionKeys, Settings,
 };
 use crate::gate::Gate;
 use crate::section;
@@ -25,6 +27,7 @@ pub struct Postgres {
     cancel_key: Option<CancelKey>,
     /// `None` if the gate can't read the session.
     settings: Option<SessionSettings>,
+    pooled: Pooled,
 }
 
 section! {
@@ -60,6 +63,10 @@ impl Dialect for Postgres {
         client: ClientLink,
     ) -> Option<(Self, Link<PostgresConversation>)> {
         login::log_in(holder, client).await
+    }
+
+    async fn relay(session: &mut Session<'_, Self>) -> End {
+        database::transaction::relay(session).await
     }
 
     fn screen(

@@ -2,6 +2,7 @@
 
 mod compare;
 mod locks;
+mod transaction;
 
 use std::ops::Deref;
 
@@ -174,7 +175,7 @@ impl DatabaseRules {
         let locks = rule.locks(login, &self.former.guards);
         if claims.meet(rule, true, from, "the rule denies this session") {
             let write = !(rule.read_only_without_token && rule.lets_read(login, &locks, from));
-            rule.claim(login, &locks, write, from, claims);
+            rule.claim(login, &locks, (write, self.skips_unnamed(rule)), from, claims);
         }
         if claims.wants_former_names(rule) {
             let earlier = self.former.iter().filter_map(|rules| rules.rule_of(login));
@@ -290,12 +291,22 @@ impl DatabaseRule {
     /// Whether the session would pass as a read without a claim: it has no tokens, or only those of other locks.
     fn lets_read(&self, login: &Login, locks: &Locks<'_>, from: &Sender<'_>) -> bool {
         let mut claims = Claims::default();
-        self.claim(login, locks, false, from, &mut claims);
+        self.claim(login, locks, (false, false), from, &mut claims);
         claims.verdict() == Verdict::Pass
     }
 
-    fn claim(&self, login: &Login, locks: &Locks<'_>, write: bool, from: &Sender<'_>, claims: &mut Claims) {
+    fn claim(
+        &self,
+        login: &Login,
+        locks: &Locks<'_>,
+        (write, skips_unnamed): (bool, bool),
+        from: &Sender<'_>,
+        claims: &mut Claims,
+    ) {
         for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
+            if skips_unnamed && sent == Sent::Nothing && !locks.has_list() && fence.lacks_name(login) {
+                continue;
+            }
             let claim = Extracted {
                 rule: self,
                 fence: index,
@@ -345,7 +356,7 @@ impl DatabaseRule {
         if name.is_empty() {
             return Err(Fault::Unreadable(
                 Reason::MissingToken,
-                "the login names no resource",
+                "the client has named no resource",
             ));
         }
         if self.fold_case {

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
 use super::{Guards, RuleTerms, Rules, Scope};
+use crate::wire::steps::Listed;
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
 /// first request.
@@ -20,6 +21,8 @@ pub struct Former<R> {
     pub(super) shortcuts: Shortcuts,
     pub(crate) guards: Arc<Guards>,
     scopes: Box<[Scope]>,
+    /// For each rule of a database, its own statements that need no token.
+    pub(crate) harmless: Box<[Listed]>,
 }
 
 impl<R> Default for Former<R> {
@@ -36,6 +39,7 @@ impl<R> Former<R> {
             shortcuts: Shortcuts::default(),
             guards,
             scopes: Box::default(),
+            harmless: Box::default(),
         }
     }
 

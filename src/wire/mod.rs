@@ -13,6 +13,7 @@ pub mod preface;
 pub mod proxy;
 pub mod resp;
 pub mod sql;
+pub(crate) mod steps;
 
 /// What is wrong with the bytes of a connection. More bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

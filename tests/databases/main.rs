@@ -35,4 +35,7 @@ mod set_mysql;
 mod set_postgres;
 mod set_random;
 mod tls;
+mod transactions;
+mod transactions_mysql;
+mod transactions_postgres;
 mod verdicts;

@@ -24,6 +24,10 @@ pub struct MysqlConversation {
     in_transaction: bool,
     /// The last status flags. Some of them show parts of `sql_mode`.
     flags: u64,
+    /// An error has come since these flags.
+    has_failed: bool,
+    /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
+    prepared: Option<(u32, u16)>,
 }
 
 /// The next message of a session.
@@ -104,6 +108,21 @@ impl MysqlConversation {
         self.flags & ANSI_QUOTES != 0
     }
 
+    /// Whether each statement outside `BEGIN` commits at once.
+    pub(crate) fn has_autocommit(&self) -> bool {
+        self.flags & AUTOCOMMIT != 0
+    }
+
+    /// Whether an error has come since the server's last status.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// The number of the statement that the last `COM_STMT_PREPARE` has made, and how many parameters it has.
+    pub(super) fn prepared(&self) -> Option<(u32, u16)> {
+        self.prepared
+    }
+
     fn after_client(&mut self, start: &[u8]) -> Expected {
         if self.expected == Expected::File {
             return if start.is_empty() {
@@ -115,7 +134,10 @@ impl MysqlConversation {
         self.wants_cursor = matches!(start, [COM_STMT_EXECUTE, _, _, _, _, flags, ..] if flags & 1 != 0);
         match start.first().copied() {
             Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => Expected::Command,
-            Some(COM_STMT_PREPARE) => Expected::Prepared,
+            Some(COM_STMT_PREPARE) => {
+                self.prepared = None;
+                Expected::Prepared
+            }
             Some(COM_FIELD_LIST | COM_STMT_FETCH) => Expected::Rows,
             Some(COM_STATISTICS) => Expected::Packets(1),
             Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => Expected::Binlog,
@@ -127,7 +149,10 @@ impl MysqlConversation {
     #[inline]
     fn after_server(&mut self, start: &[u8], len: usize) -> Result<Expected, Malformed> {
         Ok(match (self.expected, start.first().copied()) {
-            (_, Some(ERR)) => Expected::Command,
+            (_, Some(ERR)) => {
+                self.has_failed = true;
+                Expected::Command
+            }
             // A row can begin with this byte too, but only if it fills its packet.
             (Expected::Rows | Expected::Binlog | Expected::Result, Some(EOF)) if len < PAYLOAD_MAX => {
                 self.after_result(start)?
@@ -158,7 +183,7 @@ impl MysqlConversation {
     fn after_result(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
         let status = self.status(start)?;
         self.in_transaction = status & IN_TRANSACTION != 0;
-        self.flags = status;
+        (self.flags, self.has_failed) = (status, false);
         Ok(if status & MORE_RESULTS == 0 {
             Expected::Command
         } else {
@@ -166,11 +191,13 @@ impl MysqlConversation {
         })
     }
 
-    fn after_prepared(&self, start: &[u8]) -> Result<Expected, Malformed> {
+    fn after_prepared(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
         let mut rest = Payload(start);
-        let _statement = rest.take(5)?;
+        let (_ok, id, columns, parameters) =
+            (rest.take(1)?, rest.number(4)?, rest.number(2)?, rest.number(2)?);
+        self.prepared = Some((id as u32, parameters as u16));
         let packets = |count: u64| count + u64::from(count > 0 && self.has_eof_packets);
-        Ok(match packets(rest.number(2)?) + packets(rest.number(2)?) {
+        Ok(match packets(columns) + packets(parameters) {
             0 => Expected::Command,
             count => Expected::Packets(count),
         })
@@ -296,6 +323,7 @@ const LOCAL_FILE: u8 = 0xFB;
 const EOF: u8 = 0xFE;
 
 const IN_TRANSACTION: u64 = 0x01;
+const AUTOCOMMIT: u64 = 0x02;
 const MORE_RESULTS: u64 = 0x08;
 const CURSOR_EXISTS: u64 = 0x40;
 const NO_BACKSLASH_ESCAPES: u64 = 0x200;
@@ -307,8 +335,8 @@ const COM_STATISTICS: u8 = 0x09;
 const COM_BINLOG_DUMP: u8 = 0x12;
 pub(super) const COM_STMT_PREPARE: u8 = 0x16;
 pub(super) const COM_STMT_EXECUTE: u8 = 0x17;
-const COM_STMT_SEND_LONG_DATA: u8 = 0x18;
-const COM_STMT_CLOSE: u8 = 0x19;
+pub(super) const COM_STMT_SEND_LONG_DATA: u8 = 0x18;
+pub(super) const COM_STMT_CLOSE: u8 = 0x19;
 const COM_STMT_FETCH: u8 = 0x1C;
 const COM_BINLOG_DUMP_GTID: u8 = 0x1E;
 const COM_CLONE: u8 = 0x20;

@@ -26,6 +26,8 @@ pub struct Lexer {
     pub syntax: Syntax,
     /// `sql_mode` has `ANSI_QUOTES`: double quotes hold a name, which has no escapes.
     pub has_ansi_quotes: bool,
+    /// The last lexeme has an escape that its text doesn't show exactly.
+    pub is_inexact: bool,
     state: State,
     is_variable: bool,
     is_in_pair: bool,
@@ -116,7 +118,10 @@ impl Lexer {
             (State::Between | State::Version, _) => return self.begin(byte, false),
             (State::Word, _) => self.keep(byte, State::Word),
             // `@@` begins a variable of the server.
-            (State::After(b'@'), b'@') => State::Between,
+            (State::After(b'@'), b'@') => {
+                self.state = State::Between;
+                return Some(Lexeme::Sign(byte));
+            }
             (State::After(b'@'), _) => return self.begin(byte, true),
 
             (State::After(b'-'), _) | (State::Dashes, b'-') => State::Dashes,
@@ -136,7 +141,11 @@ impl Lexer {
 
             (State::Quoted(quote), _) if byte == quote => State::Quote(quote),
             (State::Quoted(quote), b'\\') if self.has_escapes(quote) => State::Backslash(quote),
-            (State::Backslash(quote), b'n' | b'r' | b't') => self.keep(b'\n', State::Quoted(quote)),
+            (State::Backslash(quote), _) if !matches!(byte, b'\'' | b'"' | b'\\') => {
+                self.is_inexact = true;
+                let is_space = matches!(byte, b'n' | b'r' | b't');
+                self.keep(if is_space { b'\n' } else { byte }, State::Quoted(quote))
+            }
             (State::Quoted(quote) | State::Quote(quote) | State::Backslash(quote), _) => {
                 self.keep(byte, State::Quoted(quote))
             }
@@ -147,7 +156,7 @@ impl Lexer {
     #[inline]
     fn begin(&mut self, byte: u8, is_variable: bool) -> Option<Lexeme> {
         self.text.clear();
-        (self.state, self.is_variable) = (State::Between, is_variable);
+        (self.state, self.is_variable, self.is_inexact) = (State::Between, is_variable, false);
         self.state = match byte {
             _ if is_space(byte) => State::Between,
             b'\'' | b'"' | b'`' => State::Quoted(byte),

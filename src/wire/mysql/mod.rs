@@ -1,14 +1,18 @@
 //! The protocol of MySQL and MariaDB, version 4.1 and newer, without compression.
 
+mod commands;
 mod conversation;
 mod handshake;
 mod lexer;
 mod scanner;
 mod statements;
+mod steps;
 
+pub(crate) use self::commands::MysqlCommands;
 pub use self::conversation::MysqlConversation;
 pub use self::handshake::{Greeting, LoginPacket};
 pub use self::statements::{MysqlStatements, Reading};
+pub(crate) use self::steps::listed;
 use super::Malformed;
 
 /// The length of a packet and its sequence number take so many bytes.

@@ -5,6 +5,7 @@
 use memchr::memchr;
 
 use super::conversation::{COM_STMT_EXECUTE, COM_STMT_PREPARE};
+use super::lexer::Lexer;
 use super::scanner::Scanner;
 use super::{COM_QUERY, HEADER, LoginPacket, MysqlConversation, PAYLOAD_MAX, Payload, SHORT, header};
 use crate::wire::Malformed;
@@ -86,6 +87,30 @@ impl MysqlStatements {
         Ok(Some(self.read_text(rest.0, (left, len == PAYLOAD_MAX), names)))
     }
 
+    /// A lexer that reads the next command as the server will.
+    pub(super) fn lexer(&mut self, conversation: &MysqlConversation) -> Lexer {
+        let mut lexer = Lexer::default();
+        lexer.syntax.encoding = self.scanner.syntax().encoding;
+        lexer.syntax.has_escapes = conversation.has_escapes();
+        lexer.has_ansi_quotes = *self.scanner.has_ansi_quotes() || conversation.has_ansi_quotes();
+        lexer
+    }
+
+    /// The SQL in the whole payload of a command that has none of the gate's names among its attributes.
+    pub(super) fn text<'a>(&self, payload: &'a [u8], names: &Names) -> Result<&'a [u8], Malformed> {
+        let mut rest = Payload(&payload[1..]);
+        self.attributes(payload[0], &mut rest, names)?;
+        Ok(rest.0)
+    }
+
+    /// The first of the gate's names that a whole text sets.
+    pub(super) fn find(&mut self, sql: &[u8], names: &Names) -> Option<Vec<u8>> {
+        self.scanner.restart();
+        self.scanner
+            .read(sql, names)
+            .or_else(|| self.scanner.finish(names))
+    }
+
     fn read_rest(&mut self, piece: &[u8], names: &Names) -> Reading {
         match (self.rest.take(), header(piece)) {
             (Some((0, _)), Some((len, _))) => {
@@ -154,7 +179,7 @@ fn may_matter(sql: &[u8]) -> bool {
 }
 
 /// Takes a value of this type, in the binary form.
-fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8], Malformed> {
+pub(super) fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8], Malformed> {
     match kind {
         6 => rest.take(0),
         1 => rest.take(1),
@@ -165,7 +190,7 @@ fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8], Malforme
     }
 }
 
-const COM_RESET_CONNECTION: u8 = 0x1F;
+pub(super) const COM_RESET_CONNECTION: u8 = 0x1F;
 const ATTRIBUTES_MAX: usize = 1024 * 1024;
 
 #[cfg(test)]

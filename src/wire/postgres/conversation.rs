@@ -32,6 +32,8 @@ pub struct PostgresConversation {
     is_extended: bool,
     /// The server has answered something since its last ReadyForQuery.
     has_answered: bool,
+    /// An error was among these answers.
+    has_failed: bool,
     copy: CopyIn,
     /// The status in the last ReadyForQuery, if a transaction is open.
     transaction: Option<u8>,
@@ -108,6 +110,33 @@ impl PostgresConversation {
         self.parsed
     }
 
+    /// Whether the server has sent an error since its last ReadyForQuery.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Whether the last batch uses the extended protocol, so that only a Sync ends it.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
+    /// Whether the server waits for the data of a COPY.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.copy == CopyIn::Data && !self.has_failed
+    }
+
+    /// Whether it is not known how many ReadyForQuery will come.
+    pub(crate) fn is_uncounted(&self) -> bool {
+        self.may_owe_less
+    }
+
+    /// Whether a message of this type would begin a batch before the last one is answered.
+    pub(crate) fn must_wait(&self, kind: u8) -> bool {
+        // The server has skipped a Query, and waits for this Sync.
+        let is_awaited = kind == b'S' && self.may_owe_less && self.has_failed;
+        self.owed > 0 && self.copy == CopyIn::Nothing && !is_awaited
+    }
+
     /// The server has got a whole message of this type.
     fn sent_whole(&mut self, kind: u8) {
         match (kind, self.copy) {
@@ -140,7 +169,7 @@ impl PostgresConversation {
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
-                self.copy = CopyIn::Nothing;
+                (self.copy, self.has_failed) = (CopyIn::Nothing, false);
                 self.owed = self
                     .owed
                     .saturating_sub(std::mem::take(&mut self.has_answered).into());
@@ -158,7 +187,7 @@ impl PostgresConversation {
             (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyIn::Data, true),
             (b'E', _) => {
                 (self.is_closing, self.has_answered) = (ends_session(body), true);
-                self.errors += 1;
+                (self.errors, self.has_failed) = (self.errors + 1, true);
             }
             (b'1', _) => (self.parsed, self.has_answered) = (self.parsed + 1, true),
             _ => self.has_answered = true,

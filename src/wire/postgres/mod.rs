@@ -3,14 +3,18 @@
 
 mod conversation;
 mod lexer;
+mod messages;
 mod scanner;
 mod startup;
 mod statements;
+mod steps;
 
 pub use self::conversation::{PostgresConversation, token_in_query};
+pub(crate) use self::messages::PostgresMessages;
 pub use self::scanner::{Assignment, Value, Way};
 pub use self::startup::{FirstPacket, SSL_REQUEST, Startup, first_packet_len};
 pub use self::statements::{Effect, PostgresStatements, Reading};
+pub(crate) use self::steps::listed;
 use super::Malformed;
 use crate::base::Reason;
 
@@ -42,8 +46,20 @@ pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
 /// The error with which the gate ends a session.
 #[must_use]
 pub fn fatal(reason: Reason, text: &str) -> Vec<u8> {
+    error_of("FATAL", reason, text)
+}
+
+/// The error with which the gate refuses a transaction.
+pub(crate) fn error(reason: Reason, text: &str) -> Vec<u8> {
+    error_of("ERROR", reason, text)
+}
+
+fn error_of(severity: &str, reason: Reason, text: &str) -> Vec<u8> {
     let (code, text) = (sqlstate(reason), text.replace('\0', " "));
-    message(b'E', format!("SFATAL\0VFATAL\0C{code}\0M{text}\0\0").as_bytes())
+    message(
+        b'E',
+        format!("S{severity}\0V{severity}\0C{code}\0M{text}\0\0").as_bytes(),
+    )
 }
 
 fn sqlstate(reason: Reason) -> &'static str {

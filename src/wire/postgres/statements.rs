@@ -332,7 +332,7 @@ fn values(mut body: &[u8], wanted: u64) -> Option<Vec<&[u8]>> {
 }
 
 /// The name of a statement or a portal.
-fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = memchr(0, body)?;
     Some(cut(&body.split_off(..=len)?[..len]))
 }
@@ -342,7 +342,7 @@ const START_MAX: usize = 8 * 1024;
 /// A parameter that can be the name of a setting must end within so many bytes.
 const VALUES_MAX: usize = 1024 * 1024;
 /// The OID of the function `set_config`.
-const SET_CONFIG: u32 = 2078;
+pub(super) const SET_CONFIG: u32 = 2078;
 
 const SYNTAXES: [Syntax; 6] = {
     const fn syntax(has_escapes: bool, encoding: Encoding) -> Syntax {

@@ -1,0 +1,304 @@
+//! Finds the steps of a client's commands. The steps of a prepared statement count with each execution, so they are
+//! remembered.
+
+use std::collections::HashMap;
+
+use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA};
+use super::statements::{COM_RESET_CONNECTION, take_value};
+use super::steps::recognise;
+use super::{
+    COM_QUERY, HEADER, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Payload, Reading,
+    header, packet,
+};
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::sql::Names;
+use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
+
+/// What one session has prepared.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MysqlCommands {
+    has_attributes: bool,
+    /// By their numbers. The server limits how many there are.
+    prepared: HashMap<u32, Prepared>,
+    /// The steps of the statement that the last command prepares.
+    preparing: Option<Vec<Step>>,
+    latest: u32,
+}
+
+#[derive(Clone, Debug)]
+struct Prepared {
+    steps: Vec<Step>,
+    parameters: usize,
+    /// The types of the parameters. A client sends them only if they have changed.
+    types: Vec<u8>,
+    /// They came with an execution that the gate has refused.
+    server_lacks_types: bool,
+    /// A value has come in a command of its own.
+    has_long_data: bool,
+}
+
+/// The parts of a `COM_STMT_EXECUTE` with parameters.
+struct Execution<'a> {
+    nulls: &'a [u8],
+    /// Where in the payload the byte stands that says whether types follow.
+    flag_at: usize,
+    types: Option<&'a [u8]>,
+    values: &'a [u8],
+}
+
+impl MysqlCommands {
+    /// For the session that this login begins.
+    pub fn new(login: &LoginPacket) -> Self {
+        Self {
+            has_attributes: login.has_query_attributes(),
+            ..Self::default()
+        }
+    }
+
+    /// Reads the piece that [`Conversation::peek`] has found. `None` if more of the command has to come first.
+    /// Until [`MysqlCommands::note_sent`], the start of a command may be read again.
+    ///
+    /// # Errors
+    /// The gate can't tell what the command sets.
+    pub fn read(
+        &mut self,
+        statements: &mut MysqlStatements,
+        piece: &[u8],
+        conversation: &MysqlConversation,
+        (names, more): (&Names, &Listed),
+    ) -> Result<Option<Message>, Malformed> {
+        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        let len = header(piece).map_or(0, |(len, _)| HEADER + len);
+        if is_start && piece.len() < len.min(WHOLE_MAX) {
+            return Ok(None);
+        }
+        let lexer = statements.lexer(conversation);
+        let found = match statements.read(piece, conversation, names)? {
+            None => return Ok(None),
+            Some(Reading::Attribute(name)) => return Ok(Some(Message::Hides(name))),
+            Some(Reading::Variable(name)) => Some(name),
+            Some(Reading::Nothing) => None,
+        };
+        if !is_start {
+            return Ok(Some(found.map_or(Message::Nothing, Message::Hides)));
+        }
+        self.confirm(conversation);
+        let payload = &piece[HEADER..];
+        let steps = match payload[0] {
+            COM_QUERY | COM_STMT_PREPARE if piece.len() == len => {
+                let (steps, work) = recognise(statements.text(payload, names)?, lexer, more);
+                if let Some(name) = found.and(work).and_then(|work| statements.find(work, names)) {
+                    return Ok(Some(Message::Hides(name)));
+                }
+                steps
+            }
+            _ if found.is_some() => return Ok(found.map(Message::Hides)),
+            COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => self.execute(payload),
+            COM_RESET_CONNECTION => vec![Step::Rollback],
+            command if RUN_NOTHING.contains(&command) => return Ok(Some(Message::Nothing)),
+            _ => vec![Step::Work],
+        };
+        Ok(Some(match payload[0] {
+            COM_STMT_PREPARE => Message::Prepares(steps),
+            _ => Message::Runs(steps),
+        }))
+    }
+
+    /// The command that begins with `piece` goes to the server. `message` is what it does.
+    pub fn note_sent(&mut self, piece: &[u8], message: &Message) {
+        let payload = &piece[HEADER..];
+        match (payload[0], self.statement(payload)) {
+            (COM_RESET_CONNECTION, _) => self.prepared.clear(),
+            (COM_STMT_PREPARE, _) => {
+                if let Message::Prepares(steps) = message {
+                    self.preparing = Some(steps.clone());
+                }
+            }
+            (COM_STMT_CLOSE, Some(id)) => drop(self.prepared.remove(&id)),
+            (COM_STMT_SEND_LONG_DATA | COM_STMT_RESET | COM_STMT_EXECUTE, _) => {
+                self.note_execution(payload, true)
+            }
+            _ => {}
+        }
+    }
+
+    /// The gate answers the command that begins with `piece`. Returns a command for the server, after which the
+    /// server is in the state that the client expects.
+    pub fn note_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
+        let payload = &piece[HEADER..];
+        self.preparing = None;
+        let id = self
+            .statement(payload)
+            .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
+        self.note_execution(payload, false);
+        // It drops the values that have come in commands of their own.
+        Some([&[COM_STMT_RESET][..], &id.to_le_bytes()].concat())
+    }
+
+    /// If `piece` begins an execution that counts on types which the server never got: the same with these types.
+    pub fn completed(&self, piece: &[u8]) -> Option<Vec<u8>> {
+        let (payload, (len, _)) = (&piece[HEADER..], header(piece)?);
+        let id = self
+            .statement(payload)
+            .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
+        let prepared = self
+            .prepared
+            .get(&id)
+            .filter(|prepared| prepared.server_lacks_types)?;
+        let execution = self
+            .split(payload, prepared)
+            .filter(|execution| execution.types.is_none())?;
+        let len = Some(len + prepared.types.len()).filter(|len| *len < PAYLOAD_MAX)?;
+        let mut longer = packet(
+            0,
+            &[
+                &payload[..execution.flag_at],
+                &[1],
+                &prepared.types,
+                execution.values,
+            ]
+            .concat(),
+        );
+        longer[..3].copy_from_slice(&len.to_le_bytes()[..3]);
+        Some(longer)
+    }
+
+    /// Takes the number of the statement that the last command has prepared. The server must be idle.
+    pub fn confirm(&mut self, conversation: &MysqlConversation) {
+        let Some(steps) = self.preparing.take() else {
+            return;
+        };
+        self.latest = 0;
+        if let Some((id, parameters)) = conversation.prepared() {
+            let prepared = Prepared {
+                steps,
+                parameters: parameters.into(),
+                types: Vec::new(),
+                server_lacks_types: false,
+                has_long_data: false,
+            };
+            // If the gate has refused the command, this is the number of an earlier statement.
+            self.prepared.entry(id).or_insert(prepared);
+            self.latest = id;
+        }
+    }
+
+    /// The number of the statement that a command names. For MariaDB, -1 is the latest one.
+    fn statement(&self, payload: &[u8]) -> Option<u32> {
+        let id = u32::from_le_bytes(*payload.get(1..)?.first_chunk()?);
+        Some(if id == u32::MAX { self.latest } else { id })
+    }
+
+    fn note_execution(&mut self, payload: &[u8], is_sent: bool) {
+        let id = self.statement(payload).unwrap_or_default();
+        let executed = self.prepared.get(&id).filter(|_| payload[0] == COM_STMT_EXECUTE);
+        let types = executed.and_then(|prepared| self.split(payload, prepared)?.types);
+        if let Some(prepared) = self.prepared.get_mut(&id) {
+            prepared.has_long_data = payload[0] == COM_STMT_SEND_LONG_DATA;
+            if let Some(types) = types {
+                types.clone_into(&mut prepared.types);
+                prepared.server_lacks_types = !is_sent;
+            }
+        }
+    }
+
+    fn execute(&self, payload: &[u8]) -> Vec<Step> {
+        let Some(prepared) = self.statement(payload).and_then(|id| self.prepared.get(&id)) else {
+            return vec![Step::Work];
+        };
+        let is_read =
+            prepared.steps != [Step::Work] && payload[0] == COM_STMT_EXECUTE && !prepared.has_long_data;
+        let mut values = Vec::new();
+        if is_read && let Some(execution) = self.split(payload, prepared) {
+            // The values that can't be read stay unknown.
+            let _is_whole = self.read_values(&execution, prepared, &mut values);
+        }
+        bind(&prepared.steps, |index| {
+            values.get(index).cloned().unwrap_or(Operand::Unknown)
+        })
+    }
+
+    fn split<'a>(&self, payload: &'a [u8], prepared: &Prepared) -> Option<Execution<'a>> {
+        let mut rest = Payload(payload.get(10..).filter(|_| prepared.parameters > 0)?);
+        let count = match self.has_attributes {
+            true => usize::try_from(rest.varint().ok()?).ok()?,
+            false => prepared.parameters,
+        };
+        let nulls = rest.take(count.div_ceil(8)).ok()?;
+        let flag_at = payload.len() - rest.0.len();
+        let has_types = rest.number(1).ok()? != 0;
+        let types = rest.0;
+        for _ in (0..count).take_while(|_| has_types) {
+            self.take_type(&mut rest).ok()?;
+        }
+        Some(Execution {
+            nulls,
+            flag_at,
+            types: has_types.then(|| &types[..types.len() - rest.0.len()]),
+            values: rest.0,
+        })
+    }
+
+    /// A parameter's type, and whether it has no sign.
+    fn take_type(&self, rest: &mut Payload<'_>) -> Result<(u8, bool), Malformed> {
+        let kind = rest.take(2)?;
+        if self.has_attributes {
+            let _name = rest.counted()?;
+        }
+        Ok((kind[0], kind[1] & 0x80 != 0))
+    }
+
+    fn read_values(
+        &self,
+        execution: &Execution<'_>,
+        prepared: &Prepared,
+        all: &mut Vec<Operand>,
+    ) -> Result<(), Malformed> {
+        let mut types = Payload(execution.types.unwrap_or(&prepared.types));
+        let mut values = Payload(execution.values);
+        for index in 0..prepared.parameters.min(8 * execution.nulls.len()) {
+            let (kind, is_unsigned) = self.take_type(&mut types)?;
+            let is_null = execution.nulls[index / 8] >> (index % 8) & 1 == 1;
+            let text = match is_null {
+                true => None,
+                false => as_text(kind, is_unsigned, take_value(&mut values, kind)?),
+            };
+            all.push(text.map_or(Operand::Unknown, Operand::Text));
+        }
+        Ok(())
+    }
+}
+
+/// The text of a value in the binary form.
+fn as_text(kind: u8, is_unsigned: bool, value: &[u8]) -> Option<Vec<u8>> {
+    let number = match kind {
+        // Decimal numbers, strings and blobs.
+        0 | 15 | 246 | 249..=254 => return Some(value.to_vec()),
+        1 | 2 | 3 | 8 | 9 if is_unsigned || value.last()? & 0x80 == 0 => {
+            Payload(value).number(value.len()).ok()?
+        }
+        // JavaScript sends each number like this. A larger one may have been rounded.
+        5 => {
+            let number = f64::from_le_bytes(value.try_into().ok()?);
+            (number.fract() == 0.0 && (0.0..EXACT_MAX).contains(&number)).then_some(number as u64)?
+        }
+        _ => return None,
+    };
+    Some(number.to_string().into_bytes())
+}
+
+const EXACT_MAX: f64 = (1_u64 << 53) as f64;
+
+const COM_STMT_RESET: u8 = 0x1A;
+const COM_STMT_BULK_EXECUTE: u8 = 0xFA;
+/// The others are `COM_FIELD_LIST`, `COM_STATISTICS`, `COM_PING` and `COM_SET_OPTION`.
+const RUN_NOTHING: [u8; 7] = [
+    COM_STMT_SEND_LONG_DATA,
+    COM_STMT_CLOSE,
+    COM_STMT_RESET,
+    0x04,
+    0x09,
+    0x0E,
+    0x1B,
+];

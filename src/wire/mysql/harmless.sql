@@ -1,0 +1,16 @@
+-- Whole statements that need no token, one in each line. ? stands for any string, number or parameter.
+-- Health checks
+SELECT 1
+SELECT 1+1
+SELECT 1 FROM DUAL
+DO 1
+SELECT NOW()
+-- What drivers and the command line ask when they connect
+SELECT VERSION()
+SELECT DATABASE()
+SELECT USER()
+SELECT CONNECTION_ID()
+SELECT DATABASE(), USER() LIMIT 1
+SELECT $$
+-- Django
+SELECT VERSION(), @@sql_mode, @@default_storage_engine, @@sql_auto_is_null, @@lower_case_table_names, CONVERT_TZ(?, ?, ?) IS NOT NULL

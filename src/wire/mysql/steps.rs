@@ -1,0 +1,180 @@
+//! Recognises MySQL's transaction control, its settings, and the statements with which drivers and pools open and
+//! check a connection.
+
+use std::sync::LazyLock;
+
+use memchr::memmem;
+
+use super::lexer::{Lexeme, Lexer};
+use crate::wire::steps::{Item, Kind, Listed, Operand, Set, Step, each_statement, eat, eat_alias};
+
+/// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
+pub(super) fn recognise<'a>(sql: &'a [u8], lexer: Lexer, more: &Listed) -> (Vec<Step>, Option<&'a [u8]>) {
+    let mut steps = Vec::new();
+    let work = each_statement(sql, items(lexer), |items, bytes| {
+        // Only the server knows whether it runs such a comment. And a setting can change where the next string ends.
+        let is_unsure = [b"/*!", b"/*M"]
+            .iter()
+            .any(|start| memmem::find(bytes, *start).is_some())
+            || steps.contains(&Step::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
+        let found = statement(items, more).filter(|_| !is_unsure);
+        found.map(|found| steps.extend(found)).is_some()
+    });
+    steps.extend(work.map(|_| Step::Work));
+    (steps, work)
+}
+
+/// See [`Listed::of`].
+pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Listed> {
+    Listed::of(texts, || items(Lexer::default()))
+}
+
+fn items(mut lexer: Lexer) -> impl FnMut(&mut &[u8]) -> Option<Item> {
+    lexer.restart();
+    move |bytes| {
+        let kind = match lexer.next(bytes)? {
+            Lexeme::Sign(b'?') => return Some(Item::new(Kind::Parameter, b"")),
+            Lexeme::Sign(sign) => return Some(Item::new(Kind::Sign, &[sign])),
+            _ if !lexer.text.is_whole() || lexer.is_inexact => Kind::Odd,
+            Lexeme::Word if lexer.text.bytes().iter().all(u8::is_ascii_digit) => Kind::Number,
+            Lexeme::Word => Kind::Word,
+            Lexeme::Quoted => Kind::Text,
+            Lexeme::Variable => Kind::Variable,
+        };
+        Some(Item::new(kind, lexer.text.bytes()))
+    }
+}
+
+fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
+    let (verb, mut rest) = items.split_first()?;
+    let known = match &verb.text[..] {
+        _ if verb.kind != Kind::Word => None,
+        // With other words, it begins a block of MariaDB.
+        b"begin" => rest.iter().all(|item| item.is("work")).then(|| begin(false)),
+        b"start" if eat(&mut rest, &["transaction"]) => {
+            Some(begin(rest.iter().any(|item| item.is("snapshot"))))
+        }
+        b"commit" => ending(Step::Commit, rest),
+        b"rollback" => ending(Step::Rollback, rest),
+        b"savepoint" | b"release" => Some(vec![Step::Setting]),
+        b"show" => is_plain(rest).then(Vec::new),
+        b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![Step::Setting])),
+        b"select" => reads_settings(rest).then(Vec::new),
+        _ => None,
+    };
+    known
+        .or_else(|| HARMLESS.has(items).then(Vec::new))
+        .or_else(|| more.has(items).then(|| vec![Step::Read]))
+}
+
+fn begin(takes_snapshot: bool) -> Vec<Step> {
+    let steps = [Step::ImplicitCommit, Step::Begin].into_iter();
+    steps.chain(takes_snapshot.then_some(Step::Read)).collect()
+}
+
+/// What follows `COMMIT` or `ROLLBACK`.
+fn ending(step: Step, mut rest: &[Item]) -> Option<Vec<Step>> {
+    eat(&mut rest, &["work"]);
+    if step == Step::Rollback && eat(&mut rest, &["to"]) {
+        return Some(vec![Step::Setting]);
+    }
+    let chains = !eat(&mut rest, &["and", "no", "chain"]) && eat(&mut rest, &["and", "chain"]);
+    let _has_option = eat(&mut rest, &["no", "release"]) || eat(&mut rest, &["release"]);
+    rest.is_empty()
+        .then(|| [step].into_iter().chain(chains.then_some(Step::Begin)).collect())
+}
+
+/// What follows `SET`, if it gives nothing but literals and parameters to user variables.
+fn variables(mut rest: &[Item]) -> Option<Vec<Step>> {
+    let (mut steps, mut parameters) = (Vec::new(), 0..);
+    loop {
+        let name = rest
+            .split_off_first()
+            .filter(|item| item.kind == Kind::Variable)?;
+        (eat(&mut rest, &["="]) || eat(&mut rest, &[":", "="])).then_some(())?;
+        let (value, len) = match rest {
+            [whole, dot, part, ..]
+                if whole.kind == Kind::Number && dot.is(".") && part.kind == Kind::Number =>
+            {
+                (Operand::Text([&whole.text[..], b".", &part.text].concat()), 3)
+            }
+            // The name of a character set.
+            [word, text, ..]
+                if word.kind == Kind::Word && word.text.starts_with(b"_") && text.kind == Kind::Text =>
+            {
+                (Operand::Text(text.text.to_vec()), 2)
+            }
+            [item, ..] if matches!(item.kind, Kind::Text | Kind::Number) => {
+                (Operand::Text(item.text.to_vec()), 1)
+            }
+            [item, ..] if item.kind == Kind::Parameter => (Operand::Parameter(parameters.next()?), 1),
+            [item, ..] if item.kind == Kind::Odd || item.is("null") => (Operand::Unknown, 1),
+            _ => return None,
+        };
+        rest = &rest[len..];
+        let (name, is_local) = (Operand::Text(name.text.to_vec()), Operand::truth(true));
+        steps.push(Step::Sets(Set {
+            name,
+            value,
+            is_local,
+        }));
+        if !eat(&mut rest, &[","]) {
+            return rest.is_empty().then_some(steps);
+        }
+    }
+}
+
+/// Whether what follows `SET` changes only the settings of the session.
+fn sets_session(rest: &[Item]) -> bool {
+    let mut targets = rest.split(|item| item.is(","));
+    is_plain(rest)
+        && targets.all(|mut target| {
+            eat(&mut target, &["@"]);
+            !target.first().is_some_and(|word| word.is_any(&REACH_FURTHER))
+        })
+}
+
+/// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have
+/// no user variable either, because that could be the gate's.
+fn is_plain(items: &[Item]) -> bool {
+    items
+        .iter()
+        .enumerate()
+        .all(|(at, item)| match (item.kind, &items[..at]) {
+            (Kind::Variable | Kind::Odd, _) => false,
+            (_, [.., dot, _]) if item.is("(") && dot.is(".") => false,
+            (_, [.., function]) if item.is("(") => function.kind == Kind::Sign || function.is_any(&FUNCTIONS),
+            _ => !item.is_any(&["select", "table", "values", "with", "for", "nextval"]),
+        })
+}
+
+/// Whether what follows `SELECT` is nothing but settings of the server.
+fn reads_settings(mut rest: &[Item]) -> bool {
+    let take_word = |rest: &mut &[Item]| rest.split_off_first().is_some_and(|item| item.kind == Kind::Word);
+    while eat(&mut rest, &["@"]) && take_word(&mut rest) && (!eat(&mut rest, &["."]) || take_word(&mut rest))
+    {
+        eat_alias(&mut rest);
+        if !eat(&mut rest, &[","]) {
+            return matches!(rest, [] | [_, _]) && rest.first().is_none_or(|word| word.is("limit"));
+        }
+    }
+    false
+}
+
+/// A `SET` with one of these words changes the server, an account or data.
+const REACH_FURTHER: [&str; 7] = [
+    "global",
+    "persist",
+    "persist_only",
+    "password",
+    "default",
+    "resource",
+    "statement",
+];
+/// No stored function can take the place of these.
+const FUNCTIONS: [&str; 5] = ["concat", "replace", "if", "coalesce", "in"];
+
+static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
+    let lines = include_str!("harmless.sql").lines();
+    listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
+});

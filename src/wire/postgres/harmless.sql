@@ -1,0 +1,26 @@
+-- Whole statements that need no token, one in each line. $1 stands for any string, number or parameter.
+-- Health checks
+SELECT 1
+SELECT 1+1
+SELECT now()
+-- What drivers ask when they connect
+SELECT version()
+SELECT pg_catalog.version()
+SELECT current_schema()
+SELECT current_schema
+SELECT current_database()
+SELECT current_user
+SELECT current_setting($1)
+SELECT current_setting($1, true)
+SELECT pg_backend_pid()
+SELECT pg_is_in_recovery()
+SELECT pg_catalog.pg_is_in_recovery()
+-- How psycopg, SQLAlchemy, Django, asyncpg and Sequelize look up types
+SELECT typname AS name, oid, typarray AS array_oid, oid::regtype::text AS regtype, typdelim AS delimiter FROM pg_type t WHERE t.oid = to_regtype($1) ORDER BY t.oid
+SELECT typname AS name, oid, typarray AS array_oid, oid::regtype::text AS regtype, typdelim AS delimiter FROM pg_type t WHERE t.oid = $1::regtype ORDER BY t.oid
+SELECT t.oid, typarray FROM pg_type t JOIN pg_namespace ns ON typnamespace = ns.oid WHERE typname = $1
+SELECT oid, typarray FROM pg_type WHERE typname = $1
+SELECT t.oid, t.typelem AS elemtype, t.typtype AS kind FROM pg_catalog.pg_type AS t WHERE t.oid = $1
+WITH ranges AS (SELECT pg_range.rngtypid, pg_type.typname AS rngtypname, pg_type.typarray AS rngtyparray, pg_range.rngsubtype FROM pg_range LEFT OUTER JOIN pg_type ON pg_type.oid = pg_range.rngtypid) SELECT pg_type.typname, pg_type.typtype, pg_type.oid, pg_type.typarray, ranges.rngtypname, ranges.rngtypid, ranges.rngtyparray FROM pg_type LEFT OUTER JOIN ranges ON pg_type.oid = ranges.rngsubtype WHERE (pg_type.typtype IN ('b', 'e'))
+-- How asyncpg's pool resets a connection
+SELECT pg_advisory_unlock_all()

@@ -1,0 +1,335 @@
+//! Finds the steps of a client's messages. The steps of a Parse count with each Bind, so they are remembered.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use memchr::memchr;
+
+use super::scanner::{Finding, Scanner};
+use super::statements::{SET_CONFIG, take_name};
+use super::steps::recognise;
+use super::{HEADER, PostgresConversation, header};
+use crate::wire::Malformed;
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::sql::{Names, contains};
+use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
+
+/// What one session has prepared.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PostgresMessages {
+    /// The statements at the server that are more than plain work, each with the number of its last use.
+    prepared: HashMap<Vec<u8>, (Arc<Prepared>, u64)>,
+    uses: u64,
+    /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
+    unconfirmed: Vec<(Vec<u8>, Option<Arc<Prepared>>)>,
+    /// How many had succeeded before these.
+    parsed: u64,
+    /// The portal of the last Bind, if it does no work.
+    portal: Option<Vec<u8>>,
+    scanner: Scanner,
+    /// The rest of a long text is still to come.
+    is_scanning: bool,
+}
+
+#[derive(Debug)]
+struct Prepared {
+    steps: Vec<Step>,
+    /// The types of its parameters, as the Parse has them.
+    types: Vec<u8>,
+}
+
+impl PostgresMessages {
+    /// Reads the piece that [`Conversation::peek`] has found. `None` if more of the message has to come first.
+    /// Until [`PostgresMessages::note_sent`], the start of a message may be read again.
+    ///
+    /// # Errors
+    /// The gate can't tell what the message sets.
+    pub fn read(
+        &mut self,
+        piece: &[u8],
+        conversation: &PostgresConversation,
+        (names, more): (&Names, &Listed),
+    ) -> Result<Option<Message>, Malformed> {
+        if conversation.is_sending() {
+            let found = if self.is_scanning {
+                self.scan(piece, names)?.0
+            } else {
+                None
+            };
+            return Ok(Some(found.map_or(Message::Nothing, Message::Hides)));
+        }
+        let (kind, len) = header(piece)?.expect("peek has read this header");
+        if piece.len() < len.min(WHOLE_MAX) {
+            return Ok(None);
+        }
+        self.confirm(conversation);
+        self.is_scanning = false;
+        let mut body = &piece[HEADER..];
+        let work = || Message::Runs(vec![Step::Work]);
+        Ok(Some(match kind {
+            b'Q' => {
+                let (steps, _) = match self.text(body, conversation, (names, more))? {
+                    Ok(read) => read,
+                    Err(name) => return Ok(Some(Message::Hides(name))),
+                };
+                // The statement PREPARE can give one of the names to any work.
+                if steps.last() == Some(&Step::Work) && contains(body, b"prepare") {
+                    self.prepared.retain(|name, _| !contains(body, name));
+                }
+                Message::Runs(steps)
+            }
+            b'P' => self
+                .parse(body, conversation, (names, more))?
+                .unwrap_or_else(work),
+            b'B' => self.bind(body, names).unwrap_or_else(work),
+            b'E' if self.portal.is_some() && take_name(&mut body) == self.portal.as_deref() => {
+                Message::Nothing
+            }
+            b'F' if body.starts_with(&SET_CONFIG.to_be_bytes()) && names.is_in(body) => {
+                Message::Hides(b"a name of the gate".to_vec())
+            }
+            b'E' | b'F' => work(),
+            // The server may analyse the statement again.
+            b'D' if body.split_off_first() == Some(&b'S') => {
+                let known = take_name(&mut body).and_then(|name| self.find(name));
+                Message::Prepares(known.map_or_else(|| vec![Step::Work], |known| known.steps.clone()))
+            }
+            _ => Message::Nothing,
+        }))
+    }
+
+    /// The message that begins with `piece` goes to the server. `message` is what it does.
+    pub fn note_sent(&mut self, piece: &[u8], message: &Message) {
+        let (kind, mut body) = (piece[0], &piece[HEADER..]);
+        let closes = kind == b'C' && body.split_off_first() == Some(&b'S');
+        let Some(name) = take_name(&mut body).filter(|_| closes || matches!(kind, b'P' | b'B')) else {
+            return;
+        };
+        match (kind, message) {
+            (b'P', Message::Prepares(steps)) if *steps != [Step::Work] => {
+                let types = memchr(0, body).and_then(|end| body.get(end + 3..));
+                let types = types.unwrap_or_default().iter().take(TYPES_BYTES_MAX);
+                let (steps, types) = (steps.clone(), types.copied().collect());
+                self.unconfirmed
+                    .push((name.to_vec(), Some(Arc::new(Prepared { steps, types }))));
+            }
+            (b'P', _) => self.unconfirmed.push((name.to_vec(), None)),
+            (b'B', Message::Runs(steps)) if !steps.contains(&Step::Work) => self.portal = Some(name.to_vec()),
+            (b'B', _) => self.portal = None,
+            _ => {
+                self.prepared.remove(name);
+                let closed = self.unconfirmed.iter_mut().filter(|(other, _)| other == name);
+                closed.for_each(|(_, prepared)| *prepared = None);
+            }
+        }
+    }
+
+    /// Whether the server has to answer before another Parse can be remembered.
+    pub fn is_full(&mut self, conversation: &PostgresConversation) -> bool {
+        self.confirm(conversation);
+        self.unconfirmed.len() >= UNCONFIRMED_MAX
+    }
+
+    /// The gate has ended the transaction, and with it all portals.
+    pub fn forget_portal(&mut self) {
+        self.portal = None;
+    }
+
+    /// Takes the results of all Parse messages, if the server has answered them.
+    pub fn confirm(&mut self, conversation: &PostgresConversation) {
+        let succeeded = (conversation.parsed() - self.parsed) as usize;
+        let is_idle = conversation.activity() == Activity::Idle;
+        let answered = if is_idle { usize::MAX } else { succeeded };
+        let answered = self.unconfirmed.drain(..answered.min(self.unconfirmed.len()));
+        for (index, (name, prepared)) in answered.enumerate() {
+            self.uses += 1;
+            match prepared {
+                Some(prepared) if index < succeeded => {
+                    drop(self.prepared.insert(name, (prepared, self.uses)))
+                }
+                // A Parse that fails removes the unnamed statement, and leaves each other one as it is.
+                _ if index < succeeded || name.is_empty() => drop(self.prepared.remove(&name)),
+                _ => {}
+            }
+        }
+        self.parsed = conversation.parsed();
+        if self.prepared.len() > 2 * PREPARED_MAX {
+            let mut uses: Vec<u64> = self.prepared.values().map(|(_, used)| *used).collect();
+            uses.sort_unstable();
+            let oldest = uses[uses.len() - PREPARED_MAX];
+            // A token must never pass unread.
+            self.prepared
+                .retain(|_, (prepared, used)| *used >= oldest || prepared.sets());
+        }
+    }
+
+    fn parse(
+        &mut self,
+        mut body: &[u8],
+        conversation: &PostgresConversation,
+        known: (&Names, &Listed),
+    ) -> Result<Option<Message>, Malformed> {
+        if take_name(&mut body).is_none() {
+            return Ok(None);
+        }
+        if self.prepared.len() > 2 * PREPARED_MAX {
+            return Err(TOO_MANY);
+        }
+        Ok(Some(match self.text(body, conversation, known)? {
+            Err(name) => Message::Hides(name),
+            // The second step tells that its parameters have to be looked at.
+            Ok((_, true)) => Message::Prepares(vec![Step::Work, Step::Work]),
+            Ok((steps, false)) => Message::Prepares(steps),
+        }))
+    }
+
+    /// The steps of a text, and whether its work takes the name of a setting from a parameter. Or else one of the gate's
+    /// names that its work sets.
+    fn text(
+        &mut self,
+        body: &[u8],
+        conversation: &PostgresConversation,
+        (names, more): (&Names, &Listed),
+    ) -> Result<Result<(Vec<Step>, bool), Vec<u8>>, Malformed> {
+        let (steps, work) = match memchr(0, body) {
+            Some(end) => match recognise(&body[..end], conversation.syntax(), more) {
+                (steps, Some(work))
+                    if contains(work, b"set") || contains(work, b"fenc") || work.contains(&b'&') =>
+                {
+                    (steps, &body[end - work.len()..])
+                }
+                (steps, _) => return Ok(Ok((steps, false))),
+            },
+            None => (vec![Step::Work], body),
+        };
+        self.scanner.restart(conversation.syntax());
+        let (found, takes_name) = self.scan(work, names)?;
+        Ok(found.map_or(Ok((steps, takes_name)), Err))
+    }
+
+    fn scan(&mut self, piece: &[u8], names: &Names) -> Result<(Option<Vec<u8>>, bool), Malformed> {
+        let (end, mut found) = (memchr(0, piece), Vec::new());
+        self.scanner
+            .read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
+        self.is_scanning = end.is_none();
+        if end.is_some() {
+            self.scanner.finish(names, &mut found)?;
+        }
+        let takes_name = found
+            .iter()
+            .any(|finding| matches!(finding, Finding::TakesName(_)));
+        let name = found.into_iter().find_map(|finding| match finding {
+            Finding::Assigns(assignment) => Some(assignment.name),
+            Finding::Executes(_, mention) => mention,
+            _ => None,
+        });
+        Ok((name, takes_name))
+    }
+
+    fn find(&mut self, name: &[u8]) -> Option<Arc<Prepared>> {
+        if let Some((_, latest)) = self.unconfirmed.iter().rfind(|(other, _)| other == name) {
+            return latest.clone();
+        }
+        let (prepared, used) = self.prepared.get_mut(name)?;
+        self.uses += 1;
+        *used = self.uses;
+        Some(Arc::clone(prepared))
+    }
+
+    fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Message> {
+        let (_portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
+        let prepared = self.find(name)?;
+        let values = parameters(body);
+        if prepared.steps == [Step::Work, Step::Work] {
+            let name = values
+                .iter()
+                .find_map(|(_, value)| value.filter(|value| names.has(value)));
+            return name.map(|name| Message::Hides(name.to_vec()));
+        }
+        Some(Message::Runs(bind(&prepared.steps, |index| {
+            let kind = prepared
+                .types
+                .as_chunks()
+                .0
+                .get(index)
+                .copied()
+                .map_or(0, u32::from_be_bytes);
+            let text = values
+                .get(index)
+                .and_then(|(is_binary, value)| as_text(kind, *is_binary, (*value)?));
+            text.map_or(Operand::Unknown, Operand::Text)
+        })))
+    }
+}
+
+impl Prepared {
+    fn sets(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Sets(_) | Step::Work))
+    }
+}
+
+/// The parameters of a Bind as far as they have come, each with whether it is binary. `body` begins with their formats.
+fn parameters(mut body: &[u8]) -> Vec<(bool, Option<&[u8]>)> {
+    let mut all = Vec::new();
+    let mut read = || {
+        let count = |body: &mut &[u8]| {
+            Some(usize::from(u16::from_be_bytes(
+                *body.split_off(..2)?.first_chunk()?,
+            )))
+        };
+        let formats = count(&mut body)
+            .and_then(|len| body.split_off(..2 * len))?
+            .as_chunks::<2>()
+            .0;
+        for index in 0..count(&mut body)? {
+            let is_binary = formats
+                .get(index)
+                .or(formats.first())
+                .is_some_and(|format| *format != [0, 0]);
+            // A null has the length -1.
+            let value = match usize::try_from(i32::from_be_bytes(*body.split_off(..4)?.first_chunk()?)) {
+                Ok(len) => Some(body.split_off(..len)?),
+                Err(_) => None,
+            };
+            all.push((is_binary, value));
+        }
+        Some(())
+    };
+    read();
+    all
+}
+
+/// The text of a parameter whose type has this OID. With 0, the server takes the type from the statement.
+fn as_text(kind: u32, is_binary: bool, value: &[u8]) -> Option<Vec<u8>> {
+    let number = match (kind, value) {
+        _ if !is_binary => return Some(value.to_vec()),
+        (0 | BOOL, [truth @ (0 | 1)]) => i64::from(*truth),
+        (0 | NAME | TEXT | UNKNOWN | VARCHAR, _) => return Some(value.to_vec()),
+        (INT2, _) => i16::from_be_bytes(value.try_into().ok()?).into(),
+        (INT4, _) => i32::from_be_bytes(value.try_into().ok()?).into(),
+        (INT8, _) => i64::from_be_bytes(value.try_into().ok()?),
+        _ => return None,
+    };
+    Some(number.to_string().into_bytes())
+}
+
+/// A statement that the gate knows has fewer parameters.
+const TYPES_BYTES_MAX: usize = 1024;
+const BOOL: u32 = 16;
+const NAME: u32 = 19;
+const INT8: u32 = 20;
+const INT2: u32 = 21;
+const INT4: u32 = 23;
+const TEXT: u32 = 25;
+const UNKNOWN: u32 = 705;
+const VARCHAR: u32 = 1043;
+
+/// At least so many statements are remembered. Of more, the oldest ones count as work.
+const PREPARED_MAX: usize = 1000;
+/// The answers to so many Parse messages overflow the buffer in which the server holds answers back.
+const UNCONFIRMED_MAX: usize = 10_000;
+const TOO_MANY: Malformed = Malformed(
+    "the session has more than 1000 prepared statements that set settings; send them without preparing",
+);

@@ -1,0 +1,172 @@
+//! Recognises PostgreSQL's transaction control, its settings, and the statements with which drivers and pools open,
+//! check and reset a connection.
+
+use std::sync::LazyLock;
+
+use super::lexer::{Lexeme, Lexer};
+use crate::wire::sql::Syntax;
+use crate::wire::steps::{Item, Kind, Listed, Operand, Set, Step, each_statement, eat, eat_alias};
+
+/// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
+pub(super) fn recognise<'a>(sql: &'a [u8], syntax: Syntax, more: &Listed) -> (Vec<Step>, Option<&'a [u8]>) {
+    let mut steps = Vec::new();
+    let work = each_statement(sql, lexer(syntax), |items, _| {
+        let found = statement(items, more);
+        found.map(|found| steps.extend(found)).is_some()
+    });
+    steps.extend(work.map(|_| Step::Work));
+    (steps, work)
+}
+
+/// See [`Listed::of`].
+pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Listed> {
+    Listed::of(texts, || lexer(Syntax::default()))
+}
+
+fn lexer(syntax: Syntax) -> impl FnMut(&mut &[u8]) -> Option<Item> {
+    let (mut lexer, mut is_lost) = (Lexer::default(), false);
+    lexer.restart(syntax);
+    move |bytes| {
+        let lexeme = lexer.next(bytes);
+        is_lost |= lexeme.is_err();
+        let kind = match lexeme.ok().filter(|_| !is_lost)?? {
+            Lexeme::Sign(sign) => return Some(Item::new(Kind::Sign, &[sign])),
+            _ if !lexer.text.is_whole() => Kind::Odd,
+            Lexeme::Word => Kind::Word,
+            Lexeme::Name => Kind::Name,
+            Lexeme::String => Kind::Text,
+            Lexeme::Number => Kind::Number,
+            Lexeme::Parameter => Kind::Parameter,
+        };
+        Some(Item::new(kind, &lexer.value()))
+    }
+}
+
+fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
+    let (verb, rest) = items.split_first()?;
+    let known = match &verb.text[..] {
+        _ if verb.kind != Kind::Word => None,
+        b"begin" | b"start" => Some(vec![Step::Begin]),
+        b"commit" | b"end" => ending(Step::Commit, rest),
+        b"rollback" | b"abort" => ending(Step::Rollback, rest),
+        b"savepoint" | b"release" | b"listen" | b"unlisten" => Some(vec![Step::Setting]),
+        b"show" => Some(Vec::new()),
+        b"discard" | b"deallocate" | b"close" => Some(vec![Step::Read]),
+        b"set" | b"reset" => set(rest),
+        b"select" => set_configs(rest),
+        _ => None,
+    };
+    known.or_else(|| (HARMLESS.has(items) || more.has(items)).then(|| vec![Step::Read]))
+}
+
+/// What follows `COMMIT` or `ROLLBACK`.
+fn ending(step: Step, mut rest: &[Item]) -> Option<Vec<Step>> {
+    let _is_wordy = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
+    if step == Step::Rollback && eat(&mut rest, &["to"]) {
+        return Some(vec![Step::Setting]);
+    }
+    let chains = !eat(&mut rest, &["and", "no", "chain"]) && eat(&mut rest, &["and", "chain"]);
+    rest.is_empty()
+        .then(|| [step].into_iter().chain(chains.then_some(Step::Begin)).collect())
+}
+
+/// What follows `SET` or `RESET`. Neither can have an expression.
+fn set(mut rest: &[Item]) -> Option<Vec<Step>> {
+    if rest.iter().any(|item| item.is("uescape")) {
+        return None;
+    }
+    let has_scope = matches!(rest, [scope, name, ..] if scope.is_any(&["local", "session"]) && is_name(name));
+    let is_local = has_scope && rest[0].is("local");
+    rest = &rest[usize::from(has_scope)..];
+    if eat(&mut rest, &["transaction", "snapshot"]) {
+        return Some(vec![Step::Read]);
+    }
+    if matches!(rest, [word, mode, ..] if word.is("transaction") && mode.kind == Kind::Word) {
+        return Some(Vec::new());
+    }
+    let mut name = rest.split_off_first().filter(|item| is_name(item))?.text.to_vec();
+    while eat(&mut rest, &["."]) {
+        name.push(b'.');
+        name.extend(&rest.split_off_first().filter(|item| is_name(item))?.text);
+    }
+    let value = match rest {
+        [sign, value] if sign.is_any(&["=", "to"]) && !value.is("default") => match value.kind {
+            Kind::Word | Kind::Name | Kind::Text | Kind::Number => Operand::Text(value.text.to_vec()),
+            _ => Operand::Unknown,
+        },
+        _ => Operand::Unknown,
+    };
+    let (name, is_local) = (Operand::Text(name), Operand::truth(is_local));
+    Some(vec![Step::Sets(Set {
+        name,
+        value,
+        is_local,
+    })])
+}
+
+/// What follows `SELECT`, if it is nothing but calls of `set_config`.
+fn set_configs(mut rest: &[Item]) -> Option<Vec<Step>> {
+    let mut steps = vec![Step::Read];
+    loop {
+        eat(&mut rest, &["pg_catalog", "."]);
+        eat(&mut rest, &["set_config", "("]).then_some(())?;
+        let mut argument = |end: &str| operand(&mut rest).filter(|_| eat(&mut rest, &[end]));
+        let (name, value, is_local) = (argument(",")?, argument(",")?, argument(")")?);
+        steps.push(Step::Sets(Set {
+            name,
+            value,
+            is_local,
+        }));
+        eat_alias(&mut rest);
+        if !eat(&mut rest, &[","]) {
+            return rest.is_empty().then_some(steps);
+        }
+    }
+}
+
+/// A literal or a parameter, with casts that keep its text.
+fn operand(rest: &mut &[Item]) -> Option<Operand> {
+    let mut casts = 0;
+    while eat(rest, &["cast", "("]) {
+        casts += 1;
+    }
+    let item = rest.split_off_first()?;
+    let value = match item.kind {
+        Kind::Text | Kind::Number => Operand::Text(item.text.to_vec()),
+        Kind::Word if item.is_any(&["true", "false"]) => Operand::truth(item.is("true")),
+        Kind::Parameter => Operand::Parameter(
+            str::from_utf8(&item.text)
+                .ok()?
+                .parse::<usize>()
+                .ok()?
+                .checked_sub(1)?,
+        ),
+        _ => return None,
+    };
+    let take_type = |rest: &mut &[Item]| {
+        rest.split_off_first()
+            .filter(|name| name.is_any(&TYPES))
+            .map(drop)
+    };
+    loop {
+        if eat(rest, &[":", ":"]) {
+            take_type(rest)?;
+        } else if casts > 0 && eat(rest, &["as"]) {
+            take_type(rest).filter(|()| eat(rest, &[")"]))?;
+            casts -= 1;
+        } else {
+            return (casts == 0).then_some(value);
+        }
+    }
+}
+
+fn is_name(item: &Item) -> bool {
+    matches!(item.kind, Kind::Word | Kind::Name)
+}
+
+const TYPES: [&str; 4] = ["text", "varchar", "bool", "boolean"];
+
+static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
+    let lines = include_str!("harmless.sql").lines();
+    listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
+});

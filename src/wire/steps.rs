@@ -1,0 +1,231 @@
+//! The few statements that a gate has to know if a token belongs to a transaction: transaction control, settings,
+//! and a list of whole statements that change nothing. Every other statement is [`Step::Work`], and is not parsed.
+
+use smallvec::SmallVec;
+
+/// What a message of a client does.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Message {
+    /// It runs no statement of its own.
+    Nothing,
+    /// It prepares a statement with these steps.
+    Prepares(Vec<Step>),
+    /// It runs these steps.
+    Runs(Vec<Step>),
+    /// It sets this name of the gate's in a way that the gate can't read.
+    Hides(Vec<u8>),
+}
+
+/// What a statement does. A statement that leaves no trace has no step, and some have two.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    Begin,
+    Commit,
+    /// It commits an open transaction before it does what it says.
+    ImplicitCommit,
+    Rollback,
+    /// It changes something in the session that a rollback would undo, and no data.
+    Setting,
+    /// It changes no data, but the transaction takes its snapshot.
+    Read,
+    /// It gives a setting or a variable a value.
+    Sets(Set),
+    /// It may do anything. What follows it was not read.
+    Work,
+}
+
+/// A value for a setting or a variable.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Set {
+    pub name: Operand,
+    pub value: Operand,
+    /// Whether the value is meant for the transaction only: a truth value.
+    pub is_local: Operand,
+}
+
+/// A value in a statement.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Operand {
+    Text(Vec<u8>),
+    /// The parameter with this index, from 0.
+    Parameter(usize),
+    /// A null, or something that only the server can compute.
+    Unknown,
+}
+
+impl Operand {
+    pub fn truth(is_true: bool) -> Operand {
+        Operand::Text(vec![if is_true { b't' } else { b'f' }])
+    }
+
+    pub fn text(&self) -> Option<&[u8]> {
+        match self {
+            Operand::Text(text) => Some(text),
+            Operand::Parameter(_) | Operand::Unknown => None,
+        }
+    }
+
+    pub fn is_true(&self) -> bool {
+        let words = [&b"t"[..], b"true", b"on", b"y", b"yes", b"1"];
+        self.text()
+            .is_some_and(|text| words.iter().any(|word| word.eq_ignore_ascii_case(text)))
+    }
+}
+
+/// Puts the values of parameters into the steps of a prepared statement.
+pub(crate) fn bind(steps: &[Step], parameter: impl Fn(usize) -> Operand) -> Vec<Step> {
+    let value = |operand: &Operand| match operand {
+        Operand::Parameter(index) => parameter(*index),
+        other => other.clone(),
+    };
+    let bound = steps.iter().map(|step| match step {
+        Step::Sets(set) => Step::Sets(Set {
+            name: value(&set.name),
+            value: value(&set.value),
+            is_local: value(&set.is_local),
+        }),
+        other => other.clone(),
+    });
+    bound.collect()
+}
+
+/// One lexeme. A word is in lower case, and a string has no quotes or escapes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Item {
+    pub kind: Kind,
+    pub text: SmallVec<[u8; 24]>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Word,
+    /// A name in quotes.
+    Name,
+    Text,
+    Number,
+    /// The text has its digits, if it has any.
+    Parameter,
+    /// MySQL's `@name`.
+    Variable,
+    Sign,
+    /// Its value is not known exactly.
+    Odd,
+}
+
+impl Item {
+    pub(super) fn new(kind: Kind, text: &[u8]) -> Item {
+        let mut text = SmallVec::from_slice(text);
+        if kind == Kind::Word {
+            text.make_ascii_lowercase();
+        }
+        Item { kind, text }
+    }
+
+    /// Whether it is this keyword or sign.
+    pub(super) fn is(&self, word: &str) -> bool {
+        matches!(self.kind, Kind::Word | Kind::Sign) && &self.text[..] == word.as_bytes()
+    }
+
+    pub(super) fn is_any(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.is(word))
+    }
+}
+
+/// Takes these words from the front, if they are all there.
+pub(super) fn eat(items: &mut &[Item], words: &[&str]) -> bool {
+    let has = items.len() >= words.len() && items.iter().zip(words).all(|(item, word)| item.is(word));
+    if has {
+        *items = &items[words.len()..];
+    }
+    has
+}
+
+/// Takes `AS name` from the front, if it is there.
+pub(super) fn eat_alias(items: &mut &[Item]) {
+    if let [word, name, rest @ ..] = items
+        && word.is("as")
+        && matches!(name.kind, Kind::Word | Kind::Name | Kind::Text)
+    {
+        *items = rest;
+    }
+}
+
+/// Gives `take` each statement of a text and its bytes, for as long as it knows them. Returns the text from the first
+/// other statement on. `next` is a lexer that takes bytes up to the end of its next lexeme.
+pub(super) fn each_statement<'a>(
+    sql: &'a [u8],
+    mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
+    mut take: impl FnMut(&[Item], &[u8]) -> bool,
+) -> Option<&'a [u8]> {
+    let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
+    let mut items = Vec::new();
+    while !end.is_empty() {
+        // Without a lexeme, the text ends inside a string or a comment.
+        let Some(item) = next(&mut rest).or_else(|| next(&mut end)) else {
+            return Some(unknown);
+        };
+        if !item.is(";") {
+            if items.len() == ITEMS_MAX || items.is_empty() && item.is_any(&WRITES) {
+                return Some(unknown);
+            }
+            items.push(item);
+        } else if items.is_empty() || take(&items, &unknown[..unknown.len() - rest.len()]) {
+            items.clear();
+            unknown = rest;
+        } else {
+            return Some(unknown);
+        }
+    }
+    None
+}
+
+/// Whole statements that need no token.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Listed(Vec<Vec<Item>>);
+
+impl Listed {
+    /// No statements.
+    pub const NONE: &Listed = &Listed(Vec::new());
+
+    /// `None` if a text is not one statement that could be known. `lexer` makes a lexer for each of them.
+    pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<Item>>(
+        texts: impl IntoIterator<Item = &'a str>,
+        lexer: impl Fn() -> L,
+    ) -> Option<Listed> {
+        let mut all = Vec::new();
+        for (index, text) in texts.into_iter().enumerate() {
+            let unknown = each_statement(text.as_bytes(), lexer(), |items, _| {
+                all.push(without_alias(items).to_vec());
+                true
+            });
+            if unknown.is_some() || all.len() != index + 1 {
+                return None;
+            }
+        }
+        Some(Listed(all))
+    }
+
+    /// A parameter in a listed statement stands for any string, number or parameter.
+    pub(super) fn has(&self, items: &[Item]) -> bool {
+        let fits = |(listed, item): (&Item, &Item)| match listed.kind {
+            Kind::Parameter => matches!(item.kind, Kind::Text | Kind::Number | Kind::Parameter),
+            kind => listed == item && kind != Kind::Odd,
+        };
+        let items = without_alias(items);
+        let mut all = self.0.iter();
+        all.any(|listed| listed.len() == items.len() && listed.iter().zip(items).all(fits))
+    }
+}
+
+fn without_alias(items: &[Item]) -> &[Item] {
+    let (start, mut end) = items.split_at(items.len().saturating_sub(2));
+    eat_alias(&mut end);
+    if end.is_empty() { start } else { items }
+}
+
+/// A statement with more lexemes is work.
+const ITEMS_MAX: usize = 500;
+/// A statement that begins with one of these is not read any further.
+const WRITES: [&str; 6] = ["insert", "update", "delete", "replace", "merge", "copy"];
+/// A message of up to this length is read whole before the server gets a part of it.
+pub(crate) const WHOLE_MAX: usize = 1024 * 1024;
