@@ -15,7 +15,7 @@ use crate::database::{End, Holder, Link};
 use crate::keeper::Flight;
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::mysql::{
-    COM_CHANGE_USER, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
+    COM_CHANGE_USER, ERR, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
 };
 use crate::wire::steps::{Message, Step};
 
@@ -161,7 +161,7 @@ impl Transactional for Mysql {
             let start = server.next().await?;
             rest.has_failed = server.conversation.has_failed();
             if let Some(start) = start.filter(|_| rest.has_failed)
-                && server.answers[start + HEADER + 1..].starts_with(&INTERRUPTED.to_le_bytes())
+                && server.answers[start + HEADER..].starts_with(&INTERRUPTED)
             {
                 let sequence = server.answers[start + HEADER - 1];
                 server.answers.truncate(start);
@@ -206,7 +206,7 @@ const BEGIN: &str = "START TRANSACTION";
 /// The words overrule `completion_type`.
 const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 const COM_PING: u8 = 0x0E;
-/// The number of the error after `KILL QUERY`.
-const INTERRUPTED: u16 = 1317;
+/// The start of error 1317, which follows `KILL QUERY`.
+const INTERRUPTED: [u8; 3] = [ERR, 0x25, 0x05];
 const TOO_LATE: &str = "the transaction has taken its snapshot before the token came, so it could miss older writes; \
     send the token first, and leave out WITH CONSISTENT SNAPSHOT";

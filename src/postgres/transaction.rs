@@ -83,7 +83,7 @@ impl Transactional for Postgres {
                 _ if let Some(failure) = transaction.owed() => return Ok(fail(failure.clone(), false)),
                 b'S' if conversation.activity() == Activity::Idle => return Ok(Move::After(Task::Ready)),
                 // The server would skip it.
-                b'P' if conversation.has_failed() && !conversation.is_uncounted() => {
+                b'P' if conversation.is_skipping() => {
                     return Ok(Move::Skipped(len));
                 }
                 b'P' if messages.is_full(conversation) => return Ok(Move::Early),

@@ -36,6 +36,7 @@ mod set_postgres;
 mod set_random;
 mod tls;
 mod transactions;
+mod transactions_faults;
 mod transactions_mysql;
 mod transactions_postgres;
 mod verdicts;

@@ -239,6 +239,56 @@ fn mistakes_in_the_configuration_are_named() {
     }
 }
 
+#[test]
+fn rule_for_transactions_is_checked_and_explained() {
+    let documented = blocks(&page("docs/transactions.md")).remove(0).text;
+    let told = run(
+        &documented,
+        "explain --listener shop --resource order/7 --token 34 user=app",
+    )
+    .unwrap();
+    assert!(
+        told.contains("order/7") && told.contains("in each transaction"),
+        "{told}"
+    );
+    let scope = "scope: transaction";
+    for (right, wrong, part) in [
+        (
+            "startup_option: fencegate.token",
+            "application_name: true".into(),
+            "a statement can set",
+        ),
+        (
+            "connection_attribute: fencing_token",
+            "proxy_tlv: 0xE1".into(),
+            "a statement can set",
+        ),
+        (scope, "scope: statement".into(), "transaction"),
+        (
+            scope,
+            "harmless_statements: [SELECT 2]".into(),
+            "needs scope: transaction",
+        ),
+        (
+            scope,
+            format!("{scope}\n        read_only_without_token: true"),
+            "a rule of their own",
+        ),
+        (
+            scope,
+            format!("{scope}\n        harmless_statements: ['SELECT 2; SELECT 3']"),
+            "one short statement",
+        ),
+        (
+            scope,
+            format!("{scope}\n        harmless_statements: [DELETE FROM t]"),
+            "none that writes",
+        ),
+    ] {
+        fails(run(&documented.replace(right, &wrong), "check"), part);
+    }
+}
+
 fn documented() -> String {
     blocks(&page("docs/databases.md")).remove(0).text
 }

@@ -230,6 +230,33 @@ fn long_pipeline_is_one_transaction() {
     assert_eq!(db.writes(), vec![1; 11_000]);
 }
 
+/// psycopg drops its prepared statements after each rollback, and prepares them again under new names.
+#[test]
+fn statements_that_were_dropped_take_no_room() {
+    let db = Database::postgres();
+    let gate = db.pooled_gate();
+    let mut client = db.login(gate.port).open();
+    let named = |name: &str| message(b'P', format!("{name}\0{BOTH}\0\0\0"));
+    for round in 0..25 {
+        let all: Vec<_> = (0..100).map(|n| named(&format!("s{round}_{n}"))).collect();
+        client.run("DEALLOCATE ALL");
+        client.write(&[&all.concat(), SYNC].concat()).answer().unwrap();
+    }
+    client.run("BEGIN");
+    client
+        .write(&[&bind("s24_0", 0, &[b"a", b"34"]), SYNC].concat())
+        .answer()
+        .unwrap();
+    client.run(&format!(
+        "DEALLOCATE s24_1; PREPARE s24_1 AS {}; COMMIT",
+        insert(0)
+    ));
+    db.refuses(
+        client.write(&[&bind("s24_1", 0, &[]), SYNC].concat()).answer(),
+        "missing-token",
+    );
+}
+
 #[test]
 fn psycopg_and_asyncpg_keep_their_connections() {
     let db = Database::postgres();

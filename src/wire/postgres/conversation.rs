@@ -115,6 +115,11 @@ impl PostgresConversation {
         self.has_failed
     }
 
+    /// Whether the server ignores messages until the next Sync.
+    pub(crate) fn is_skipping(&self) -> bool {
+        self.has_failed && self.needs_sync && self.owed == 0
+    }
+
     /// Whether the last batch uses the extended protocol, so that only a Sync ends it.
     pub(crate) fn is_extended(&self) -> bool {
         self.is_extended

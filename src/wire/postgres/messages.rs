@@ -17,8 +17,8 @@ use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PostgresMessages {
-    /// The statements at the server that are more than plain work, each with the number of its last use.
-    prepared: HashMap<Vec<u8>, (Arc<Prepared>, u64)>,
+    /// The statements at the server that are more than plain work.
+    prepared: HashMap<Vec<u8>, Kept>,
     uses: u64,
     /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
     unconfirmed: Vec<(Vec<u8>, Option<Arc<Prepared>>)>,
@@ -29,6 +29,15 @@ pub(crate) struct PostgresMessages {
     scanner: Scanner,
     /// The rest of a long text is still to come.
     is_scanning: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Kept {
+    prepared: Arc<Prepared>,
+    /// The number of its last use.
+    used: u64,
+    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
+    is_released: bool,
 }
 
 #[derive(Debug)]
@@ -67,17 +76,10 @@ impl PostgresMessages {
         let mut body = &piece[HEADER..];
         let work = || Message::Runs(vec![Step::Work]);
         Ok(Some(match kind {
-            b'Q' => {
-                let (steps, _) = match self.text(body, conversation, (names, more))? {
-                    Ok(read) => read,
-                    Err(name) => return Ok(Some(Message::Hides(name))),
-                };
-                // The statement PREPARE can give one of the names to any work.
-                if steps.last() == Some(&Step::Work) && contains(body, b"prepare") {
-                    self.prepared.retain(|name, _| !contains(body, name));
-                }
-                Message::Runs(steps)
-            }
+            b'Q' => match self.text(body, conversation, (names, more))? {
+                Ok((steps, _)) => Message::Runs(steps),
+                Err(name) => Message::Hides(name),
+            },
             b'P' => self
                 .parse(body, conversation, (names, more))?
                 .unwrap_or_else(work),
@@ -145,7 +147,15 @@ impl PostgresMessages {
             self.uses += 1;
             match prepared {
                 Some(prepared) if index < succeeded => {
-                    drop(self.prepared.insert(name, (prepared, self.uses)))
+                    let (used, is_released) = (self.uses, false);
+                    self.prepared.insert(
+                        name,
+                        Kept {
+                            prepared,
+                            used,
+                            is_released,
+                        },
+                    );
                 }
                 // A Parse that fails removes the unnamed statement, and leaves each other one as it is.
                 _ if index < succeeded || name.is_empty() => drop(self.prepared.remove(&name)),
@@ -154,12 +164,12 @@ impl PostgresMessages {
         }
         self.parsed = conversation.parsed();
         if self.prepared.len() > 2 * PREPARED_MAX {
-            let mut uses: Vec<u64> = self.prepared.values().map(|(_, used)| *used).collect();
+            let mut uses: Vec<u64> = self.prepared.values().map(|kept| kept.used).collect();
             uses.sort_unstable();
             let oldest = uses[uses.len() - PREPARED_MAX];
             // A token must never pass unread.
             self.prepared
-                .retain(|_, (prepared, used)| *used >= oldest || prepared.sets());
+                .retain(|_, kept| kept.used >= oldest || kept.prepared.sets() && !kept.is_released);
         }
     }
 
@@ -192,15 +202,21 @@ impl PostgresMessages {
         (names, more): (&Names, &Listed),
     ) -> Result<Result<(Vec<Step>, bool), Vec<u8>>, Malformed> {
         let (steps, work) = match memchr(0, body) {
-            Some(end) => match recognise(&body[..end], conversation.syntax(), more) {
-                (steps, Some(work))
-                    if contains(work, b"set") || contains(work, b"fenc") || work.contains(&b'&') =>
-                {
-                    (steps, &body[end - work.len()..])
-                }
-                (steps, _) => return Ok(Ok((steps, false))),
-            },
-            None => (vec![Step::Work], body),
+            Some(end) => {
+                let (steps, work) = recognise(&body[..end], conversation.syntax(), more);
+                (steps, work.map(|work| &body[end - work.len()..]))
+            }
+            None => (vec![Step::Work], Some(body)),
+        };
+        let has_any = |text: &[u8], words: &[&str]| words.iter().any(|word| contains(text, word.as_bytes()));
+        let known = &body[..body.len() - work.map_or(0, <[u8]>::len)];
+        if has_any(known, &["deallocate", "discard"]) {
+            self.scanner.restart(conversation.syntax());
+            self.scan(known, names)?;
+            self.is_scanning = false;
+        }
+        let Some(work) = work.filter(|work| !work.contains(&0) || has_any(work, &MAY_MATTER)) else {
+            return Ok(Ok((steps, false)));
         };
         self.scanner.restart(conversation.syntax());
         let (found, takes_name) = self.scan(work, names)?;
@@ -215,14 +231,25 @@ impl PostgresMessages {
         if end.is_some() {
             self.scanner.finish(names, &mut found)?;
         }
-        let takes_name = found
-            .iter()
-            .any(|finding| matches!(finding, Finding::TakesName(_)));
-        let name = found.into_iter().find_map(|finding| match finding {
-            Finding::Assigns(assignment) => Some(assignment.name),
-            Finding::Executes(_, mention) => mention,
-            _ => None,
-        });
+        let (mut name, mut takes_name) = (None, false);
+        for finding in found {
+            match finding {
+                Finding::Assigns(assignment) => name = name.or(Some(assignment.name)),
+                Finding::Executes(_, mention) => name = name.or(mention),
+                Finding::TakesName(_) => takes_name = true,
+                Finding::Releases(released) => {
+                    let all = self.prepared.iter_mut();
+                    let named =
+                        all.filter(|(name, _)| released.as_ref().is_none_or(|released| released == *name));
+                    named.for_each(|(_, kept)| kept.is_released = true);
+                }
+                // The statement PREPARE can give a free name to any work.
+                Finding::Prepares(name, _) => self
+                    .prepared
+                    .retain(|other, kept| *other != name || !kept.is_released),
+                Finding::ChangesSyntax => {}
+            }
+        }
         Ok((name, takes_name))
     }
 
@@ -230,10 +257,10 @@ impl PostgresMessages {
         if let Some((_, latest)) = self.unconfirmed.iter().rfind(|(other, _)| other == name) {
             return latest.clone();
         }
-        let (prepared, used) = self.prepared.get_mut(name)?;
+        let kept = self.prepared.get_mut(name)?;
         self.uses += 1;
-        *used = self.uses;
-        Some(Arc::clone(prepared))
+        kept.used = self.uses;
+        Some(Arc::clone(&kept.prepared))
     }
 
     fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Message> {
@@ -317,6 +344,9 @@ fn as_text(kind: u32, is_binary: bool, value: &[u8]) -> Option<Vec<u8>> {
 
 /// A statement that the gate knows has fewer parameters.
 const TYPES_BYTES_MAX: usize = 1024;
+/// Work without one of these sets no name, and changes no prepared statement.
+const MAY_MATTER: [&str; 6] = ["set", "&", "execute", "prepare", "deallocate", "discard"];
+
 const BOOL: u32 = 16;
 const NAME: u32 = 19;
 const INT8: u32 = 20;
@@ -331,5 +361,5 @@ const PREPARED_MAX: usize = 1000;
 /// The answers to so many Parse messages overflow the buffer in which the server holds answers back.
 const UNCONFIRMED_MAX: usize = 10_000;
 const TOO_MANY: Malformed = Malformed(
-    "the session has more than 1000 prepared statements that set settings; send them without preparing",
+    "the session has more than 2000 prepared statements that set settings; send them without preparing",
 );
