@@ -15,5 +15,6 @@ mod first_steps;
 mod held;
 mod lake;
 mod lock_down;
+mod pools;
 #[cfg(feature = "demo")]
 mod s3;

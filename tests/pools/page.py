@@ -1,0 +1,51 @@
+"""Takes the recipes out of docs/pools.md. It changes their ports, and adds the points at which a worker can pause."""
+
+import re
+from pathlib import Path
+
+TEXT = (Path(__file__).resolve().parents[2] / "docs/pools.md").read_text()
+
+LOCK = {"locked": "token = .*draw", "numbered": "token = .*draw"}
+SQL = {"read": "SELECT paid", "written": "UPDATE orders"}
+# For each file and point, the line after which `reach(POINT)` is called. The point `locked` lies before its line.
+POINTS = {
+    "locks.py": LOCK,
+    "with_sqlalchemy.py": SQL,
+    "with_django.py": {"read": r"objects\.get", "written": r"\.save"},
+    "with_redis.py": {"read": r"\.get\("},
+    "locks.mjs": LOCK,
+    "with-pg.mjs": SQL,
+    "with-mysql2.mjs": SQL,
+    "with-ioredis.mjs": {"read": '"GET"'},
+    "Orders.java": {"locked": "checkExists", "numbered": "node == null", **SQL},
+}
+CALLS = {".py": 'reach("{}", locals())', ".mjs": 'await reach("{}");', ".java": 'Workers.reach("{}");'}
+
+
+def write_files(folder, ports):
+    """Writes each block whose first line is a comment with a file's name."""
+    for text, name in re.findall(r"(?ms)^```\w+\n((?:#|//|--|;) (\S+)\n.*?)^```", TEXT):
+        for point, line in POINTS.get(name, {}).items():
+            text = add_point(text, line, point, CALLS[Path(name).suffix])
+        (folder / name).write_text(with_ports(text, ports))
+
+
+def add_point(text, line, point, call):
+    call = call.format(point)
+    both = rf"\1{call}\n\g<0>" if point == "locked" else rf"\g<0>\1{call}\n"
+    text, count = re.subn(rf"(?m)^( *).*{line}.*\n", both, text)
+    assert count == 1, f"docs/pools.md: {count} lines of a recipe match {line!r}"
+    return text
+
+
+def configuration(ports):
+    return with_ports(re.search(r"(?ms)^```yaml\n(.*?)^```", TEXT)[1], ports)
+
+
+def refusal(client):
+    """The expression that is true if `error` is a refusal."""
+    return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", TEXT)[1]
+
+
+def with_ports(text, ports):
+    return re.sub(r"\b\d{4}\b", lambda number: str(ports.get(int(number[0]), number[0])), text)

@@ -1,0 +1,31 @@
+"""Finds the programs and libraries that `.ci/setup` has installed."""
+
+import importlib.util
+import os
+import shutil
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+INSTALLED = Path(os.environ.get("POOLS_PROGRAMS", HERE.parents[1] / "target/tmp")).resolve()
+PYTHON_PACKAGES = INSTALLED / "pools-python"
+NODE_MODULES = INSTALLED / "pools-node/node_modules"
+
+JARS = ["HikariCP", "curator-recipes", "curator-framework", "curator-client", "guava", "postgresql", "mariadb-java-client"]
+JARS = [Path(f"/usr/share/java/{name}.jar") for name in ["slf4j-api", "slf4j-nop", *JARS, "zookeeper"]]
+PROGRAMS = {
+    "initdb": max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=Path("/usr/lib/postgresql/*/bin/initdb")),
+    "mariadb-install-db": Path("/usr/bin/mariadb-install-db"),
+    "mariadbd": Path("/usr/sbin/mariadbd"),
+    "pgbouncer": Path("/usr/sbin/pgbouncer"),
+    "redis-server": Path("/usr/bin/redis-server"),
+    "zookeeper": Path("/usr/share/java/zookeeper.jar"),
+}
+# These options shorten the start.
+JAVA = ["java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
+
+
+def missing():
+    files = [*PROGRAMS.values(), *JARS, PYTHON_PACKAGES / "installed", NODE_MODULES.with_name("installed")]
+    names = [str(file) for file in files if not file.exists()]
+    names += [name for name in ("java", "javac", "node") if not shutil.which(name)]
+    return names + [name for name in ("kazoo", "MySQLdb", "psycopg2") if not importlib.util.find_spec(name)]

@@ -1,0 +1,86 @@
+"""Runs the recipes of docs/pools.md with their real libraries and servers, and a bank on each store.
+
+    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
+
+A name is that of a check or a store. `.ci/setup` installs what the checks need. If something is missing, the exit code
+is 77. FENCEGATE_LONG=1 makes the banks run longer, and FENCEGATE_SEED chooses other payments and pauses.
+"""
+
+import os
+import signal
+import sys
+import tempfile
+import time
+import traceback
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import programs
+
+SKIPPED = 77
+
+
+class Overdue(Exception):
+    """Not TimeoutError, which the wait for a server would take for a failed connection."""
+
+
+def main():
+    if "FENCEGATE_BIN" not in os.environ:
+        sys.exit(__doc__)
+    if missing := programs.missing():
+        print(f"{', '.join(missing)}: missing. `.ci/setup` installs it")
+        return SKIPPED
+    sys.path.insert(0, str(programs.PYTHON_PACKAGES))
+    import banks
+    import servers
+
+    checks = choose(sys.argv[1:])
+    # The servers must end with this script.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("pools: ended by a signal"))
+    signal.signal(signal.SIGALRM, give_up)
+    with tempfile.TemporaryDirectory(prefix="pools-") as folder, ExitStack() as stack:
+        site = servers.Site(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
+        failed = sum(not passes(site, name, check, 1800 if banks.IS_LONG else 180) for name, check in checks.items())
+    print(f"{len(checks) - failed} checks passed, {failed} failed")
+    return 1 if failed else 0
+
+
+def choose(names):
+    import banks
+    import recipes
+
+    checks = [("numbers", "redis", recipes.check_numbers)]
+    checks += [(name, recipe.store, partial(recipes.check, recipe=recipe)) for name, recipe in recipes.RECIPES.items()]
+    for name, recipe in banks.BANKS.items():
+        store = recipes.RECIPES[recipe].store
+        if name == store:
+            checks.append((f"bank-{name}-without-gate", store, partial(banks.check_unfenced, name=name)))
+        checks.append((f"bank-{name}", store, partial(banks.check_fenced, name=name)))
+    known = sorted({word for name, store, _ in checks for word in (name, store)})
+    if unknown := [name for name in names if name not in known]:
+        sys.exit(f"pools: unknown name {unknown[0]!r}. Use {', '.join(known)}")
+    return {name: check for name, store, check in checks if not names or name in names or store in names}
+
+
+def passes(site, name, check, seconds_max):
+    began = time.monotonic()
+    logged = len(site.log("gate")) if "gate" in site.started else 0
+    signal.alarm(seconds_max)
+    try:
+        result = check(site)
+    except Exception:  # noqa: BLE001
+        log = site.log("gate")[logged:].splitlines()[-6:] if "gate" in site.started else []
+        print(f"FAILED {name}\n{traceback.format_exc(-1)}The end of the gate's log:", *log, sep="\n", flush=True)
+        return False
+    finally:
+        signal.alarm(0)
+    print(f"ok     {name:28}{time.monotonic() - began:5.1f} s  {result or ''}", flush=True)
+    return True
+
+
+def give_up(*_):
+    raise Overdue("the check hangs")
+
+
+sys.exit(main())

@@ -1,0 +1,163 @@
+"""Starts the stores, ZooKeeper, pgbouncer and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
+
+import os
+import signal
+import socket
+import subprocess
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import page
+import psycopg2
+import pymysql
+from programs import JAVA, PROGRAMS
+
+import redis
+
+# The ports that docs/pools.md names. Each stands for a free one.
+STORE_PORTS = {"postgres": 5432, "mysql": 3306, "redis": 6379}
+GATE_PORTS = {"postgres": 5433, "mysql": 3307, "redis": 6380}
+PGBOUNCER, ZOOKEEPER, ADMIN = 6432, 2181, 9090
+# PostgreSQL and pgbouncer refuse to run as root.
+NOBODY = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
+
+
+class Site:
+    """The servers of one run. A server starts when it is first needed."""
+
+    def __init__(self, stack, folder, program):
+        self.stack, self.folder, self.program = stack, folder, program
+        self.ports = {usual: free_port() for usual in [*STORE_PORTS.values(), *GATE_PORTS.values(), PGBOUNCER, ZOOKEEPER, ADMIN]}
+        self.started = set()
+        self.redis = redis.Redis("127.0.0.1", self.ports[6379], retry=None)
+        self.next_order = 1
+        folder.chmod(0o777)
+        page.write_files(folder, self.ports)
+
+    def need(self, *names):
+        for name in names:
+            if name not in self.started:
+                getattr(self, f"start_{name}")()
+                self.started.add(name)
+
+    def new_orders(self, store, count):
+        """No order is used twice, because its mark stays in the gate."""
+        orders = range(self.next_order, self.next_order + count)
+        self.next_order = orders.stop
+        if store == "redis":
+            self.redis.mset({f"orders:{order}": 0 for order in orders})
+        else:
+            self.sql(store, "INSERT INTO orders VALUES " + ", ".join(f"({order}, 0)" for order in orders))
+        return orders
+
+    def paid(self, store, orders):
+        """Reads from the store itself."""
+        if store == "redis":
+            return [int(paid) for paid in self.redis.mget(f"orders:{order}" for order in orders)]
+        rows = dict(self.sql(store, "SELECT id, paid FROM orders"))
+        return [rows[order] for order in orders]
+
+    def sql(self, store, statement, database="shop"):
+        login = {"host": "127.0.0.1", "port": self.ports[STORE_PORTS[store]], "user": "app", "password": "secret"}
+        if store == "postgres":
+            connection = psycopg2.connect(dbname=database, **login)
+            connection.autocommit = True
+        else:
+            connection = pymysql.connect(database=database, autocommit=True, **login)
+        with closing(connection), connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchall() if cursor.description else []
+
+    def start_postgres(self):
+        (self.folder / "password").write_text("secret")
+        self.run([PROGRAMS["initdb"], "-U", "app", "-A", "scram-sha-256", "--pwfile=password", "-E", "UTF8", "--no-sync", "postgres"])
+        command = [PROGRAMS["initdb"].with_name("postgres"), "-D", "postgres", "-F", "-k", "", "-h", "127.0.0.1", "-p", self.ports[5432]]
+        # After KILL, its shared memory would stay.
+        self.serve("postgres", command, lambda: self.sql("postgres", "CREATE DATABASE shop", "postgres"), signal.SIGQUIT)
+        self.sql("postgres", TABLE)
+
+    def start_mysql(self):
+        # At its start, MariaDB deletes all temporary tables in its `tmpdir`, also those of other servers.
+        options = ["--no-defaults", f"--datadir={self.folder}/mysql", f"--tmpdir={self.folder}", "--innodb-log-file-size=4M"]
+        self.run([PROGRAMS["mariadb-install-db"], *options, "--skip-test-db"])
+        users = self.folder / "users.sql"
+        users.write_text("CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n")
+        options += ["--bind-address=127.0.0.1", f"--port={self.ports[3306]}", f"--socket={self.folder}/mysql.socket"]
+        options += ["--skip-name-resolve", f"--init-file={users}", "--innodb-flush-log-at-trx-commit=0"]
+        # With this setting, newer versions would refuse some of the stale writes themselves.
+        options += ["--loose-innodb-snapshot-isolation=OFF"]
+        self.serve("mysql", [PROGRAMS["mariadbd"], *options], lambda: self.sql("mysql", TABLE))
+
+    def start_redis(self):
+        command = [PROGRAMS["redis-server"], "--bind", "127.0.0.1", "--port", self.ports[6379], "--save", ""]
+        self.serve("redis", command, self.redis.ping)
+
+    def start_zookeeper(self):
+        settings = f"dataDir={self.folder}/zookeeper\nclientPortAddress=127.0.0.1\nclientPort={self.ports[ZOOKEEPER]}\n"
+        (self.folder / "zoo.cfg").write_text(settings + "admin.enableServer=false\npreAllocSize=256\nforceSync=no\n")
+        command = [*JAVA, "-cp", PROGRAMS["zookeeper"], "org.apache.zookeeper.server.ZooKeeperServerMain", "./zoo.cfg"]
+        self.serve("zookeeper", command, lambda: self.knock(ZOOKEEPER))
+
+    def start_pgbouncer(self):
+        (self.folder / "users.txt").write_text('"app" "secret"\n')
+        with (self.folder / "pgbouncer.ini").open("a") as settings:
+            settings.write("unix_socket_dir =\n")
+        self.serve("pgbouncer", [PROGRAMS["pgbouncer"], "pgbouncer.ini"], lambda: self.knock(PGBOUNCER))
+
+    def start_gate(self):
+        admin = f"127.0.0.1:{self.ports[ADMIN]}"
+        (self.folder / "fence.yaml").write_text(page.configuration(self.ports) + f'admin: {{ bind: "{admin}" }}\n')
+        web = build_opener(ProxyHandler({}))
+        command = [self.program, "serve", "-c", "fence.yaml"]
+        self.serve("gate", command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
+
+    def serve(self, name, command, greet, stop=signal.SIGKILL, user=NOBODY):
+        """Returns when `greet` has succeeded."""
+        with (self.folder / f"{name}.log").open("w") as log:
+            server = start(self.stack, command, stop, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user)
+        while server.poll() is None:
+            with suppress(OSError, psycopg2.OperationalError, pymysql.OperationalError, redis.ConnectionError):
+                greet()
+                return
+            time.sleep(0.05)
+        raise SystemExit(f"pools: {name} has not started:\n{self.log(name)}")
+
+    def run(self, command, user=NOBODY):
+        ended = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False, **user)
+        assert ended.returncode == 0, f"{command[0]} has failed:\n{ended.stdout}{ended.stderr}"
+
+    def knock(self, port):
+        socket.create_connection(("127.0.0.1", self.ports[port])).close()
+
+    def log(self, name):
+        return (self.folder / f"{name}.log").read_text()
+
+
+TABLE = "CREATE TABLE orders (id integer PRIMARY KEY, paid integer NOT NULL)"
+
+
+def start(stack, command, stop=signal.SIGKILL, **options):
+    process = stack.enter_context(subprocess.Popen([str(word) for word in command], text=True, **options))
+    stack.callback(process.send_signal, stop)
+    return process
+
+
+def connections(pid, port):
+    """The sockets with which this process is connected to this port. A new connection has another name."""
+    own = set()
+    for file in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            own.add(os.readlink(file))
+    # The system's table can leave out rows while other processes open and close sockets, so it is read several times.
+    tables = [table for table in Path("/proc/net").glob("tcp*") if table.name in ("tcp", "tcp6")] * 3
+    rows = [line.split() for table in tables for line in table.read_text().splitlines()]
+    return own & {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{port:04X}")}
+
+
+def free_port():
+    """A closed connection keeps the port for a minute, so that no other test gets it. A server can still listen on it."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()
+        return listener.getsockname()[1]

@@ -1,0 +1,30 @@
+// Runs a JavaScript recipe in two tasks. recipes.py describes the commands.
+
+import { createInterface } from "node:readline";
+import { pathToFileURL } from "node:url";
+
+const isRefusal = new Function("error", `return ${process.env.REFUSAL}`);
+let wanted = "";
+let resume = () => {};
+
+globalThis.reach = async (point) => {
+  if (point === wanted) {
+    console.log("paused");
+    await new Promise((resolve) => (resume = resolve));
+  }
+};
+
+const { pay } = await import(pathToFileURL(process.argv[2]).href);
+for await (const line of createInterface({ input: process.stdin })) {
+  if (line === "resume") {
+    resume();
+    continue;
+  }
+  const [, order, amount, point] = line.split(" ");
+  wanted = point;
+  pay(Number(order), Number(amount)).then(
+    () => console.log("done"),
+    (error) => console.log(isRefusal(error) ? "refused" : `failed: ${JSON.stringify(String(error))}`),
+  );
+}
+process.exit();
