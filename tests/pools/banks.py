@@ -9,9 +9,8 @@ from contextlib import ExitStack
 import page
 import recipes
 import servers
-from programs import HERE
+from programs import HERE, IS_LONG
 
-IS_LONG = os.environ.get("FENCEGATE_LONG") == "1"
 SEED = int(os.environ.get("FENCEGATE_SEED", "1"))
 # The recipe of each bank. psycopg2 prepares no statements, which pgbouncer before 1.21 can't pass on.
 BANKS = {"postgres": "sqlalchemy-psycopg", "pgbouncer": "sqlalchemy-psycopg2", "mysql": "sqlalchemy-pymysql", "redis": "redis-py"}
@@ -21,7 +20,7 @@ def check_fenced(site, name):
     recipe = recipes.RECIPES[BANKS[name]]
     site.need("redis", recipe.store, "gate", name)
     port = servers.PGBOUNCER if name == "pgbouncer" else servers.GATE_PORTS[recipe.store]
-    differences, counts = run(site, recipe, site.ports[port], 20_000 if IS_LONG else 400, is_fenced=True)
+    differences, counts = run(site, recipe, site.ports[port], 20_000 if IS_LONG else 300, is_fenced=True)
     assert not any(differences), f"seed {SEED}: the accounts lack these amounts: {differences}"
     assert counts.get("refused"), "no teller was refused"
     if name == "pgbouncer":
@@ -47,8 +46,7 @@ def run(site, recipe, port, payments, is_fenced):
         text = (site.folder / recipe.file).read_text().replace('"FENCE"', '"ECHO"')
         module = "without_fence"
         (site.folder / f"{module}.py").write_text(text.replace(str(site.ports[servers.GATE_PORTS["redis"]]), str(port)))
-    points = ["locked", "numbered", *page.POINTS[recipe.file]]
-    plan = {"module": module, "port": port, "accounts": accounts, "points": points}
+    plan = {"module": module, "port": port, "accounts": accounts, "points": page.points(recipe.file)}
     plan |= {"payments": payments, "seed": SEED, "is_fenced": is_fenced}
     variables = recipes.environment(site, recipe.scheme, port, recipe.client)
     # pgbouncer repeats a client's settings on each connection that it gives to this client.

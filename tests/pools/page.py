@@ -38,6 +38,11 @@ def add_point(text, line, point, call):
     return text
 
 
+def points(file):
+    """The points of a recipe and of its lock."""
+    return list(LOCK | POINTS[file])
+
+
 def configuration(ports):
     return with_ports(re.search(r"(?ms)^```yaml\n(.*?)^```", TEXT)[1], ports)
 

@@ -5,6 +5,7 @@ import os
 import shutil
 from pathlib import Path
 
+IS_LONG = os.environ.get("FENCEGATE_LONG") == "1"
 HERE = Path(__file__).resolve().parent
 INSTALLED = Path(os.environ.get("POOLS_PROGRAMS", HERE.parents[1] / "target/tmp")).resolve()
 PYTHON_PACKAGES = INSTALLED / "pools-python"

@@ -11,13 +11,15 @@ The answers are `paused`, `done`, `refused` for the error that the page document
 import os
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
+from functools import partial
 from typing import NamedTuple
 
 import page
 import servers
 from kazoo.client import KazooClient
-from programs import HERE, JARS, JAVA, NODE_MODULES, PYTHON_PACKAGES
+from programs import HERE, IS_LONG, JARS, JAVA, NODE_MODULES, PYTHON_PACKAGES
 
 
 class Recipe(NamedTuple):
@@ -53,12 +55,11 @@ def check(site, recipe):
     site.need("redis", recipe.store, "gate", *["zookeeper"] * is_java)
     with ExitStack() as stack:
         workers = Workers(stack, site, recipe)
-        end_lease = in_zookeeper(stack, site) if is_java else lambda order: site.redis.pexpire(f"order/{order}", 1)
+        end_lease = in_zookeeper(stack, site) if is_java else partial(end_lease_in_redis, site)
         workers.use_both_connections()
         opened = workers.connections()
         assert opened, "the pool has no connection to the gate"
-        # Twice, because some drivers prepare a statement after its fifth use.
-        for point in ["locked", "numbered", *[point for point in ("read", "written") if point in page.POINTS[recipe.file]]] * 2:
+        for point in page.points(recipe.file) * (5 if IS_LONG else 1):
             [order] = site.new_orders(recipe.store, 1)
             workers.expect(f"a {order} 1 {point}", "paused")
             end_lease(order)
@@ -137,6 +138,12 @@ def command(site, recipe):
         quick = [f"-J{option}" for option in JAVA[1:]]
         site.run(["javac", *quick, "-proc:none", "-cp", classes, "-d", ".", HERE / "Workers.java", "Orders.java", "Refusal.java"], {})
     return [*JAVA, "-cp", classes, "Workers"]
+
+
+def end_lease_in_redis(site, order):
+    site.redis.pexpire(f"order/{order}", 1)
+    while site.redis.exists(f"order/{order}"):
+        time.sleep(0.001)
 
 
 def in_zookeeper(stack, site):

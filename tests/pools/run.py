@@ -3,7 +3,7 @@
     FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
 
 A name is that of a check or a store. `.ci/setup` installs what the checks need. If something is missing, the exit code
-is 77. FENCEGATE_LONG=1 makes the banks run longer, and FENCEGATE_SEED chooses other payments and pauses.
+is 77. FENCEGATE_LONG=1 makes the checks run longer, and FENCEGATE_SEED chooses other payments and pauses.
 """
 
 import os
@@ -32,7 +32,6 @@ def main():
         print(f"{', '.join(missing)}: missing. `.ci/setup` installs it")
         return SKIPPED
     sys.path.insert(0, str(programs.PYTHON_PACKAGES))
-    import banks
     import servers
 
     checks = choose(sys.argv[1:])
@@ -41,7 +40,7 @@ def main():
     signal.signal(signal.SIGALRM, give_up)
     with tempfile.TemporaryDirectory(prefix="pools-") as folder, ExitStack() as stack:
         site = servers.Site(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
-        failed = sum(not passes(site, name, check, 1800 if banks.IS_LONG else 180) for name, check in checks.items())
+        failed = sum(not passes(site, name, check, 1800 if programs.IS_LONG else 180) for name, check in checks.items())
     print(f"{len(checks) - failed} checks passed, {failed} failed")
     return 1 if failed else 0
 

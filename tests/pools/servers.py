@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -30,7 +30,7 @@ class Site:
     def __init__(self, stack, folder, program):
         self.stack, self.folder, self.program = stack, folder, program
         self.ports = {usual: free_port() for usual in [*STORE_PORTS.values(), *GATE_PORTS.values(), PGBOUNCER, ZOOKEEPER, ADMIN]}
-        self.started = set()
+        self.started, self.sessions = set(), {}
         self.redis = redis.Redis("127.0.0.1", self.ports[6379], retry=None)
         self.next_order = 1
         folder.chmod(0o777)
@@ -60,15 +60,19 @@ class Site:
         return [rows[order] for order in orders]
 
     def sql(self, store, statement, database="shop"):
-        login = {"host": "127.0.0.1", "port": self.ports[STORE_PORTS[store]], "user": "app", "password": "secret"}
-        if store == "postgres":
-            connection = psycopg2.connect(dbname=database, **login)
-            connection.autocommit = True
-        else:
-            connection = pymysql.connect(database=database, autocommit=True, **login)
-        with closing(connection), connection.cursor() as cursor:
+        if (store, database) not in self.sessions:
+            self.sessions[store, database] = self.connect(store, database)
+        with self.sessions[store, database].cursor() as cursor:
             cursor.execute(statement)
             return cursor.fetchall() if cursor.description else []
+
+    def connect(self, store, database):
+        login = {"host": "127.0.0.1", "port": self.ports[STORE_PORTS[store]], "user": "app", "password": "secret"}
+        if store == "mysql":
+            return pymysql.connect(database=database, autocommit=True, **login)
+        connection = psycopg2.connect(dbname=database, **login)
+        connection.autocommit = True
+        return connection
 
     def start_postgres(self):
         (self.folder / "password").write_text("secret")
