@@ -38,7 +38,8 @@ public class Workers {
             orders.pay(Long.parseLong(words[1]), Long.parseLong(words[2]));
             return "done";
         } catch (Exception error) {
-            var isRefusal = error instanceof SQLException sql && Refusal.is(orders.pool().getJdbcUrl(), sql);
+            var isRefusal = error instanceof SQLException sql && sql.getMessage().contains("stale")
+                && Refusal.is(orders.pool().getJdbcUrl(), sql);
             return isRefusal ? "refused" : "failed: " + error.toString().replace('\n', ' ');
         }
     }

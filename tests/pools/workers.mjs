@@ -3,7 +3,8 @@
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 
-const isRefusal = new Function("error", `return ${process.env.REFUSAL}`);
+const isDocumented = new Function("error", `return ${process.env.REFUSAL}`);
+const isRefusal = (error) => isDocumented(error) && String(error.previousErrors ?? error).includes("stale");
 let wanted = "";
 let resume = () => {};
 

@@ -44,7 +44,7 @@ def reach(point, _variables):
 
 def is_refusal(error):
     try:
-        return eval(os.environ["REFUSAL"], {"error": error})
+        return "stale" in str(error) and eval(os.environ["REFUSAL"], {"error": error})
     except (AttributeError, IndexError):
         return False
 
