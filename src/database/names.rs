@@ -10,11 +10,15 @@ use crate::admission::Refusal;
 use crate::base::Reason;
 use crate::rules::database::{DatabaseRule, DatabaseRules, Label, Login, LoginSource};
 use crate::wire::sql::Names;
+use crate::wire::steps::Listed;
+use crate::wire::{mysql, postgres};
 
 /// The gate's names for one session. A reload or another login can change them.
 #[derive(Debug)]
 pub(crate) struct SessionNames {
     names: Names,
+    /// The statements that the session's rule has listed as harmless.
+    harmless: Listed,
     /// The usual name of the token in the session's protocol.
     reserved: &'static str,
     rules: Weak<DatabaseRules>,
@@ -28,9 +32,13 @@ impl SessionNames {
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
         // In PostgreSQL, these names begin with `fencegate.`.
-        let is_mysql = holder.is_per_transaction() && reserved.starts_with("fencing_");
+        let is_mysql = holder.is_per_transaction() && D::WORD == "mysql";
         let usual = VARIABLES.into_iter().filter(|_| is_mysql);
+        let harmless = holder
+            .rule()
+            .and_then(|rule| rules.former.harmless.get(rule.index));
         SessionNames {
+            harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
             names: Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual)),
             reserved,
             rules: Arc::downgrade(rules),
@@ -46,6 +54,20 @@ impl SessionNames {
             *self = SessionNames::new(holder, self.reserved);
         }
         &self.names
+    }
+
+    /// The same with the rule's harmless statements.
+    pub fn with_harmless<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+        self.of(holder);
+        (&self.names, &self.harmless)
+    }
+}
+
+/// Reads a rule's `harmless_statements`. `None` if one of them could never match.
+pub(super) fn listed<'a>(protocol: &str, texts: impl Iterator<Item = &'a String>) -> Option<Listed> {
+    match protocol {
+        "mysql" => mysql::listed(texts.map(String::as_str)),
+        _ => postgres::listed(texts.map(String::as_str)),
     }
 }
 

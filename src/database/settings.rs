@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::names::listed;
 use crate::config::{
     Alpn, Choice, Configured, Count, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List, ListenerKeys,
     Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TcpUrl, TermKeys, Text, Tlv,
@@ -10,8 +11,6 @@ use crate::config::{
 };
 use crate::rules::database::{DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming};
 use crate::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
-use crate::wire::steps::Listed;
-use crate::wire::{mysql, postgres};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -27,14 +26,6 @@ pub struct Settings<O> {
     pub response_timeout: Duration,
     /// The settings that only the listener's dialect has.
     pub options: O,
-}
-
-impl<O> Settings<O> {
-    /// The statements that a rule has listed as harmless.
-    pub(crate) fn harmless(&self, rule: Option<&DatabaseRule>) -> &Listed {
-        let listed = rule.and_then(|rule| self.rules.former.harmless.get(rule.index));
-        listed.unwrap_or(Listed::NONE)
-    }
 }
 
 section! {
@@ -335,24 +326,20 @@ impl RuleKeys {
                     "needs a token that a statement can set; write token: { startup_option: fencegate.token }",
                 ),
             },
-            Scope::Transaction if self.harmless(reader).is_none() => (
-                "harmless_statements",
-                "needs one short statement in each entry, and none that writes",
-            ),
+            Scope::Transaction
+                if listed(reader.protocol(), self.harmless_statements.iter().flatten()).is_none() =>
+            {
+                (
+                    "harmless_statements",
+                    "needs one short statement in each entry, and none that writes",
+                )
+            }
             Scope::Transaction => return,
         };
         reader.problem(
             self.places.key(key),
             format!("{} {problem}", self.places.path(key)),
         );
-    }
-
-    fn harmless(&self, reader: &Reader) -> Option<Listed> {
-        let texts = self.harmless_statements.iter().flatten().map(String::as_str);
-        match reader.protocol() {
-            "mysql" => mysql::listed(texts),
-            _ => postgres::listed(texts),
-        }
     }
 
     fn build(&self, fences: Box<[DatabaseFence]>, terms: RuleTerms) -> DatabaseRule {
@@ -383,7 +370,7 @@ pub fn check<O>(
     let mut former = Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope));
     former.harmless = read
         .iter()
-        .map(|rule| rule.keys.harmless(reader).unwrap_or_default())
+        .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
         .collect();
     let rules = DatabaseRules {
         rules: rules.into(),

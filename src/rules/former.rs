@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock};
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
 use super::{Guards, RuleTerms, Rules, Scope};
-use crate::wire::steps::Listed;
 
 /// The rules of earlier configurations, each with what became of its names. They are set once, before the
 /// first request.
@@ -22,7 +21,7 @@ pub struct Former<R> {
     pub(crate) guards: Arc<Guards>,
     scopes: Box<[Scope]>,
     /// For each rule of a database, its own statements that need no token.
-    pub(crate) harmless: Box<[Listed]>,
+    pub(crate) harmless: Box<[Vec<String>]>,
 }
 
 impl<R> Default for Former<R> {

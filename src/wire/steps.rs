@@ -184,9 +184,6 @@ pub(super) fn each_statement<'a>(
 pub(crate) struct Listed(Vec<Vec<Item>>);
 
 impl Listed {
-    /// No statements.
-    pub const NONE: &Listed = &Listed(Vec::new());
-
     /// `None` if a text is not one statement that could be known. `lexer` makes a lexer for each of them.
     pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<Item>>(
         texts: impl IntoIterator<Item = &'a str>,

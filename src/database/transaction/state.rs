@@ -89,11 +89,8 @@ impl Transaction {
     }
 
     /// The gate's names, and the rule's own harmless statements.
-    pub fn known<'a, D: Transactional>(&'a mut self, holder: &'a Holder<'_, D>) -> (&'a Names, &'a Listed) {
-        (
-            self.names.of(holder),
-            holder.gate().settings.harmless(holder.rule()),
-        )
+    pub fn known<D: Transactional>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+        self.names.with_harmless(holder)
     }
 
     pub fn is_bound(&self) -> bool {
