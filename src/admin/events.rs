@@ -231,6 +231,7 @@ fn shown(what: &Happening) -> (&'static str, Members) {
             "ownership",
             vec![("role", json!(role.as_str())), ("reason", json!(why))],
         ),
+        Happening::Upstream(change) => ("upstream", super::upstreams::members(change)),
         Happening::LeftOut { refusals } => (
             "missed",
             vec![

@@ -19,12 +19,13 @@ mod recent;
 mod reload;
 mod remarks;
 mod serve;
+mod upstreams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -122,9 +123,17 @@ fn router(admin: Admin) -> Router {
 
 /// Answers 200 as long as writes can be admitted. A store that fails changes nothing: writes with the highest
 /// token go on, and another instance could not help. The wait after a crash changes nothing either, because
-/// only raises have to wait.
-async fn readyz(State(admin): State<Admin>) -> Response {
-    let (code, body) = readiness(&admin);
+/// only raises have to wait. A listener without a primary counts only with `?upstreams`: the others go on.
+async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    let (mut code, body) = readiness(&admin);
+    let asks = |query: String| {
+        query
+            .split('&')
+            .any(|option| option.split('=').next() == Some("upstreams"))
+    };
+    if body["upstreams"] == "failing" && query.is_some_and(asks) {
+        code = StatusCode::SERVICE_UNAVAILABLE;
+    }
     (code, Json(body)).into_response()
 }
 
@@ -140,6 +149,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["in_doubt"] = json!(keeper.in_doubt());
     body["last_reload_successful"] = json!(metrics.last_reload_successful());
     body["log_lines_dropped"] = json!(admin.log.dropped());
+    body["listeners"] = upstreams::listed(&admin);
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
         .map(|(name, trouble)| json!({ "name": name, "trouble": trouble }))
@@ -176,6 +186,9 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
         "store": store,
         "crash_wait_ms": u64::try_from(left_ms).unwrap_or(u64::MAX),
     });
+    if let Some(have_primaries) = upstreams::have_primaries(admin) {
+        body["upstreams"] = json!(if have_primaries { "ok" } else { "failing" });
+    }
     if let Some(status) = &status {
         body["owner"] = json!(status.owner);
         body["store_trouble"] = json!(why);
@@ -195,7 +208,11 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
     };
     let format = wanted(&headers);
     let kind = [(header::CONTENT_TYPE, format.content_type())];
-    blocking(move || (kind, admin.metrics.text(levels, format)).into_response()).await
+    blocking(move || {
+        upstreams::set_gauges(&admin);
+        (kind, admin.metrics.text(levels, format)).into_response()
+    })
+    .await
 }
 
 /// `OpenMetrics` for clients that ask for it. All others get the older text format.

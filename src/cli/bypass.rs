@@ -16,13 +16,15 @@ use tokio::time::timeout;
 
 use super::failed::{Failed, print};
 use super::text::plain;
+use crate::base::url::Parts;
 use crate::locks::{StoreUrl, random_id, variable};
 
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes: 0 closed, 1 open or can't tell, 2 wrong arguments or the URL of a gate.")]
 pub(super) struct Arguments {
     /// The store's own address: http(s)://HOST/FOLDER (for S3: /BUCKET), redis://HOST,
-    /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE or tcp://HOST:PORT.
+    /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE or tcp://HOST:PORT. Of several hosts with
+    /// commas between them, each is tried.
     #[arg(long, value_name = "URL")]
     store: String,
     /// The beginning of the job's Redis keys or file names, as `orders:`.
@@ -62,10 +64,37 @@ enum Protocol {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+    let mut worst = 0;
+    for store in each_server(&arguments.store) {
+        worst = worst.max(try_server(arguments, &store)?);
+    }
+    Ok(ExitCode::from(worst))
+}
+
+/// A URL for each host of this one. A failover can make any of them the primary.
+fn each_server(url: &str) -> Vec<String> {
+    let is_list = |parts: &Parts<'_>| !parts.scheme.starts_with("http") && !parts.has_late_login();
+    let Some(Parts {
+        scheme,
+        login,
+        hosts,
+        rest,
+    }) = Parts::split(url).filter(is_list)
+    else {
+        return vec![url.to_owned()];
+    };
+    hosts
+        .split(',')
+        .map(|host| format!("{scheme}://{login}{host}{rest}"))
+        .collect()
+}
+
+/// Prints the verdict, and gives the exit code.
+fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
     let wrong = |what: String| Failed::wrong(format!("--store: {}", plain(&what)));
-    let (protocol, port) = protocol(&arguments.store).map_err(wrong)?;
+    let (protocol, port) = protocol(store).map_err(wrong)?;
     let probe = Probe {
-        url: StoreUrl::read(&arguments.store, port).map_err(wrong)?,
+        url: StoreUrl::read(store, port).map_err(wrong)?,
         name: format!("fencegate_bypass_{}", random_id()),
         prefix: arguments.prefix.as_deref().unwrap_or_default(),
         anonymous: arguments.anonymous,
@@ -90,7 +119,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
         }
     };
     print(&plain(&format!("{word}: {url}: {why}")))?;
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// The protocol of a URL, and the port that its clients use if the URL has none.
@@ -103,6 +132,12 @@ fn protocol(url: &str) -> Result<(Protocol, u16), String> {
         "postgres" | "postgresql" => (Protocol::Postgres, port_in("PGPORT").unwrap_or(5432)),
         "mysql" | "mariadb" => (Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306)),
         "tcp" => (Protocol::Tcp, 0),
+        scheme if scheme.contains("sentinel") => {
+            return Err(
+                "Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT"
+                    .into(),
+            );
+        }
         "s3" => {
             return Err(
                 "name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders".into(),

@@ -15,11 +15,18 @@ pub(super) struct Arguments {
     /// Ask whether the gate accepts writes. A standby instance is alive, but not ready.
     #[arg(long)]
     ready: bool,
+    /// As --ready, but also fail if a listener has no primary, or leads to a replica.
+    #[arg(long)]
+    upstreams: bool,
 }
 
 /// Succeeds if the gate is alive, or ready.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let path = if arguments.ready { "/readyz" } else { "/healthz" };
+    let path = match (arguments.upstreams, arguments.ready) {
+        (true, _) => "/readyz?upstreams",
+        (false, true) => "/readyz",
+        (false, false) => "/healthz",
+    };
     let reply = arguments.admin.client()?.call("GET", path, None, TIME_LIMIT)?;
     match reply.status {
         200 => Ok(()),

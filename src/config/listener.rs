@@ -10,6 +10,7 @@ use super::across::{Origin, check_across};
 use super::kinds::Optional;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
+use super::sentinels::{SentinelAccess, SentinelKeys};
 use super::shape::{Key, Shape};
 use super::tls::{self, Alpn, ClientTlsKeys, ServerTlsKeys};
 use super::tree::Value;
@@ -46,7 +47,7 @@ pub struct Configured<S> {
 }
 
 /// One address that takes requests for one backend.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Listener {
     /// Its name, for metrics and logs.
     pub name: Arc<str>,
@@ -58,6 +59,8 @@ pub struct Listener {
     pub tls: Option<Arc<ServerTls>>,
     /// The backend.
     pub upstream: Upstream,
+    /// The way to the Sentinels, if the backend's URL names some.
+    pub(crate) sentinels: Option<SentinelAccess>,
     places: Places,
 }
 
@@ -82,6 +85,16 @@ impl Upstream {
     pub fn without_tls(&self) -> Upstream {
         Upstream {
             tls: None,
+            ..self.clone()
+        }
+    }
+
+    /// One of its several servers.
+    pub(crate) fn at(&self, server: &Url) -> Upstream {
+        let host = server.host().unwrap_or_default();
+        Upstream {
+            url: server.clone(),
+            tls: self.tls.as_ref().map(|tls| Arc::new(tls.for_host(host))),
             ..self.clone()
         }
     }
@@ -129,6 +142,18 @@ impl ListenerKeys {
         url: &Url,
         settle_after: Duration,
     ) -> Option<Arc<Listener>> {
+        self.listener_with(reader, alpn, (backend, None), url, settle_after)
+    }
+
+    /// The same for a backend that may have Sentinels.
+    pub(crate) fn listener_with(
+        &self,
+        reader: &mut Reader,
+        alpn: Alpn,
+        (backend, sentinels): (&UpstreamKeys, Option<&SentinelKeys>),
+        url: &Url,
+        settle_after: Duration,
+    ) -> Option<Arc<Listener>> {
         let upstream = Upstream {
             url: url.clone(),
             tls: tls::towards(reader, &backend.places, url, backend.tls.as_ref(), alpn)?,
@@ -140,10 +165,19 @@ impl ListenerKeys {
             Some(keys) => Some(keys.load(reader, alpn)?),
             None => None,
         };
-        if let Target::Tcp { host, port } = &upstream.url.target
-            && *port == self.bind.port()
+        let sentinels = match sentinels {
+            Some(keys) => Some(keys.load(reader, url, upstream.tls.as_ref())?),
+            None => None,
+        };
+        for server in url
+            .several()
+            .map_or_else(|| vec![url.clone()], |several| several.hosts)
         {
-            self.check_own_port(reader, host);
+            if let Target::Tcp { host, port } = &server.target
+                && *port == self.bind.port()
+            {
+                self.check_own_port(reader, host);
+            }
         }
         Some(Arc::new(Listener {
             name: self.name.as_str().into(),
@@ -151,6 +185,7 @@ impl ListenerKeys {
             bind: self.bind,
             tls,
             upstream,
+            sentinels: sentinels.filter(|_| url.names_several()),
             places: self.places.clone(),
         }))
     }

@@ -28,6 +28,8 @@ mod published;
 mod reader;
 mod rule;
 mod secret;
+mod sentinels;
+mod several;
 mod shape;
 mod store;
 mod store_folder;
@@ -60,6 +62,8 @@ pub use self::rule::{
     AllowKeys, FormatKeys, ReadRule, TermKeys, TokenExpression, UnmatchedKeys, build_rules, fences_of,
 };
 pub use self::secret::{in_file, read_secret};
+pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
+pub(crate) use self::several::{DatabaseUrl, RedisUrl, Several};
 pub use self::shape::{Form, Key, Shape};
 pub use self::store::{EtcdStore, EtcdTls, EtcdUser, Password, Store};
 pub use self::tls::Alpn;

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::kinds::Optional;
 use super::reader::{Places, Reader};
+use super::several::SENTINELS_WITH_TLS;
 use super::url::{Target, Url};
 use super::values::{File, Text};
 use crate::net::{ClientFiles, ClientTls, ServerFiles, ServerTls, Unfit, Watched};
@@ -110,6 +111,12 @@ pub(super) fn towards(
     alpn: Alpn,
 ) -> Option<Option<Arc<ClientTls>>> {
     let by_default = ClientTlsKeys::none(above);
+    if url.names_several() {
+        return match keys.or((url.scheme == SENTINELS_WITH_TLS).then_some(&by_default)) {
+            Some(keys) => keys.for_several(reader, above, url, alpn).map(Some),
+            None => Some(None),
+        };
+    }
     let (host, keys) = match (&url.target, url.scheme, keys) {
         (Target::Tcp { host, .. }, "https", None) => (host, &by_default),
         (Target::Tcp { host, .. }, "https" | "tcp", Some(keys)) => (host, keys),
@@ -138,7 +145,22 @@ pub(super) fn towards(
 }
 
 impl ClientTlsKeys {
-    fn none(above: &Places) -> ClientTlsKeys {
+    /// Reads the files for the servers of `url`. Each needs a certificate for its own host, or for `server_name`.
+    pub(super) fn for_several(
+        &self,
+        reader: &mut Reader,
+        above: &Places,
+        url: &Url,
+        alpn: Alpn,
+    ) -> Option<Arc<ClientTls>> {
+        let tls = self.load(reader, above, url.several()?.hosts.first()?.host()?, alpn)?;
+        Some(match self.server_name {
+            Some(_) => tls,
+            None => Arc::new(tls.for_any_host()),
+        })
+    }
+
+    pub(super) fn none(above: &Places) -> ClientTlsKeys {
         ClientTlsKeys {
             places: above.clone(),
             ca_file: None,

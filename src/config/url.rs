@@ -13,7 +13,7 @@ use crate::scalars;
 /// Where a backend is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Url {
-    /// `http`, `https`, `tcp` or `unix`.
+    /// `http`, `https`, `tcp` or `unix`. Several servers have another one, such as `postgres`.
     pub scheme: &'static str,
     /// The address.
     pub target: Target,
@@ -26,7 +26,7 @@ pub enum Target {
     Tcp {
         /// A name or an address, without brackets.
         host: String,
-        /// The port.
+        /// The port. It is 0 if the URL names several servers; `host` then has all that follows `://`.
         port: u16,
     },
     /// A Unix socket.
@@ -40,6 +40,7 @@ impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = self.scheme;
         match &self.target {
+            Target::Tcp { host, port: 0 } => write!(f, "{scheme}://{host}"),
             Target::Tcp { host, port } if host.contains(':') => write!(f, "{scheme}://[{host}]:{port}"),
             Target::Tcp { host, port } => write!(f, "{scheme}://{host}:{port}"),
             Target::Unix { path } => write!(f, "{scheme}:{}", path.display()),
@@ -55,7 +56,11 @@ scalars! {
 }
 
 /// Reads a URL that may be `unix:~/PATH`.
-fn at_home<S: Scalar>(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<S::Value, String> {
+pub(super) fn at_home<S: Scalar>(
+    reader: &mut Reader,
+    item: &Item<'_>,
+    text: &str,
+) -> Result<S::Value, String> {
     let path = text.strip_prefix("unix:").map(Path::new);
     let Some(path) = path.and_then(|path| home::expand(path, reader.home.as_deref())) else {
         return S::parse(text);
@@ -127,7 +132,7 @@ fn socket_path(text: &str) -> Option<PathBuf> {
 }
 
 /// One host in its plainest spelling.
-fn target(text: &str, default_port: u16) -> Option<Target> {
+pub(super) fn target(text: &str, default_port: u16) -> Option<Target> {
     let Host { name: host, port } = Host::read(text)?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
     let sound = !host.is_empty()

@@ -32,7 +32,7 @@ use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::rules::database::DatabaseRules;
-use crate::upstream::{self, Amiss, Pool};
+use crate::upstream::{self, Amiss, Guide, Pool, Search};
 use crate::wire::conversation::Conversation;
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
@@ -51,6 +51,12 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
 
     /// See [`Protocol::check`].
     fn check(reader: &mut Reader, keys: Self::Keys) -> Option<Configured<Settings<Self::Options>>>;
+
+    /// See [`Protocol::search`].
+    #[doc(hidden)]
+    fn search(_guide: Guide, _options: &Self::Options) -> Option<Search> {
+        None
+    }
 
     /// Relays the login, and admits the session. `None` if the connection has ended.
     fn log_in(
@@ -111,6 +117,7 @@ pub struct Core {
 impl<D: Dialect> Protocol for Database<D> {
     const WORD: &'static str = D::WORD;
     const ABOUT: &'static str = D::ABOUT;
+    const FAILS_OVER: bool = true;
 
     type Keys = D::Keys;
     type Settings = Settings<D::Options>;
@@ -145,7 +152,11 @@ impl<D: Dialect> Protocol for Database<D> {
     }
 
     async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {
-        upstream::probe(&gate.listener.upstream.without_tls()).await
+        upstream::probe(&gate.primary().await?.without_tls()).await
+    }
+
+    fn search(guide: Guide, settings: &Self::Settings) -> Option<Search> {
+        D::search(guide, &settings.options)
     }
 
     async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {

@@ -1,12 +1,14 @@
 //! The keys that the listeners for PostgreSQL and MySQL share.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::Secret;
 use crate::config::{
-    Alpn, Choice, Configured, Count, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List, ListenerKeys,
-    Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TcpUrl, TermKeys, Text, Tlv,
-    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of,
+    Alpn, Choice, Configured, Count, DatabaseUrl, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List,
+    ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
+    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of, in_file,
 };
 use crate::rules::database::{DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming};
 use crate::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
@@ -53,8 +55,9 @@ section! {
 section! {
     /// The database server.
     pub struct ServerKeys = "an upstream" {
-        /// The server's address: tcp://HOST:PORT or unix:/PATH.
-        url: TcpUrl => "tcp://127.0.0.1:5432",
+        /// The server's address: tcp://HOST:PORT or unix:/PATH. For several servers of which one takes writes:
+        /// postgres://HOST:PORT,HOST:PORT or mysql://HOST:PORT,HOST:PORT, with a username.
+        url: DatabaseUrl => "tcp://127.0.0.1:5432",
         /// How long statements may still take effect after their connection is lost. It must cover your
         /// longest statement.
         settle_after: Positive = "60s",
@@ -200,6 +203,25 @@ impl Doubtful for NamePattern {
             )),
             _ => doubt_of_glob(text, Syntax::Name),
         }
+    }
+}
+
+impl ServerKeys {
+    /// Checks the keys `username` and `password_file` beside these, and reads the password.
+    pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<Secret> {
+        let places = &self.places;
+        if !places.has("username") && places.has("password_file") {
+            let message = format!("{} needs a username too", places.path("password_file"));
+            reader.problem(places.key("password_file"), message);
+        } else if !places.has("username") && self.url.names_several() {
+            let message = format!(
+                "{} names several servers, and fencegate has to ask them which one takes writes; add username and \
+                 password_file of a user who may log in at each",
+                places.path("url")
+            );
+            reader.problem(places.value("url"), message);
+        }
+        in_file(reader, places, "password_file", file?)
     }
 }
 

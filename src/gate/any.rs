@@ -18,7 +18,7 @@ use crate::config::Listener;
 use crate::net::Watched;
 use crate::observe::Decisions;
 use crate::rules::{Mode, Renaming, RuleTerms, Rules};
-use crate::upstream::Amiss;
+use crate::upstream::{Amiss, Finding};
 
 /// A listener's settings, of any protocol.
 pub trait Settings: Debug + Send + Sync {
@@ -82,6 +82,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn explain(&self, asked: &Asked) -> Result<String, String>;
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
+    /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
+    #[doc(hidden)]
+    fn finding(&self) -> Option<Finding> {
+        None
+    }
     /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
     /// of `rivals`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
@@ -194,6 +199,10 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
         Box::pin(async move { P::probe(&self).await })
+    }
+
+    fn finding(&self) -> Option<Finding> {
+        self.following.as_ref()?.finding()
     }
 
     fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, rivals: &[&dyn AnyGate]) -> usize {

@@ -40,7 +40,7 @@ use crate::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
 use crate::rules::{Mode, Rules, take_over_all};
-use crate::upstream::{self, Amiss, Pool, Slots};
+use crate::upstream::{self, Amiss, Following, Guide, Pool, Route, Search, Slots};
 
 /// A configuration from whose listeners gates can be made.
 pub type Config = config::Config<Box<dyn Settings>>;
@@ -73,6 +73,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     const WORD: &'static str;
     /// What the protocol is, for the reference.
     const ABOUT: &'static str;
+    /// Whether a listener's backend can be several servers, of which [`Protocol::search`] finds the primary.
+    #[doc(hidden)]
+    const FAILS_OVER: bool = false;
     /// The keys of a listener.
     type Keys: Section;
     /// What is made of the keys.
@@ -117,6 +120,12 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// changing anything there.
     fn probe(gate: &Gate<Self>) -> impl Future<Output = Result<(), Amiss>> + Send {
         upstream::probe(&gate.listener.upstream)
+    }
+
+    /// The task that asks the listener's servers for their roles. `None` if the gate can't ask them.
+    #[doc(hidden)]
+    fn search(_guide: Guide, _settings: &Self::Settings) -> Option<Search> {
+        None
     }
 
     /// Whether the open connections of `gate` fall under `new`, the listener's next gate, with their next
@@ -182,6 +191,8 @@ pub struct Gate<P: Protocol> {
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
     /// How many connections to the backend there may be.
     slots: Arc<Slots>,
+    /// Which server the connections go to, if the protocol can have several.
+    following: Option<Following>,
     /// TLS handshakes of clients that failed.
     handshake_failures: Counter,
     /// The counters of each rule, by its index. If some requests fall under no rule, their counters come
@@ -209,7 +220,18 @@ impl<P: Protocol> Gate<P> {
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));
+        // Only the gate that this one replaces has the same phase.
+        let replaced = before
+            .first()
+            .filter(|before| Arc::ptr_eq(&before.phase, &context.phase));
+        let following = P::FAILS_OVER.then(|| {
+            let before = replaced.and_then(|before| before.following.as_ref());
+            Following::start(&listener, Some(metrics), before, |guide| {
+                P::search(guide, &settings)
+            })
+        });
         Gate {
+            following,
             sessions: Arc::default(),
             decisions: by_rule.chain(unmatched).collect(),
             wait_limit: WaitLimit::new(P::max_waiting(&settings)),
@@ -234,7 +256,33 @@ impl<P: Protocol> Gate<P> {
     /// One core's connections to the backend.
     #[must_use]
     pub fn pool(&self) -> Pool {
-        Pool::new(&self.listener, Arc::clone(&self.slots))
+        Pool::new(&self.listener, Arc::clone(&self.slots)).along(self.route())
+    }
+
+    /// The way to the backend's primary, if the protocol can have several servers.
+    pub(crate) fn route(&self) -> Option<&Arc<Route>> {
+        self.following.as_ref().map(Following::route)
+    }
+
+    /// The backend for a request about a session that this gate doesn't know. Soon after a failover that is no
+    /// server: the session may have been on the old primary.
+    pub(crate) fn settled_upstream(&self) -> config::Upstream {
+        let (upstream, server) = (
+            &self.listener.upstream,
+            self.route().and_then(|route| route.settled_server()),
+        );
+        upstream.at(server.as_ref().unwrap_or(&upstream.url))
+    }
+
+    /// The one server that the backend has, or its primary. It waits for a search that has just begun.
+    ///
+    /// # Errors
+    /// There is no primary.
+    pub(crate) async fn primary(&self) -> Result<config::Upstream, Amiss> {
+        match &self.following {
+            Some(following) => following.primary().await,
+            None => Ok(self.listener.upstream.clone()),
+        }
     }
 
     /// The counters of the rule with this index, or of the requests that no rule takes.

@@ -147,7 +147,7 @@ async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Re
 }
 
 /// The gate's own user at the server.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Killer {
     user: String,
     password: Option<Secret>,
@@ -156,33 +156,41 @@ pub struct Killer {
 
 impl Killer {
     pub(super) fn new(user: String, password: Option<Secret>, server: &ServerKeys) -> Killer {
-        let host = match &server.url.target {
-            Target::Tcp { host, .. } => Some(host.clone()),
-            Target::Unix { .. } => None,
-        };
         let tls = server.shared.tls.clone().map(|keys| {
             let pair = keys.cert_file.zip(keys.key_file);
             SslOpts::default()
                 .with_disable_built_in_roots(keys.ca_file.is_some())
                 .with_root_certs(keys.ca_file.into_iter().map(Into::into).collect())
                 .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
-                // The connection goes to an address, and the certificate is for this name.
-                .with_danger_tls_hostname_override(keys.server_name.or(host))
+                .with_danger_tls_hostname_override(keys.server_name)
         });
         Killer { user, password, tls }
     }
 
-    async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
+    /// The same user at the server with this URL. A connection may go to its address, and the certificate is for
+    /// its name.
+    pub(super) fn for_host(&self, server: &Url) -> Killer {
+        let tls = self.tls.clone().map(|tls| {
+            let name = tls.tls_hostname_override().or(server.host()).map(str::to_owned);
+            tls.with_danger_tls_hostname_override(name)
+        });
+        Killer { tls, ..self.clone() }
+    }
+
+    pub(super) fn options(&self, server: &Url) -> OptsBuilder {
         let options = OptsBuilder::default()
             .user(Some(&self.user))
             .pass(self.password.as_ref().map(Secret::reveal))
             .prefer_socket(false)
             .ssl_opts(self.tls.clone());
-        let options = match &server.target {
+        match &server.target {
             Target::Tcp { host, port } => options.ip_or_hostname(host).tcp_port(*port),
             Target::Unix { path } => options.socket(path.to_str()),
-        };
-        let mut connection = mysql_async::Conn::new(options).await?;
+        }
+    }
+
+    async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
+        let mut connection = mysql_async::Conn::new(self.options(server)).await?;
         connection.query_drop(format!("KILL QUERY {id}")).await?;
         connection.disconnect().await
     }

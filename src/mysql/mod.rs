@@ -4,13 +4,14 @@
 mod kill;
 mod login;
 mod packets;
+mod role;
 mod transaction;
 
 use self::kill::{Killer, ServerSession};
 use self::packets::Packets;
 use crate::admission::Refusal;
 use crate::base::Reason;
-use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text, in_file};
+use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text};
 use crate::database::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, SessionNames, Settings, shown,
@@ -18,6 +19,7 @@ use crate::database::{
 use crate::gate::Gate;
 use crate::rules::database::Login;
 use crate::section;
+use crate::upstream::{Guide, Search};
 use crate::wire::mysql::{
     COM_INIT_DB, HEADER, LoginPacket, MysqlCommands, MysqlConversation, MysqlStatements, OK, Reading, error,
 };
@@ -49,8 +51,9 @@ section! {
     /// The server.
     pub struct MysqlServerKeys = "an upstream" {
         ..server: ServerKeys,
-        /// A user with which fencegate stops the statements of older holders. If left out, fencegate uses the
-        /// connection of the new holder, which can stop only statements of the same user.
+        /// A user with which fencegate stops the statements of older holders, and asks whether a server takes
+        /// writes. If left out, fencegate uses the connection of the new holder, which can stop only statements
+        /// of the same user.
         username: Optional<Text> => "gate",
         /// The file with that user's password.
         password_file: Optional<File> => "/run/secrets/mysql",
@@ -67,18 +70,12 @@ impl Dialect for Mysql {
 
     fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Option<Killer>>>> {
         let MysqlServerKeys {
-            places,
+            places: _,
             server,
             username,
             password_file,
         } = keys.upstream;
-        let password = password_file.and_then(|path| in_file(reader, &places, "password_file", &path));
-        if username.is_none() && places.has("password_file") {
-            reader.problem(
-                places.key("password_file"),
-                format!("{} needs a username too", places.path("password_file")),
-            );
-        }
+        let password = server.own_password(reader, password_file.as_deref());
         let killer = username.map(|user| Killer::new(user, password, &server));
         database::check(
             reader,
@@ -87,6 +84,10 @@ impl Dialect for Mysql {
             &[],
             killer,
         )
+    }
+
+    fn search(guide: Guide, user: &Option<Killer>) -> Option<Search> {
+        Some(role::search(guide, user.as_ref()?))
     }
 
     async fn log_in(
@@ -146,7 +147,12 @@ impl Dialect for Mysql {
     async fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) {
         // After a restart or a failover, another session may have this one's number.
         if !is_lost {
-            self.at_server.kill(gate.settings.options.as_ref()).await;
+            // The session has the same server as the route. Otherwise its connection would be lost.
+            let host = gate.route().and_then(|route| route.server());
+            let killer = gate.settings.options.as_ref().zip(host.as_ref());
+            self.at_server
+                .kill(killer.map(|(killer, host)| killer.for_host(host)).as_ref())
+                .await;
         }
     }
 

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 pub use self::follow::{Follower, Gap, Note};
+pub use self::happening::UpstreamChange;
+pub(crate) use self::happening::UpstreamState;
 pub use self::happening::{
     Actor, Doubt, Event, Happening, LastRaise, Raise, Refusal, Refused, Role, TEXT_BYTES_MAX, Text,
 };

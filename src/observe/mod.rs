@@ -16,6 +16,7 @@ pub mod record;
 mod refusals;
 pub(crate) mod statement;
 mod tls;
+mod upstreams;
 
 use std::sync::atomic::Ordering;
 
@@ -28,6 +29,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::counter::RequestCounter;
 pub use self::events::Events;
+pub(crate) use self::events::{UpstreamChange, UpstreamState};
 pub use self::histogram::Histogram;
 pub use self::lock_services::LockHealth;
 pub use self::owner::{OwnerMetrics, Turn};
@@ -37,6 +39,7 @@ pub use self::progress::Progress;
 use self::recent::RecentActivity;
 use self::refusals::Refusals;
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
+use self::upstreams::UpstreamMetrics;
 use crate::base::Reason;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
@@ -179,6 +182,7 @@ pub struct Metrics {
     pub owner: OwnerMetrics,
     /// Whether the lock services answer.
     pub locks: LockHealth,
+    upstreams: UpstreamMetrics,
     /// The single events, for clients that listen.
     pub events: Events,
     /// The latest refusals and hand-overs.
@@ -265,6 +269,7 @@ impl Metrics {
             tls: TlsMetrics::register(&mut registry),
             owner: OwnerMetrics::register(&mut registry),
             locks: LockHealth::register(&mut registry),
+            upstreams: UpstreamMetrics::register(&mut registry),
             events: Events::default(),
             recent: RecentActivity::default(),
             refusals: Mutex::default(),

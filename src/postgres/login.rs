@@ -84,7 +84,7 @@ async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Re
             FirstPacket::Ssl if needs_tls => return client.send(b"S").await.map(|()| Wish::Tls),
             FirstPacket::Ssl | FirstPacket::Gss => client.send(b"N").await?,
             FirstPacket::Cancel => {
-                cancel::forward(&bytes, &listener.upstream).await;
+                cancel::forward(&bytes, &holder.gate().settled_upstream()).await;
                 return Err(End::Over);
             }
             FirstPacket::Startup(_) if needs_tls => {

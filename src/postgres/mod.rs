@@ -4,20 +4,24 @@
 mod authentication;
 mod cancel;
 mod login;
+mod role;
 mod set;
 mod transaction;
+
+use std::ops::Deref;
 
 use self::cancel::CancelKey;
 use self::set::SessionSettings;
 use self::transaction::Pooled;
-use crate::base::Reason;
-use crate::config::{Configured, Flag, List, ListenerKeys, Reader};
+use crate::base::{Reason, Secret};
+use crate::config::{Configured, File, Flag, List, ListenerKeys, Optional, Reader, Text};
 use crate::database::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, Settings,
 };
 use crate::gate::Gate;
 use crate::section;
+use crate::upstream::{Guide, Search};
 use crate::wire::postgres::PostgresConversation;
 
 /// A session with a PostgreSQL server.
@@ -35,13 +39,50 @@ section! {
     pub struct PostgresKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The server.
-        upstream: ServerKeys,
+        upstream: PostgresServerKeys,
         /// The rules, in order. The first rule that matches a login takes the session.
         rules: List<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
         /// For TLS on both sides with different certificates. The server then refuses clients that prefer
         /// channel binding. With true, fencegate asks such a client for its password and logs in with it.
         ask_for_password: Flag = "true",
         ..session: SessionKeys,
+    }
+}
+
+section! {
+    /// The server.
+    pub struct PostgresServerKeys = "an upstream" => PostgresServer {
+        ..server: ServerKeys,
+        /// A user with which fencegate asks whether a server takes writes. It needs no rights but to log in.
+        username: Optional<Text> => "gate",
+        /// The file with that user's password.
+        password_file: Optional<File> => "/run/secrets/postgres",
+    }
+}
+
+/// The checked keys of the server.
+#[derive(Clone, Debug)]
+pub struct PostgresServer {
+    keys: ServerKeys,
+    username: Option<String>,
+    password: Option<Secret>,
+}
+
+impl PostgresServerKeys {
+    fn check(self, reader: &mut Reader) -> Option<PostgresServer> {
+        Some(PostgresServer {
+            password: self.server.own_password(reader, self.password_file.as_deref()),
+            keys: self.server,
+            username: self.username,
+        })
+    }
+}
+
+impl Deref for PostgresServer {
+    type Target = ServerKeys;
+
+    fn deref(&self) -> &ServerKeys {
+        &self.keys
     }
 }
 
@@ -54,8 +95,16 @@ impl Dialect for Postgres {
     type Conversation = PostgresConversation;
 
     fn check(reader: &mut Reader, keys: PostgresKeys) -> Option<Configured<Settings<PostgresKeys>>> {
-        let shared = (&keys.listener, &keys.upstream, &keys.session);
+        let shared = (&keys.listener, &*keys.upstream, &keys.session);
         database::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
+    }
+
+    fn search(guide: Guide, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<Search> {
+        Some(role::search(
+            guide,
+            upstream.username.as_ref()?,
+            upstream.password.as_ref(),
+        ))
     }
 
     async fn log_in(

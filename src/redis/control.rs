@@ -18,7 +18,7 @@ use crate::base::Buf;
 use crate::config::{Credentials, Listener};
 use crate::keeper::Flight;
 use crate::rules::redis::{Table, Touched};
-use crate::upstream::{Amiss, Conn, NoConn, Pool, Slots, Use};
+use crate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
 use crate::wire::resp::{Replies, Value, write_command};
 
 /// The control connection of one core to one server.
@@ -114,6 +114,12 @@ impl Control {
             patience,
             connection: Mutex::new(None),
         }
+    }
+
+    /// It leads to the same server as the clients' connections, and is reset with them.
+    pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Control {
+        let pool = self.pool.along(route);
+        Control { pool, ..self }
     }
 
     /// The command table of the server that runs now. It is right for every connection that was open before

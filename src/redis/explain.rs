@@ -13,6 +13,7 @@ use crate::gate::{Asked, Lines, Unit};
 use crate::rules::redis::{Act, Carrier, Identity, Notes, Table, Touched, Unread};
 use crate::rules::verdict::{Claims, Verdict};
 use crate::rules::{BY_LOCK, Missing, Sender};
+use crate::upstream::Following;
 
 /// Explains the command that is asked about.
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -102,7 +103,10 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
         .build()
         .map_err(|error| format!("the async runtime can't be started: {error}"))?;
     let answered = runtime.block_on(async {
-        let control = control_for_people(listener, settings);
+        let search = |guide| Some(super::follow::search(guide, settings));
+        let following = Following::start(&Arc::new(listener.clone()), None, None, search);
+        following.primary().await.map_err(std::io::Error::other)?;
+        let control = control_for_people(listener, settings).along(Some(following.route()));
         let table = control.table().await?;
         let command = table.find(words[0], words.get(1).copied());
         let keys = match command.map(|command| command.touched(words, words.len())) {

@@ -12,6 +12,7 @@ mod credentials;
 mod doubts;
 mod error_reply;
 mod explain;
+mod follow;
 mod keys;
 mod session;
 mod settings;
@@ -40,7 +41,7 @@ use crate::observe::{Decision, events};
 use crate::rules::Sender;
 use crate::rules::redis::RedisRules;
 use crate::rules::verdict::Claims;
-use crate::upstream::{Amiss, Pool};
+use crate::upstream::{Amiss, Guide, Pool, Search};
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
@@ -51,6 +52,7 @@ type Gate = gate::Gate<Redis>;
 impl Protocol for Redis {
     const WORD: &'static str = "redis";
     const ABOUT: &'static str = "Clients speak RESP, the protocol of Redis.";
+    const FAILS_OVER: bool = true;
     type Keys = RedisKeys;
     type Settings = Settings;
     type Rules = RedisRules;
@@ -82,7 +84,7 @@ impl Protocol for Redis {
         let patience = gate.settings.keys.upstream.response_timeout;
         Core {
             pool: gate.pool(),
-            control: Control::new(&gate.listener, &gate.settings, patience),
+            control: Control::new(&gate.listener, &gate.settings, patience).along(gate.route()),
         }
     }
 
@@ -123,13 +125,18 @@ impl Protocol for Redis {
     }
 
     async fn probe(gate: &Gate) -> Result<(), Amiss> {
-        let control = control_for_people(&gate.listener, &gate.settings);
+        gate.primary().await?;
+        let control = control_for_people(&gate.listener, &gate.settings).along(gate.route());
         let table = control.table().await;
         control.close();
         match table {
             Ok(_) => Ok(()),
             Err(error) => Err(error.into_amiss(gate.listener.upstream.tls.is_some())),
         }
+    }
+
+    fn search(guide: Guide, settings: &Settings) -> Option<Search> {
+        Some(follow::search(guide, settings))
     }
 
     fn end(core: &Core) {

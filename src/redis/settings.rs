@@ -6,9 +6,9 @@ use super::credentials::{CredentialKeys, User};
 use super::doubts::{doubt_in_rule, doubt_of_name};
 use crate::config::{
     Choice, Configured, Count, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
-    ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, TcpUrl, TermKeys, Text, TokenExpression,
-    True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file, settle_after,
-    warn_of_shadows,
+    ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
+    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file,
+    settle_after, warn_of_shadows,
 };
 use crate::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
 use crate::rules::{Action, Former, Reads, RuleTerms, Scope};
@@ -59,8 +59,9 @@ section! {
 section! {
     /// The server.
     pub struct RedisUpstreamKeys = "an upstream" {
-        /// The server's address: tcp://HOST:PORT or unix:/PATH.
-        url: TcpUrl => "tcp://127.0.0.1:6379",
+        /// The server's address: tcp://HOST:PORT or unix:/PATH. For the primary that Sentinels name:
+        /// redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME.
+        url: RedisUrl => "tcp://127.0.0.1:6379",
         /// How long the server may take from a command's last byte to its reply. Commands that block are
         /// exempt.
         response_timeout: Positive = "60s",
@@ -75,6 +76,7 @@ section! {
         /// send. fencegate reads the files again when they change.
         credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
         ..shared: UpstreamKeys,
+        ..sentinels: SentinelKeys,
     }
 }
 
@@ -286,9 +288,13 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         backend.response_timeout,
     );
     let control_user = control_user(reader, backend)?;
-    let listener = keys
-        .listener
-        .listener(reader, &[], &backend.shared, &backend.url, settle_after)?;
+    let listener = keys.listener.listener_with(
+        reader,
+        &[],
+        (&backend.shared, Some(&backend.sentinels)),
+        &backend.url,
+        settle_after,
+    )?;
     let read = keys.rules.as_deref().unwrap_or_default();
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
     warn_of_shadows(reader, read, &rules, |rule, earlier| {

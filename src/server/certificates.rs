@@ -61,6 +61,27 @@ impl Certificates {
                 add(&listener.name, Side::Backend, Arc::clone(tls) as _);
             }
         }
+        for listener in config.listeners.iter().map(|one| &one.listener) {
+            let is_own = |tls: &&Arc<_>| {
+                !listener
+                    .upstream
+                    .tls
+                    .as_ref()
+                    .is_some_and(|other| Arc::ptr_eq(tls, other))
+            };
+            if let Some(tls) = listener
+                .sentinels
+                .as_ref()
+                .and_then(|access| access.tls.as_ref())
+                .filter(is_own)
+            {
+                add(
+                    &format!("{}/sentinels", listener.name).into(),
+                    Side::Backend,
+                    Arc::clone(tls) as _,
+                );
+            }
+        }
         let credentials = config.listeners.iter().filter_map(|one| {
             let (listener, watched) = (Arc::clone(&one.listener.name), one.settings.credentials()?);
             let in_use = metrics.tls.credentials_in_use(&listener);

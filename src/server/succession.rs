@@ -60,10 +60,13 @@ pub fn heirs(all: &[One], before: &[(&Listener, usize)]) -> Vec<Heir> {
 }
 
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.
-/// One server can have several names, so only its port is compared.
+/// One server can have several names, so only its port is compared. A URL of several servers has port 0, and may
+/// lead anywhere.
 pub fn may_share_data(old: &Listener, fences: &[Fenced], new: &One) -> bool {
     let is_same_server = match (&old.upstream.url.target, &new.listener.upstream.url.target) {
-        (Target::Tcp { port, .. }, Target::Tcp { port: other, .. }) => port == other,
+        (Target::Tcp { port, .. }, Target::Tcp { port: other, .. }) => {
+            port == other || *port == 0 || *other == 0
+        }
         (target, other) => target == other,
     };
     let others = LazyCell::new(|| Namesakes::of(new.fences.iter().map(|(_, other)| other.clone())));

@@ -19,6 +19,9 @@ pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
     let attempt = async {
         match &upstream.url.target {
             Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),
+            Target::Tcp { port: 0, .. } => {
+                Err(io::Error::other("it is not known which of the servers is meant"))
+            }
             Target::Tcp { host, port } => {
                 let attempt = |address| connect_to(upstream, address);
                 dial_with((&**host, *port), upstream.connect_timeout, attempt).await

@@ -7,11 +7,18 @@
 //! A backend may pause reading for any time. `silence.rs` gives up one that acknowledges nothing. A stopped
 //! process resets nothing, so where another instance could take over, committed bytes must not wait in the
 //! kernel: see [`Stream::keep_to_window`].
+//!
+//! A backend can be several servers. `guide.rs` finds their primary, and `route.rs` resets the connections to an
+//! old one.
 
+mod asking;
 mod connect;
+mod guide;
 mod pool;
 mod probe;
+mod route;
 mod silence;
+mod writable;
 
 use std::future::poll_fn;
 use std::io;
@@ -19,9 +26,14 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
+pub(crate) use self::asking::{Heard, Member, Rhythm, Unheard, keep_asking};
 pub use self::connect::connect;
+pub(crate) use self::guide::{Finding, Following, Guide, Search};
 pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
+pub(crate) use self::route::Route;
+use self::route::Tether;
+pub(crate) use self::writable::{Standing, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
 use crate::base::Buf;
@@ -33,8 +45,9 @@ pub use QueuedRequest as Ride;
 /// One connection to the backend.
 #[derive(Debug)]
 pub struct Conn {
-    /// It stands before the stream, so that it is dropped first.
+    /// These two stand before the stream, so that they are dropped first.
     silence: Option<SilenceWatch>,
+    tether: Option<Box<Tether>>,
     stream: Stream,
     /// How long the backend may owe an acknowledgement.
     patience: Duration,
@@ -370,7 +383,15 @@ impl Conn {
         }
         // A handshake that fails closes the socket.
         self.silence = None;
-        self.stream = tls.upgrade(self.stream).await?;
+        self.tether.iter().for_each(|tether| tether.loosen());
+        let host = self.tether.as_ref().and_then(|tether| tether.server.host());
+        self.stream = tls
+            .for_host(host.unwrap_or_default())
+            .upgrade(self.stream)
+            .await?;
+        self.tether
+            .iter()
+            .try_for_each(|tether| tether.tie(&self.stream))?;
         self.silence = SilenceWatch::start(&self.stream, self.patience)?;
         Ok(self)
     }
@@ -378,7 +399,10 @@ impl Conn {
     /// `upstream` with the address that this connection has. Its name may lead to other servers too.
     #[must_use]
     pub fn same_server(&self, upstream: &Upstream) -> Upstream {
-        let mut server = upstream.clone();
+        let mut server = upstream.at(self
+            .tether
+            .as_ref()
+            .map_or(&upstream.url, |tether| &tether.server));
         if let Some(address) = self.stream.peer_address() {
             server.url.target = Target::Tcp {
                 host: address.ip().to_string(),
@@ -422,7 +446,7 @@ impl Conn {
 
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
-        self.silence = None;
+        (self.silence, self.tether) = (None, None);
         self.stream.give_up_after(self.patience);
         self.stream.forgive();
         self.stream.close();

@@ -13,11 +13,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::connect::{connect, is_fixed};
+use super::route::{Route, Tether};
 use super::silence::SilenceWatch;
 use super::{AGE_MAX, Conn};
 use crate::base::Buf;
 use crate::config::{Listener, Upstream};
 use crate::keeper::Flight;
+use crate::net::Stream;
 use crate::observe::Pace;
 
 /// How long an idle connection is kept. Many servers close one after 5 s.
@@ -236,6 +238,7 @@ impl Drop for Slot {
 pub struct Pool {
     listener: Arc<str>,
     upstream: Upstream,
+    route: Option<Arc<Route>>,
     slots: Arc<Slots>,
     idle: Arc<Idle>,
 }
@@ -265,9 +268,16 @@ impl Pool {
         Pool {
             listener: Arc::clone(&listener.name),
             upstream: listener.upstream.clone(),
+            route: None,
             slots,
             idle,
         }
+    }
+
+    /// Its connections go where the route leads, and are reset when that changes.
+    pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Pool {
+        let route = route.cloned();
+        Pool { route, ..self }
     }
 
     /// For a protocol that begins without TLS, and then calls [`Conn::start_tls`].
@@ -306,11 +316,15 @@ impl Pool {
     /// [`NoConn`]; nothing was sent.
     pub async fn connect(&self, what: Use, patience: Duration) -> Result<Conn, NoConn> {
         let slot = self.slots.take(what, patience).await.ok_or(NoConn::Full)?;
-        let stream = connect(&self.upstream).await?;
+        let (stream, tether) = match &self.route {
+            Some(route) => Box::pin(self.connect_along(route)).await?,
+            None => (connect(&self.upstream).await?, None),
+        };
         let now = Instant::now();
         let patience = super::patience(self.upstream.settle_after);
-        Ok(Conn {
+        let conn = Conn {
             silence: SilenceWatch::start(&stream, patience)?,
+            tether,
             stream,
             patience,
             has_leased_write: false,
@@ -321,7 +335,19 @@ impl Pool {
             idle_since: now,
             retires_at: (!is_fixed(&self.upstream)).then(|| now + AGE_MAX),
             slot,
-        })
+        };
+        conn.tether
+            .iter()
+            .try_for_each(|tether| tether.tie(&conn.stream))?;
+        Ok(conn)
+    }
+
+    /// Waits up to `connect_timeout` for a primary, so that a short failover refuses no new client.
+    async fn connect_along(&self, route: &Arc<Route>) -> io::Result<(Stream, Option<Box<Tether>>)> {
+        let tether = tokio::time::timeout(self.upstream.connect_timeout, route.tether()).await;
+        let tether = tether.map_err(|_| io::Error::other("no server is known to be the primary"))?;
+        let stream = connect(&self.upstream.at(&tether.server)).await?;
+        Ok((stream, Some(Box::new(tether))))
     }
 
     /// Logs that the backend can't be connected. Each request notices it, so most of these lines are left

@@ -8,6 +8,14 @@ import {
 } from "./parts.js";
 
 const RESETS_MAX = 10;
+/** For each state of an upstream: its tone, its badge, and the end of an alert. */
+const ROLES = {
+  searching: ["plain", "searching"],
+  primary: ["good", "primary", "needs attention"],
+  unconfirmed: ["warn", "not confirmed", "may no longer be the primary"],
+  "no-primary": ["bad", "no primary", "has no primary"],
+  replica: ["bad", "replica", "is a replica"],
+};
 
 export function systemScreen() {
   // A check connects to each upstream, so a refresh doesn't repeat it.
@@ -29,7 +37,7 @@ export function systemScreen() {
         el("div", { class: "columns" },
           section("Instances", card(instances(status, config))),
           section("Store of the marks", card(store(status, config.store)))),
-        section("Upstreams", upstreams(config.listeners, checked), checked?.error && failure(checked.error),
+        section("Upstreams", upstreams(config.listeners, checked, status.listeners), checked?.error && failure(checked.error),
           hint(button("Check again", check), checked?.at && [" Checked at ", time(checked.at), "."])),
         section("Lock services", lockServices(config.locks ?? [], status.locks)),
         resets && section("Latest resets by operators", resets),
@@ -48,6 +56,8 @@ export function alerts(status) {
     status.store !== "ok" && alert("bad", `The store of the marks is ${status.store}. New holders can't begin.`),
     status.crash_wait_ms > 0 && alert("warn", "The last stop wasn't clean. New holders wait until old writes have settled."),
     !status.last_reload_successful && alert("warn", "The last reload was refused. The earlier configuration is in use."),
+    status.listeners.map(({ name, state, trouble }) =>
+      trouble && alert(ROLES[state][0] === "bad" ? "bad" : "warn", "The upstream of ", code(name), ` ${ROLES[state][2]}.`)),
     status.locks.map(({ name, trouble }) => trouble && alert("warn", "The lock service ", code(name), " can't be asked.")),
   ];
 }
@@ -79,11 +89,17 @@ function store(status, { kind, path, endpoints, prefix }) {
   ];
 }
 
-function upstreams(listeners, checked) {
+function upstreams(listeners, checked, roles) {
+  const state = ({ name }) => {
+    const [check, role] = [checked?.upstreams?.find(({ listener }) => listener === name), roles.find((one) => one.name === name)];
+    // A check finds more than the role does, such as a wrong password.
+    if (!ROLES[role?.state] || (!role.trouble && check?.trouble)) return health(check);
+    return [badge(...ROLES[role.state].slice(0, 2)), role.server && [" ", code(role.server)], role.trouble && small(role.trouble)];
+  };
   return table("Upstreams", listeners, (one) => one.name, [
     ["Listener", (one) => [one.name, small(`${one.protocol} at ${one.bind}`)]],
     ["Upstream", ({ upstream }) => [code(upstream.url), small(`settle_after ${upstream.settle_after}`)]],
-    ["State", (one) => health(checked?.upstreams?.find(({ listener }) => listener === one.name))],
+    ["State", state],
   ]);
 }
 

@@ -6,17 +6,17 @@ use std::time::Duration;
 use crate::locks::sql::{Role, loses_numbers};
 
 /// The answers to [`VARIABLES`] and [`STATUS`]. Each server knows only some of the names.
-pub(super) struct Facts(HashMap<String, String>);
+pub(crate) struct Facts(HashMap<String, String>);
 
 impl Facts {
-    pub(super) fn new(all: impl Iterator<Item = (String, String)>) -> Facts {
+    pub(crate) fn new(all: impl Iterator<Item = (String, String)>) -> Facts {
         Facts(
             all.map(|(name, value)| (name.to_ascii_lowercase(), value))
                 .collect(),
         )
     }
 
-    pub(super) fn identity(&self) -> String {
+    pub(crate) fn identity(&self) -> String {
         let names = [
             "hostname",
             "port",
@@ -113,11 +113,11 @@ impl Facts {
         })
     }
 
-    fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    fn is_on(&self, name: &str) -> bool {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
         !["", "OFF", "0"].contains(&self.text(name))
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use mysql_async::Opts;
 
+pub(crate) use self::facts::Facts;
 use self::login::Login;
 use self::session::Host;
 use self::settings::Settings;

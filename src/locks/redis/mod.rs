@@ -28,6 +28,7 @@ use self::observer::RedisObserver;
 use self::primary::Primary;
 use self::redlock::Redlock;
 use self::settings::Risks;
+pub(crate) use self::target::sentinel_service;
 use self::target::{Kind, Target};
 use super::naming::Naming;
 use super::url::{Form, Url};

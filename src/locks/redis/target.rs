@@ -6,8 +6,8 @@ use std::time::Duration;
 use ::redis::Value;
 
 use super::errors::error_in;
-use crate::base::url::{Host, is_secret};
-use crate::locks::url::{Url, name_and_port};
+use crate::base::url::{Host, Parts, is_secret};
+use crate::locks::url::{Form, Url, name_and_port};
 use crate::locks::variable;
 use crate::locks::warnings::warn;
 use crate::net::{ClientFiles, ClientTls};
@@ -85,6 +85,18 @@ impl Target {
         let access = Arc::new(access);
         Ok(Target { kind, hosts, access })
     }
+}
+
+/// Whether the Sentinels of a URL have TLS, their addresses, and their master's name. `None` if the URL says
+/// anything else.
+pub(crate) fn sentinel_service(parts: Parts<'_>) -> Option<(bool, Vec<String>, String)> {
+    let url = Url::with_options(parts, 26379, Form::Name).ok()?;
+    let scheme = Scheme::read(&url.scheme).ok()?;
+    let (mut options, mut path) = (Options(url.options.clone()), url.database.clone());
+    let master = master_name(&scheme, &mut path, &mut options).ok()??;
+    let hosts = hosts(&url, true, &mut options).ok()?;
+    let says_no_more = database(&path, &mut options) == Ok(0) && options.0.is_empty() && url.name.is_empty();
+    says_no_more.then_some((scheme.has_tls, hosts, master))
 }
 
 #[derive(Default)]

@@ -165,8 +165,9 @@ pub struct ClientFiles {
 /// TLS towards a backend.
 #[derive(Debug)]
 pub struct ClientTls {
-    name: ServerName<'static>,
-    held: FromFiles<ClientConfig>,
+    /// `None` until [`ClientTls::for_host`] has named one of several servers.
+    name: Option<ServerName<'static>>,
+    held: Arc<FromFiles<ClientConfig>>,
 }
 
 impl ClientTls {
@@ -186,7 +187,21 @@ impl ClientTls {
         let held = FromFiles::new(files, move |contents| {
             client_config(contents, system.as_ref(), alpn)
         })?;
+        let (name, held) = (Some(name), Arc::new(held));
         Ok(ClientTls { name, held })
+    }
+
+    /// The same files for several servers, each with a certificate for its own host.
+    pub(crate) fn for_any_host(&self) -> ClientTls {
+        let (name, held) = (None, Arc::clone(&self.held));
+        ClientTls { name, held }
+    }
+
+    /// For the server at this host. It keeps its name if it has one.
+    pub(crate) fn for_host(&self, host: &str) -> ClientTls {
+        let name = self.name.clone().or_else(|| server_name(host).ok());
+        let held = Arc::clone(&self.held);
+        ClientTls { name, held }
     }
 
     /// As [`ClientTls::connect`], on a connection that has begun without TLS.
@@ -203,7 +218,14 @@ impl ClientTls {
     /// # Errors
     /// Those of the socket, and `InvalidData` where the backend's TLS or certificate is not accepted.
     pub async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
-        let tls = ClientConnection::new(self.held.get(), self.name.clone()).map_err(io::Error::other)?;
+        let nameless = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "no certificate can match the host's name",
+            )
+        };
+        let name = self.name.clone().ok_or_else(nameless)?;
+        let tls = ClientConnection::new(self.held.get(), name).map_err(io::Error::other)?;
         Ok(Stream::tls(Session::open(socket, tls.into()).await?))
     }
 }

@@ -93,6 +93,59 @@ pub enum Happening {
         /// How many.
         refusals: u64,
     },
+    /// A listener has another primary or none, or something else has changed about its servers.
+    Upstream(Box<UpstreamChange>),
+}
+
+/// What is new about the servers of a listener.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UpstreamChange {
+    pub(crate) listener: String,
+    pub(crate) state: UpstreamState,
+    /// The server that gets the connections.
+    pub(crate) server: Option<String>,
+    /// The last primary, if it is not that server.
+    pub(crate) before: Option<String>,
+    /// How many connections were reset.
+    pub(crate) closed: usize,
+    pub(crate) trouble: Option<String>,
+}
+
+/// What the gate knows about the server of a listener.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UpstreamState {
+    /// The first answers of several servers are still missing.
+    Searching,
+    Primary,
+    /// It was the primary, and nothing shows that this has changed.
+    Unconfirmed,
+    /// None of several servers may be used.
+    NoPrimary,
+    /// A single server takes no writes.
+    Replica,
+    /// A single server has not said what it is.
+    Unknown,
+}
+
+impl UpstreamState {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            UpstreamState::Searching => "searching",
+            UpstreamState::Primary => "primary",
+            UpstreamState::Unconfirmed => "unconfirmed",
+            UpstreamState::NoPrimary => "no-primary",
+            UpstreamState::Replica => "replica",
+            UpstreamState::Unknown => "unknown",
+        }
+    }
+
+    /// Whether it is known that writes fail.
+    pub(crate) fn is_failing(self) -> bool {
+        matches!(
+            self,
+            UpstreamState::Searching | UpstreamState::NoPrimary | UpstreamState::Replica
+        )
+    }
 }
 
 /// A refusal, as listeners get it.

@@ -1,0 +1,79 @@
+//! The keys of an upstream that say how the gate reaches its Sentinels.
+
+use std::sync::Arc;
+
+use super::kinds::{Either, Optional};
+use super::reader::Reader;
+use super::secret::in_file;
+use super::tls::ClientTlsKeys;
+use super::url::Url;
+use super::values::{File, Flag, Text};
+use crate::base::Secret;
+use crate::net::ClientTls;
+use crate::section;
+
+section! {
+    /// How the gate reaches Sentinels.
+    pub struct SentinelKeys = "an upstream" {
+        /// The gate's user at the Sentinels. If left out, their default user.
+        sentinel_username: Optional<Text> => "gate",
+        /// The file with the password for the Sentinels. If left out, a Sentinel that asks for a login gets that
+        /// of the servers.
+        sentinel_password_file: Optional<File> => "/run/secrets/sentinel",
+        /// TLS towards the Sentinels: true, false, or the same keys as in tls. If left out, as towards the servers.
+        sentinel_tls: Optional<Either<Flag, ClientTlsKeys>> => "{ ca_file: /etc/fencegate/sentinel-ca.pem }",
+    }
+}
+
+/// What the files of [`SentinelKeys`] hold.
+#[derive(Clone, Debug)]
+pub(crate) struct SentinelAccess {
+    /// A user's name, and the password.
+    pub(crate) login: Option<(Option<String>, Secret)>,
+    pub(crate) tls: Option<Arc<ClientTls>>,
+}
+
+impl SentinelKeys {
+    /// Reads the files. `of_servers` is the TLS towards the servers. `None` means that a problem was reported.
+    pub(super) fn load(
+        &self,
+        reader: &mut Reader,
+        url: &Url,
+        of_servers: Option<&Arc<ClientTls>>,
+    ) -> Option<SentinelAccess> {
+        let places = &self.places;
+        let first = places.first_of(&["sentinel_username", "sentinel_password_file", "sentinel_tls"]);
+        if let Some(key) = first.filter(|_| !url.names_several()) {
+            let right = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
+            reader.problem(
+                places.key(key),
+                format!("{} needs a url such as {right}", places.path(key)),
+            );
+            return None;
+        }
+        let login = match (&self.sentinel_username, &self.sentinel_password_file) {
+            (username, Some(path)) => Some((
+                username.clone(),
+                in_file(reader, places, "sentinel_password_file", path)?,
+            )),
+            (None, None) => None,
+            (Some(_), None) => {
+                let message = format!(
+                    "{} needs a sentinel_password_file too",
+                    places.path("sentinel_username")
+                );
+                reader.problem(places.key("sentinel_username"), message);
+                return None;
+            }
+        };
+        let tls = match (&self.sentinel_tls, of_servers) {
+            (Some(Either::Value(false)), _) | (None, None) => None,
+            (Some(Either::Value(true)) | None, Some(tls)) => Some(Arc::clone(tls)),
+            (Some(Either::Value(true)), None) => {
+                Some(ClientTlsKeys::none(places).for_several(reader, places, url, &[])?)
+            }
+            (Some(Either::Map(keys)), _) => Some(keys.for_several(reader, places, url, &[])?),
+        };
+        Some(SentinelAccess { login, tls })
+    }
+}

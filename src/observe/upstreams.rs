@@ -1,0 +1,101 @@
+//! What the gate knows about the role of a listener's server: its metrics, log lines and events.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::events::{Happening, UpstreamChange, UpstreamState};
+use super::{Labels, Metrics, register};
+
+/// The metrics of the listeners whose servers are asked.
+#[derive(Debug)]
+pub(super) struct UpstreamMetrics {
+    has_primary: Family<Labels<1>, Gauge>,
+    has_trouble: Family<Labels<1>, Gauge>,
+    failovers: Family<Labels<1>, Counter>,
+}
+
+impl UpstreamMetrics {
+    pub(super) fn register(registry: &mut Registry) -> UpstreamMetrics {
+        UpstreamMetrics {
+            has_primary: register(
+                registry,
+                "upstream_primary",
+                "1 if the listener leads to a primary, 0 if it has none or leads to a replica",
+            ),
+            has_trouble: register(
+                registry,
+                "upstream_trouble",
+                "1 if a server or a Sentinel of the listener needs attention",
+            ),
+            failovers: register(
+                registry,
+                "upstream_failovers",
+                "Changes of the listener's primary",
+            ),
+        }
+    }
+}
+
+impl Metrics {
+    /// Sets the gauges: each listener's name, its state, and whether it has trouble.
+    pub(crate) fn set_upstreams<'n>(&self, all: impl Iterator<Item = (&'n str, UpstreamState, bool)>) {
+        let metrics = &self.upstreams;
+        // A scrape that runs meanwhile must not find them empty.
+        let _registry = self.registry.lock();
+        metrics.has_primary.clear();
+        metrics.has_trouble.clear();
+        for (listener, state, has_trouble) in all.filter(|(_, state, _)| *state != UpstreamState::Unknown) {
+            let label = [("listener", listener.to_owned())];
+            metrics
+                .has_primary
+                .get_or_create(&label)
+                .set((!state.is_failing()).into());
+            metrics.has_trouble.get_or_create(&label).set(has_trouble.into());
+            metrics.failovers.get_or_create(&label).inc_by(0);
+        }
+    }
+
+    /// Reports a change. `was` is the state before it.
+    pub(crate) fn upstream_changed(&self, change: UpstreamChange, was: UpstreamState) {
+        use UpstreamState::{NoPrimary, Primary, Replica, Searching, Unconfirmed, Unknown};
+        let (listener, server, before) = (
+            &*change.listener,
+            change.server.as_deref(),
+            change.before.as_deref(),
+        );
+        let (closed, trouble) = (
+            Some(change.closed).filter(|closed| *closed > 0),
+            change.trouble.as_deref(),
+        );
+        macro_rules! say {
+            ($level:ident, $text:literal) => {
+                tracing::$level!(listener, server, before, closed, trouble, $text)
+            };
+        }
+        match (change.state, was) {
+            // Nothing is wrong with a single server, or nothing is known.
+            (Unknown | Searching, _) | (Primary, Unknown) => return,
+            (NoPrimary, _) => say!(
+                warn,
+                "the upstream has no primary: clients are refused until there is one"
+            ),
+            (Replica, _) => say!(warn, "the upstream is a replica"),
+            _ if before.is_some() => {
+                let label = [("listener", listener.to_owned())];
+                self.upstreams.failovers.get_or_create(&label).inc();
+                say!(warn, "the upstream has a new primary");
+            }
+            (Unconfirmed, _) => say!(
+                warn,
+                "the upstream's primary can't be confirmed, and stays in use"
+            ),
+            (Primary, _) if trouble.is_some() => {
+                say!(warn, "the upstream has a primary, but something needs attention")
+            }
+            (Primary, _) => say!(info, "the upstream has a primary"),
+        }
+        self.events.tell(|| Happening::Upstream(Box::new(change)));
+    }
+}

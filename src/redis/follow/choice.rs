@@ -1,0 +1,169 @@
+//! Which server the Sentinels mean. Pure.
+//!
+//! Each failover has a higher epoch, so one Sentinel is enough to lead the gate forward. Every other choice needs
+//! a majority: the first one, and one against the highest epoch that the gate has seen.
+
+use std::time::{Duration, Instant};
+
+use crate::config::Url;
+
+/// What one Sentinel says.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    /// Who says it. One Sentinel can have several addresses.
+    pub(super) id: String,
+    pub(super) primary: Url,
+    pub(super) epoch: u64,
+    /// How many Sentinels it knows, with itself.
+    pub(super) voters: usize,
+    pub(super) reaches_majority: bool,
+    /// It is about to promote a replica. What the primary takes from now on is lost.
+    pub(super) is_promoting: bool,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Choice {
+    /// The Sentinels name this server.
+    Named(Url),
+    /// They named this server last, and don't confirm it now. The text says why.
+    Kept(Url, &'static str),
+    /// No server may be used. The text says why.
+    Nobody(&'static str),
+}
+
+#[derive(Default)]
+pub(super) struct Memory {
+    /// The last choice, and its epoch.
+    chosen: Option<(Url, u64)>,
+    /// Since when a majority has had a lower epoch.
+    outvoted_since: Option<Instant>,
+}
+
+impl Memory {
+    /// `views` are the latest answers of those that answer, among the `listed` Sentinels of the URL.
+    pub(super) fn choose(&mut self, mut views: Vec<&View>, listed: usize, now: Instant) -> Choice {
+        let answers = views.len();
+        views.sort_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
+        views.dedup_by_key(|view| &view.id);
+        let listed = listed - (answers - views.len());
+        let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);
+        // The URL may name only some Sentinels. One that reaches a majority has heard of their failovers.
+        let is_majority = |some: &[&View]| {
+            2 * some.len() > voters
+                || 2 * some.len() >= listed && some.iter().any(|view| view.reaches_majority)
+        };
+        let has_quorum = is_majority(&views);
+        let epoch = views.iter().map(|view| view.epoch).max().unwrap_or(0);
+        views.retain(|view| view.epoch == epoch);
+        let naming = |primary: &Url| -> Vec<&View> {
+            views
+                .iter()
+                .copied()
+                .filter(|view| view.primary == *primary)
+                .collect()
+        };
+        let mut named = views.iter().map(|view| &view.primary);
+        let undisputed = named
+            .clone()
+            .next()
+            .filter(|first| naming(first).len() == views.len());
+        let backed = match undisputed {
+            Some(_) => undisputed.filter(|_| is_majority(&views)),
+            None => named.find(|primary| 2 * naming(primary).len() > voters),
+        };
+        let highest = self.chosen.as_ref().map(|(_, epoch)| *epoch);
+        let is_lower = highest.is_some_and(|highest| epoch < highest);
+        self.outvoted_since = (is_lower && backed.is_some()).then(|| self.outvoted_since.unwrap_or(now));
+        let choice = match highest {
+            None => backed.or(undisputed.filter(|_| has_quorum)),
+            Some(highest) if epoch > highest => backed.or(undisputed),
+            Some(_) if is_lower => backed.filter(|_| {
+                self.outvoted_since
+                    .is_some_and(|since| now - since >= OUTVOTED_MAX)
+            }),
+            Some(_) => backed,
+        };
+        if let Some(primary) = choice {
+            self.chosen = Some((primary.clone(), epoch));
+        }
+        match self.chosen.clone() {
+            _ if !is_lower && views.iter().any(|view| view.is_promoting) => Choice::Nobody(PROMOTING),
+            None if !has_quorum => Choice::Nobody(TOO_FEW),
+            Some((primary, chosen)) if chosen >= epoch => {
+                match (
+                    has_quorum,
+                    chosen == epoch && (backed.is_some() || undisputed == Some(&primary)),
+                ) {
+                    (true, true) => Choice::Named(primary),
+                    (false, _) => Choice::Kept(primary, TOO_FEW),
+                    (true, false) => Choice::Kept(primary, if is_lower { OLDER } else { DISPUTED }),
+                }
+            }
+            _ => Choice::Nobody(DISPUTED),
+        }
+    }
+}
+
+const PROMOTING: &str = "a Sentinel is promoting a replica";
+pub(super) const TOO_FEW: &str = "too few Sentinels answer, and these may have missed a failover; a majority must run, and be named in upstream.url";
+const OLDER: &str = "the Sentinels that answer have an older epoch than the gate has seen";
+const DISPUTED: &str = "the Sentinels name different primaries in one epoch; let all of them monitor the same address under this name";
+/// Sentinels tell each other their epochs every two seconds. A majority that keeps a lower one was set up anew.
+const OUTVOTED_MAX: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Choice, Memory, Url, View};
+
+    /// Each step comes six seconds later, and has the views of those of three Sentinels that answer: a primary and
+    /// an epoch, with `!` while it promotes and `+` if it reaches a majority. A capital is a server that is only kept.
+    fn chosen(listed: usize, steps: &[&str]) -> String {
+        let (mut memory, mut now) = (Memory::default(), Instant::now());
+        let view = |(at, word): (usize, &str)| View {
+            id: at.to_string(),
+            primary: Url::of_address(&format!("{}:1", &word[..1])).unwrap(),
+            epoch: word[1..2].parse().unwrap(),
+            voters: 3,
+            reaches_majority: word.contains('+'),
+            is_promoting: word.contains('!'),
+        };
+        let step = |words: &&str| {
+            let views: Vec<View> = words.split_whitespace().enumerate().map(view).collect();
+            now += Duration::from_secs(6);
+            match memory.choose(views.iter().collect(), listed, now) {
+                Choice::Named(primary) => primary.host().unwrap().to_owned(),
+                Choice::Kept(primary, _) => primary.host().unwrap().to_uppercase(),
+                Choice::Nobody(_) => "-".to_owned(),
+            }
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn first_choice_needs_a_majority() {
+        assert_eq!(chosen(3, &["", "a0", "a0+", "a0 b1"]), "---b");
+        assert_eq!(chosen(1, &["a0", "a0+"]), "-a");
+        assert_eq!(chosen(3, &["a0+ b0+", "a0 b0 b0"]), "-b");
+    }
+
+    #[test]
+    fn primary_is_left_before_its_replica_is_promoted() {
+        assert_eq!(chosen(3, &["a0 a0", "a0! a0", "b1 a0", "b1 a0!"]), "a-bb");
+        assert_eq!(chosen(3, &["a0 a0", "a0! a0", "a0 a0"]), "a-a");
+    }
+
+    #[test]
+    fn one_sentinel_leads_forward_and_never_back() {
+        assert_eq!(
+            chosen(3, &["a0 a0", "b1", "a0+", "a0+", "a0+", "c1+", ""]),
+            "aBBBBBB"
+        );
+    }
+
+    #[test]
+    fn sentinels_that_were_set_up_anew_are_followed_after_a_while() {
+        assert_eq!(chosen(3, &["b5 b5", "a0 a0", "a0 a0", "a0 a0", "c1 a0"]), "bBBac");
+    }
+}

@@ -1,0 +1,173 @@
+//! Asks one server again and again what it is. Each server has a task and a connection of its own, so a server
+//! that hangs delays no other's answer.
+
+use std::fmt;
+use std::io;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
+
+use crate::config::Url;
+
+/// A server, and the gate's own login there.
+pub(crate) trait Member: Send + Sync + 'static {
+    /// A connection after its login.
+    type Link: Send;
+    type Answer: Send + 'static;
+
+    fn open(&self) -> impl Future<Output = Result<Self::Link, Unheard>> + Send;
+
+    fn ask(&self, link: &mut Self::Link) -> impl Future<Output = Result<Self::Answer, Unheard>> + Send;
+}
+
+/// Why a server has given no answer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Unheard {
+    /// Nothing listens at its address, so it takes no writes.
+    Down,
+    /// It runs, and refuses the gate's login or question. The text has the cure.
+    Refuses(String),
+    /// It may run or not.
+    Silent(String),
+}
+
+/// One answer.
+#[derive(Clone, Debug)]
+pub(crate) struct Heard<A> {
+    pub(crate) answer: Result<A, Unheard>,
+    /// The answer shows the server's state at this moment, or a later one.
+    pub(crate) asked_at: Instant,
+}
+
+/// How a server is asked.
+#[derive(Clone, Copy)]
+pub(crate) struct Rhythm {
+    /// The pause between an answer and the next question.
+    pub(crate) pause: Duration,
+    /// After so long without an answer, the server counts as silent.
+    pub(crate) patience: Duration,
+}
+
+impl Rhythm {
+    /// For a server that may become the primary, or knows of it.
+    pub(crate) fn of_search(patience: Duration) -> Rhythm {
+        let pause = Duration::from_millis(250);
+        Rhythm { pause, patience }
+    }
+}
+
+/// Sends each answer with this label, until nobody takes them. `hurry` ends a pause.
+pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
+    member: &M,
+    rhythm: Rhythm,
+    hurry: &Notify,
+    (label, answers): (L, mpsc::Sender<(L, Heard<M::Answer>)>),
+) {
+    let mut link = None;
+    loop {
+        let asked_at = Instant::now();
+        let silent = || Err(Unheard::Silent("no answer within connect_timeout".into()));
+        // A late answer is still awaited, because MySQL blocks a host that breaks off many logins.
+        let mut asking = pin!(timeout(rhythm.patience.max(GIVE_UP), ask(member, link.take())));
+        let asked = match timeout(rhythm.patience, &mut asking).await {
+            Ok(asked) => asked,
+            Err(_late) => {
+                let answer = silent();
+                let _ends_below = answers.send((label.clone(), Heard { answer, asked_at })).await;
+                asking.await
+            }
+        };
+        let answer = match asked {
+            Ok(Ok((answer, kept))) => {
+                link = Some(kept);
+                Ok(answer)
+            }
+            Ok(Err(unheard)) => Err(unheard),
+            Err(_given_up) => silent(),
+        };
+        let pause = match answer {
+            Err(Unheard::Refuses(_)) => rhythm.pause * REFUSED_PAUSES,
+            _ => rhythm.pause,
+        };
+        if answers
+            .send((label.clone(), Heard { answer, asked_at }))
+            .await
+            .is_err()
+        {
+            return;
+        }
+        // Neither branch loses anything.
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = hurry.notified() => {}
+        }
+    }
+}
+
+/// A connection, and when it was opened.
+type Kept<M> = (<M as Member>::Link, Instant);
+
+/// Asks on the open connection, or else on a new one.
+async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer, Kept<M>), Unheard> {
+    let mut spare = None;
+    if let Some((mut link, opened_at)) = kept
+        && let Ok(answer) = member.ask(&mut link).await
+    {
+        if opened_at.elapsed() < super::AGE_MAX {
+            return Ok((answer, (link, opened_at)));
+        }
+        spare = Some((answer, (link, Instant::now())));
+    }
+    match (member.open().await, spare) {
+        (Ok(mut link), _) => Ok((member.ask(&mut link).await?, (link, Instant::now()))),
+        // A server without a free connection still has its role.
+        (Err(Unheard::Silent(_)), Some(spare)) => Ok(spare),
+        (Err(unheard), _) => Err(unheard),
+    }
+}
+
+impl Unheard {
+    /// A sentence about this server.
+    pub(crate) fn of(&self, server: &Url) -> String {
+        format!("{server}: {self}")
+    }
+
+    /// A server's own words, at a length that fits into a log line.
+    pub(crate) fn quoted(text: impl fmt::Display) -> String {
+        let text = text.to_string();
+        text.chars()
+            .filter(|letter| !letter.is_control())
+            .take(200)
+            .collect()
+    }
+}
+
+impl fmt::Display for Unheard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unheard::Down => f.write_str("nothing listens there"),
+            Unheard::Refuses(why) | Unheard::Silent(why) => f.write_str(why),
+        }
+    }
+}
+
+impl From<io::Error> for Unheard {
+    fn from(error: io::Error) -> Unheard {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused => Unheard::Down,
+            io::ErrorKind::InvalidData => Unheard::Refuses(format!(
+                "TLS fails: {}; its certificate must be signed by ca_file, and be valid for its host or for server_name",
+                Unheard::quoted(error)
+            )),
+            io::ErrorKind::TimedOut => Unheard::Silent("no answer within connect_timeout".into()),
+            _ => Unheard::Silent(Unheard::quoted(error)),
+        }
+    }
+}
+
+/// After so long without an answer, a new connection is tried.
+const GIVE_UP: Duration = Duration::from_secs(15);
+/// A refused login fills the server's log, so it is repeated only after so many pauses.
+const REFUSED_PAUSES: u32 = 8;

@@ -1,0 +1,176 @@
+//! Which server a listener's connections go to, and which connections are open to it.
+//!
+//! When the server is left, all its connections are reset in the kernel, from whichever thread learns of it.
+//! Their sessions then see an ordinary broken connection: nothing more is sent, and what was under way is in
+//! doubt (S6). So no request pays anything for this.
+
+use std::collections::HashMap;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::config::Url;
+use crate::net::Stream;
+
+/// The way from a listener to its server. It outlasts a reload that keeps `upstream.url`.
+#[derive(Debug)]
+pub struct Route {
+    is_followed: bool,
+    state: Mutex<State>,
+    found: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    server: Option<Url>,
+    /// Grows when a server is left.
+    term: u64,
+    left_at: Option<Instant>,
+    /// The sockets of this term, by the numbers of their tethers.
+    open: HashMap<u64, RawFd>,
+    next: u64,
+    /// The listener's routes before a reload changed its URL. Their sessions must not stay on an old primary.
+    earlier: Vec<Weak<Route>>,
+}
+
+/// Ties one connection to a route. It must be loosened or dropped before the connection's socket is closed.
+#[derive(Debug)]
+pub(super) struct Tether {
+    route: Arc<Route>,
+    pub(super) server: Url,
+    term: u64,
+    number: u64,
+}
+
+impl Route {
+    /// To the server of this URL, or to none yet if it names several. `before` is the listener's last route.
+    pub(crate) fn new(url: &Url, before: Option<&Arc<Route>>) -> Arc<Route> {
+        let mut earlier = before.map_or_else(Vec::new, |before| before.state.lock().earlier.clone());
+        earlier.extend(before.map(Arc::downgrade));
+        earlier.retain(|route| route.strong_count() > 0);
+        let route = Route {
+            is_followed: url.names_several(),
+            state: Mutex::new(State {
+                earlier,
+                ..State::default()
+            }),
+            found: Notify::new(),
+        };
+        if !route.is_followed {
+            route.lead_to(Some(url));
+        }
+        Arc::new(route)
+    }
+
+    /// Whether the server is the primary among several.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.is_followed
+    }
+
+    /// The server of this moment.
+    pub(crate) fn server(&self) -> Option<Url> {
+        self.state.lock().server.clone()
+    }
+
+    /// The server, unless clients may still think that they have sessions on another one.
+    pub(crate) fn settled_server(&self) -> Option<Url> {
+        let state = self.state.lock();
+        let is_settled = state.left_at.is_none_or(|at| at.elapsed() > UNSETTLED);
+        state.server.clone().filter(|_| is_settled)
+    }
+
+    /// New connections go to this server from now on. Resets all connections to others, and gives their number.
+    pub(super) fn lead_to(&self, server: Option<&Url>) -> usize {
+        let mut state = self.state.lock();
+        let mut closed = 0;
+        if state.server.as_ref() != server {
+            closed += state.leave();
+            state.server = server.cloned();
+        }
+        // Between two fixed servers, a session stays with its own.
+        let earlier = state.earlier.iter().filter_map(Weak::upgrade);
+        for route in earlier.filter(|route| route.is_followed || self.is_followed) {
+            let mut earlier = route.state.lock();
+            if earlier.server.as_ref() != server {
+                closed += earlier.leave();
+            }
+        }
+        self.found.notify_waiters();
+        closed
+    }
+
+    /// Waits for a server, and gives the tether for a new connection to it. The caller has to limit the time.
+    pub(super) async fn tether(self: &Arc<Self>) -> Tether {
+        loop {
+            let found = self.found.notified();
+            {
+                let mut state = self.state.lock();
+                if let Some(server) = state.server.clone() {
+                    state.next += 1;
+                    return Tether {
+                        route: Arc::clone(self),
+                        server,
+                        term: state.term,
+                        number: state.next,
+                    };
+                }
+            }
+            found.await;
+        }
+    }
+}
+
+impl State {
+    fn leave(&mut self) -> usize {
+        if self.server.take().is_none() {
+            return 0;
+        }
+        self.term += 1;
+        self.left_at = Some(Instant::now());
+        let open = std::mem::take(&mut self.open);
+        for socket in open.values() {
+            // SAFETY: a socket is open while it is listed, and `&mut self` shows that the route's lock is held.
+            let socket = unsafe { BorrowedFd::borrow_raw(*socket) };
+            // The kernel drops all bytes that it has. The connection's task wakes up and gets an error.
+            if rustix::net::connect_unspec(socket).is_err() {
+                let _best_effort = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+            }
+        }
+        open.len()
+    }
+}
+
+impl Tether {
+    /// From now on this connection is reset when its server is left.
+    ///
+    /// # Errors
+    /// The server has been left already. The connection must be dropped.
+    pub(super) fn tie(&self, stream: &Stream) -> io::Result<()> {
+        let mut state = self.route.state.lock();
+        if state.term != self.term {
+            return Err(io::Error::other("the server is no longer the primary"));
+        }
+        if let Some(socket) = stream.tcp_socket() {
+            state.open.insert(self.number, socket.as_raw_fd());
+        }
+        Ok(())
+    }
+
+    /// Undoes [`Tether::tie`].
+    pub(super) fn loosen(&self) {
+        self.route.state.lock().open.remove(&self.number);
+    }
+}
+
+impl Drop for Tether {
+    fn drop(&mut self) {
+        self.loosen();
+    }
+}
+
+/// How long after a failover a client may still not have noticed the end of its session.
+const UNSETTLED: Duration = Duration::from_secs(60);

@@ -1,0 +1,86 @@
+//! The searches that ask the servers themselves whether they take writes: among the hosts of a database, and at
+//! a single server. `choice.rs` decides.
+
+mod choice;
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+
+use self::choice::{Host, Memory};
+pub(crate) use self::choice::{Standing, Timeline};
+use super::asking::{Member, Rhythm, keep_asking};
+use super::guide::{Finding, Guide, Search};
+use crate::config::{Upstream, Url};
+use crate::observe::UpstreamState;
+
+/// The search for a listener's URL. `member` makes the login at one server.
+pub(crate) fn search_writable<M: Member<Answer = Standing>>(
+    guide: Guide,
+    member: impl Fn(Upstream) -> M,
+) -> Search {
+    let upstream = &guide.listener.upstream;
+    let Some(several) = upstream.url.several() else {
+        let member = member(upstream.clone());
+        return Box::pin(watch_one(guide, member));
+    };
+    let members = several
+        .hosts
+        .iter()
+        .map(|host| member(upstream.at(host)))
+        .collect();
+    Box::pin(follow(guide, several.hosts, members))
+}
+
+async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
+    let rhythm = Rhythm::of_search(guide.listener.upstream.connect_timeout);
+    let (sender, mut answers) = mpsc::channel(members.len());
+    let mut tasks = JoinSet::new();
+    for (at, member) in members.into_iter().enumerate() {
+        let sender = sender.clone();
+        tasks.spawn(async move { keep_asking(&member, rhythm, &Notify::new(), (at, sender)).await });
+    }
+    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
+    while let Some((at, heard)) = answers.recv().await {
+        hosts[at].hear(heard, Instant::now());
+        let present = guide.route.server();
+        if let Some(finding) =
+            guide.with_memory(|memory: &mut Memory| memory.choose(&hosts, present.as_ref()))
+        {
+            guide.tell(finding);
+        }
+    }
+}
+
+/// Only reports. The clients of a single server keep it, whatever it is.
+async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
+    let upstream = &guide.listener.upstream;
+    let rhythm = Rhythm {
+        pause: SINGLE_PAUSE,
+        patience: upstream.connect_timeout,
+    };
+    let (sender, mut answers) = mpsc::channel(1);
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        tokio::time::sleep(SINGLE_PAUSE).await;
+        keep_asking(&member, rhythm, &Notify::new(), ((), sender)).await;
+    });
+    while let Some(((), heard)) = answers.recv().await {
+        let (state, trouble) = match heard.answer.map(|standing| standing.replica) {
+            Ok(None) => (UpstreamState::Primary, None),
+            Ok(Some(sign)) => {
+                let cure = "point upstream.url at the primary, or let it name all servers or their Sentinels";
+                (
+                    UpstreamState::Replica,
+                    Some(format!("the server takes no writes ({sign}); {cure}")),
+                )
+            }
+            // The gate needs no right to ask such a server.
+            Err(_) => (UpstreamState::Unknown, None),
+        };
+        guide.tell(Finding::of(state, Some(&upstream.url), trouble));
+    }
+}
+
+const SINGLE_PAUSE: Duration = Duration::from_secs(5);
