@@ -566,7 +566,7 @@ const _: fn() = || { use fencegate::observe::events::Follower as T; let _ = (T::
 use fencegate::observe::events::Gap as _;
 const _: fn(&fencegate::observe::events::Gap) = |it| match it { fencegate::observe::events::Gap::NotKept { 0: _ } | fencegate::observe::events::Gap::Unknown {  } | fencegate::observe::events::Gap::TooSlow { 0: _ } => () };
 use fencegate::observe::events::Happening as _;
-const _: fn(&fencegate::observe::events::Happening) = |it| match it { fencegate::observe::events::Happening::Raised { resource: _, token: _, highest: _, drained: _, by: _ } | fencegate::observe::events::Happening::Reset { resource: _, token: _, before: _, reason: _, by: _ } | fencegate::observe::events::Happening::Refused { 0: _ } | fencegate::observe::events::Happening::InDoubt { 0: _ } | fencegate::observe::events::Happening::Ownership { role: _, why: _ } | fencegate::observe::events::Happening::LeftOut { refusals: _ } => () };
+const _: fn(&fencegate::observe::events::Happening) = |it| match it { fencegate::observe::events::Happening::Raised { resource: _, token: _, highest: _, drained: _, by: _ } | fencegate::observe::events::Happening::Reset { resource: _, token: _, before: _, reason: _, by: _ } | fencegate::observe::events::Happening::Refused { 0: _ } | fencegate::observe::events::Happening::InDoubt { 0: _ } | fencegate::observe::events::Happening::Ownership { role: _, why: _ } | fencegate::observe::events::Happening::LeftOut { refusals: _ } | _ => () };
 use fencegate::observe::events::KEPT_MAX as _;
 use fencegate::observe::events::LINGER as _;
 use fencegate::observe::events::LastRaise as _;
