@@ -89,6 +89,12 @@ impl Upstream {
         }
     }
 
+    /// Whether the sessions that outlast a reload from `earlier` have the server that this leads to. If one of the
+    /// two names several servers, all other sessions are reset.
+    pub(crate) fn takes_sessions_of(&self, earlier: &Upstream) -> bool {
+        self.url == earlier.url || self.url.names_several() || earlier.url.names_several()
+    }
+
     /// One of its several servers.
     pub(crate) fn at(&self, server: &Url) -> Upstream {
         let host = server.host().unwrap_or_default();

@@ -148,7 +148,7 @@ impl<D: Dialect> Protocol for Database<D> {
 
     /// A session stays with its server.
     fn follows(gate: &Gate<Self>, new: &Gate<Self>) -> bool {
-        gate.listener.upstream.url == new.listener.upstream.url
+        new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
     }
 
     async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {

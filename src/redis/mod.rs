@@ -121,7 +121,8 @@ impl Protocol for Redis {
     /// If the listener has another server now, the old configuration stays, because a connection stays with its
     /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them.
     fn follows(gate: &Gate, new: &Gate) -> bool {
-        gate.settings.credentials().is_some() || gate.listener.upstream.url == new.listener.upstream.url
+        gate.settings.credentials().is_some()
+            || new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
     }
 
     async fn probe(gate: &Gate) -> Result<(), Amiss> {

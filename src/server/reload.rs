@@ -88,7 +88,7 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
 pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
     let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
         !after.listeners.iter().any(|new| {
-            new.listener.upstream.url == old.upstream.url
+            new.listener.upstream.takes_sessions_of(&old.upstream)
                 && replaced_by(&new.listener, &after.listeners, iter::once(*old)).is_some()
         })
     });

@@ -20,6 +20,8 @@ use crate::net::Stream;
 #[derive(Debug)]
 pub struct Route {
     is_followed: bool,
+    /// False between two fixed servers: a session then stays with its own.
+    ends_earlier: bool,
     state: Mutex<State>,
     found: Notify,
 }
@@ -54,6 +56,7 @@ impl Route {
         earlier.retain(|route| route.strong_count() > 0);
         let route = Route {
             is_followed: url.names_several(),
+            ends_earlier: url.names_several() || before.is_some_and(|before| before.is_followed),
             state: Mutex::new(State {
                 earlier,
                 ..State::default()
@@ -91,9 +94,8 @@ impl Route {
             closed += state.leave();
             state.server = server.cloned();
         }
-        // Between two fixed servers, a session stays with its own.
         let earlier = state.earlier.iter().filter_map(Weak::upgrade);
-        for route in earlier.filter(|route| route.is_followed || self.is_followed) {
+        for route in earlier.filter(|_| self.ends_earlier) {
             let mut earlier = route.state.lock();
             if earlier.server.as_ref() != server {
                 closed += earlier.leave();
