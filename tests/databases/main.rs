@@ -22,6 +22,7 @@ macro_rules! for_both {
 
 mod client;
 mod database;
+mod failover;
 mod late_writes;
 mod lock_names;
 mod mysql;

@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod backends;
 pub mod etcd;
+pub mod failover;
 pub mod gate;
 pub mod locks;
 pub mod pages;
