@@ -68,6 +68,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
             };
             match settled {
                 Ok(()) => {
+                    let _in_time = timeout(CANCEL_MAX, dialect.cancels_ended()).await;
                     drain.close().await;
                     flight.settle();
                 }

@@ -92,6 +92,12 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     /// `is_lost` says that the session's connection broke, so the server may be another one by now.
     fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
 
+    /// Waits until the server has acted on the requests to cancel that are on their way. A pooler must not get the
+    /// session's end before that.
+    fn cancels_ended(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether [`Dialect::cancel`] still waits for a connection on which it can ask the server.
     fn is_cancel_deferred(&self) -> bool {
         false

@@ -101,4 +101,10 @@ impl Dialect for Postgres {
             key.cancel().await;
         }
     }
+
+    async fn cancels_ended(&self) {
+        if let Some(key) = &self.cancel_key {
+            key.requests_ended().await;
+        }
+    }
 }

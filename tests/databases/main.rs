@@ -20,6 +20,7 @@ macro_rules! for_both {
     )*};
 }
 
+mod cancel_requests;
 mod client;
 mod database;
 mod late_writes;

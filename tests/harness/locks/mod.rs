@@ -3,6 +3,7 @@
 mod consul;
 mod consul_datacenter;
 mod database;
+mod pgbouncer;
 mod redis;
 pub mod zookeeper;
 
