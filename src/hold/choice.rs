@@ -4,8 +4,9 @@
 use std::collections::HashSet;
 
 use super::Options;
-use super::presented::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX, encoded};
+use super::presented::encoded;
 use crate::locks::{self, Lock, Rank};
+use crate::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]

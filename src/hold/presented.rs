@@ -9,6 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::base::Reason;
 use crate::locks::Number;
+use crate::rules::BY_LOCK;
 
 /// The locks that `hold` has, and who has them.
 #[derive(Debug)]
@@ -145,9 +146,3 @@ pub(super) const LIST_FIELD: &str = "Fencing-Tokens";
 pub(super) const HOLDER_FIELD: &str = "Fencing-Holder";
 /// The job's variables for the token, the name and the list.
 pub(super) const VARIABLES: [&str; 3] = ["FENCING_TOKEN", "FENCING_LOCK", "FENCING_TOKENS"];
-/// The limits of a gate.
-pub(super) const LOCKS_MAX: usize = 64;
-pub(super) const NAME_BYTES_MAX: usize = 1024;
-pub(super) const LIST_BYTES_MAX: usize = 8192;
-/// A gate that doesn't know lists refuses this as a malformed token.
-pub(super) const BY_LOCK: &str = "by-lock";

@@ -206,7 +206,7 @@ impl PartialEq for LockNames {
 }
 
 /// The longest name of a lock.
-pub(super) const NAME_BYTES_MAX: usize = 1024;
+pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests {

@@ -37,8 +37,8 @@ pub use self::allow::{Allow, CertPattern, Sender};
 pub(crate) use self::foreign::{Syntax, doubt_of_glob};
 pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, take_over};
-pub(crate) use self::guard::Guards;
 pub use self::guard::LockNames;
+pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
 pub(crate) use self::http::Judged;
 pub use self::http::{
     Carrier, Conditions, Denial, Domains, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule,
@@ -46,7 +46,7 @@ pub use self::http::{
 };
 pub use self::index::Demands;
 pub use self::kinds::{Fenced, Kinds, Misfits};
-pub(crate) use self::named::{BY_LOCK, Locks, Said, changes_locks};
+pub(crate) use self::named::{BY_LOCK, LIST_BYTES_MAX, LOCKS_MAX, Locks, Said, changes_locks};
 pub(crate) use self::namesakes::Namesakes;
 pub use self::overlap::Renaming;
 pub(crate) use self::overlap::{covered, rivals};

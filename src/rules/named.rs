@@ -227,9 +227,9 @@ fn is_name_of(name: &[u8], guard: &Guard<'_>) -> bool {
 /// What a client with a list sends in the place of the token. A gate that doesn't know lists refuses this,
 /// and so doesn't take the request for one without a token.
 pub(crate) const BY_LOCK: &str = "by-lock";
-const LOCKS_MAX: usize = 64;
+pub(crate) const LOCKS_MAX: usize = 64;
 /// The list is read once for each key of a request.
-const LIST_BYTES_MAX: usize = 8192;
+pub(crate) const LIST_BYTES_MAX: usize = 8192;
 const SHOWN_MAX: usize = 4;
 const TOO_LONG: &str = "the list of tokens has more than 64 locks or 8192 bytes";
 const NO_LIST: &str = "the tokens of several locks must be written as NAME=TOKEN,NAME=TOKEN";

@@ -10,8 +10,9 @@ use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
 
-use crate::hold::presented::{BY_LOCK, VARIABLES};
+use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries};
+use crate::rules::BY_LOCK;
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
