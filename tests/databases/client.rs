@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::thread::{self, JoinHandle};
 
 use postgres_protocol::authentication::md5_hash;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 
 use crate::harness::gate::PATIENCE;
 
@@ -76,6 +76,7 @@ impl Login {
             protocol: self.protocol,
             stream: BufReader::new(stream),
             key: Vec::new(),
+            plugin: String::new(),
             sequence: 0,
             flags: self.flags,
         };
@@ -100,24 +101,33 @@ impl Login {
     }
 
     /// The end of MySQL's login packet and of `COM_CHANGE_USER`.
-    fn credentials(&self, salt: &[u8], charset: &str) -> Vec<u8> {
+    fn credentials(&self, plugin: &str, salt: &[u8], charset: &str) -> Vec<u8> {
         let texts = self.pairs.iter().flat_map(|(name, value)| [name, value]);
         let pairs: Vec<u8> = texts.flat_map(|text| counted(text.as_bytes())).collect();
-        let names = format!("{}\0{charset}mysql_native_password\0", self.database);
+        let names = format!("{}\0{charset}{plugin}\0", self.database);
         [
             self.user.as_bytes(),
             &[0],
-            &counted(&self.scramble(salt)),
+            &counted(&self.scramble(plugin, salt)),
             names.as_bytes(),
             &counted(&pairs),
         ]
         .concat()
     }
 
-    fn scramble(&self, salt: &[u8]) -> Vec<u8> {
-        let sha1 = |bytes: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().to_vec();
-        let hash = sha1(self.password.as_bytes());
-        let mask = sha1(&[salt, &sha1(&hash)].concat());
+    fn scramble(&self, plugin: &str, salt: &[u8]) -> Vec<u8> {
+        let is_sha2 = plugin == "caching_sha2_password";
+        let algorithm = if is_sha2 {
+            &SHA256
+        } else {
+            &SHA1_FOR_LEGACY_USE_ONLY
+        };
+        let sha = |bytes: &[u8]| digest(algorithm, bytes).as_ref().to_vec();
+        let hash = sha(self.password.as_bytes());
+        let mask = match is_sha2 {
+            true => sha(&[&sha(&hash), salt].concat()),
+            false => sha(&[salt, &sha(&hash)].concat()),
+        };
         hash.iter().zip(mask).map(|(one, two)| one ^ two).collect()
     }
 }
@@ -128,6 +138,8 @@ pub struct Client {
     pub stream: BufReader<TcpStream>,
     /// PostgreSQL's key for cancel requests, or MySQL's salt.
     pub key: Vec<u8>,
+    /// How MySQL's server checks passwords.
+    plugin: String,
     /// The number that MySQL's next packet must have.
     pub sequence: u8,
     flags: u32,
@@ -150,13 +162,14 @@ impl Client {
         let greeting = self.packet()?;
         let rest = greeting.splitn(2, |byte| *byte == 0).nth(1).unwrap();
         self.key = [&rest[4..12], &rest[31..43]].concat();
+        self.plugin = text(&rest[44..]).replace('\0', "");
         let flags = (CAPABILITIES | login.flags).to_le_bytes();
         let bytes = self.packets(
             &[
                 &flags[..],
                 &[0, 0, 0, 64, 45],
                 &[0; 23],
-                &login.credentials(&self.key, ""),
+                &login.credentials(&self.plugin, &self.key, ""),
             ]
             .concat(),
         );
@@ -302,13 +315,21 @@ impl Client {
     }
 
     pub fn change_user(&mut self, login: &Login) -> Answer {
-        self.command(0x11, login.credentials(&self.key, "\x2d\0"))
+        self.command(0x11, login.credentials(&self.plugin, &self.key, "\x2d\0"))
             .authenticate(login)
     }
 
     fn authenticate(&mut self, login: &Login) -> Answer {
-        while let [0xfe, switch @ ..] = &self.packet()?[..] {
-            let bytes = self.packets(&login.scramble(&switch[22..42]));
+        loop {
+            let answer = match &self.packet()?[..] {
+                [0xfe, switch @ ..] => login.scramble(&text(&switch[..21]), &switch[22..42]),
+                // The server has found the password in its cache.
+                [1, 3] => continue,
+                // It has not, and this client can't send it.
+                [1, 4] => vec![0],
+                _ => break,
+            };
+            let bytes = self.packets(&answer);
             self.write(&bytes);
         }
         self.sequence = 1;

@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::client::{Client, Login, Protocol, text};
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
-use crate::harness::locks::{PASSWORD, Service, postgres_program, remove_at_exit};
+use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program, remove_at_exit};
 use crate::harness::relay::Relay;
+use crate::harness::skip;
 
 /// A database with an empty table `writes`, and a table `latch` with one row.
 pub struct Database {
     pub name: String,
     pub port: u16,
     pub protocol: Protocol,
+    pub is_oracle: bool,
 }
 
 impl Database {
@@ -22,14 +24,39 @@ impl Database {
         Database::new(Protocol::Postgres, *POSTGRES)
     }
 
+    /// At MariaDB, or with `FENCEGATE_MYSQL=oracle` at Oracle's MySQL.
     pub fn mysql() -> Database {
+        match std::env::var("FENCEGATE_MYSQL").as_deref() {
+            Ok("oracle") => Database::oracle().expect(NO_ORACLE),
+            Ok("mariadb") | Err(_) => Database::mariadb_only(),
+            Ok(other) => panic!("FENCEGATE_MYSQL is {other}, and has to be mariadb or oracle"),
+        }
+    }
+
+    /// For a test that needs MariaDB's own SQL or commands.
+    pub fn mariadb_only() -> Database {
         Database::new(Protocol::Mysql, *MARIADB)
+    }
+
+    /// At Oracle's MySQL. If that is not installed, it says that the test is skipped.
+    pub fn oracle() -> Option<Database> {
+        if ORACLE.is_none() {
+            skip(NO_ORACLE);
+        }
+        let mut db = Database::new(Protocol::Mysql, (*ORACLE)?);
+        db.is_oracle = true;
+        Some(db)
     }
 
     fn new(protocol: Protocol, port: u16) -> Database {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let db = Database { name, port, protocol };
+        let db = Database {
+            name,
+            port,
+            protocol,
+            is_oracle: false,
+        };
         db.outside().open().run(&format!("CREATE DATABASE {}", db.name));
         db.direct()
             .run("CREATE TABLE writes (n bigint); CREATE TABLE latch (n int); INSERT INTO latch VALUES (0)");
@@ -236,6 +263,7 @@ pub fn fails<T: Debug>(result: Result<T, String>, part: &str) {
     assert!(error.contains(part), "{part:?} is not in: {error}");
 }
 
+const NO_ORACLE: &str = "Oracle's MySQL is missing: `.ci/setup` installs it";
 pub const BLOCKED: &str = "UPDATE latch SET n = n + 1";
 pub const BY_USER: &str = r"name: all, resource: db, token: { user: true, pattern: '\+(\d+)$', strip: true }";
 pub const BY_TLV: &str = "name: all, resource: { proxy_tlv: 0xE0 }, token: { proxy_tlv: 0xE1 }";
@@ -291,4 +319,30 @@ static MARIADB: LazyLock<u16> = LazyLock::new(|| {
     .map(|(user, databases)| format!("GRANT ALL ON {databases}.* TO {user} IDENTIFIED BY '{PASSWORD}';\n"));
     let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
     Service::mariadb_with(options, &files, &users.concat()).keep()
+});
+
+/// It has the users of [`MARIADB`]. Their passwords are in the server's cache, so that [`Client`] can log in without
+/// TLS. A test must not empty the whole cache with `FLUSH PRIVILEGES`.
+static ORACLE: LazyLock<Option<u16>> = LazyLock::new(|| {
+    let options = &[
+        "--max-connections=300",
+        "--innodb-flush-log-at-trx-commit=0",
+        "--innodb-file-per-table=0",
+        "--skip-log-bin",
+        "--local-infile",
+        "--ssl-cert=server.pem",
+        "--ssl-key=server.key",
+    ];
+    let users = format!(
+        "CREATE USER job IDENTIFIED BY '{PASSWORD}', other IDENTIFIED BY '{PASSWORD}', boss IDENTIFIED BY '{PASSWORD}';\n\
+         GRANT ALL ON `test%`.* TO me, job, other;\nGRANT ALL ON *.* TO boss WITH GRANT OPTION;\n"
+    );
+    let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
+    let program = oracle_program("mysql")?;
+    let port = Service::oracle_with(options, &files, &users)?.keep();
+    for user in ["me", "job", "other", "boss"] {
+        let words = format!("--no-defaults -h127.0.0.1 -P{port} -u{user} -p{PASSWORD} -e DO(1)");
+        output(Command::new(&program).args(words.split(' '))).unwrap();
+    }
+    Some(port)
 });

@@ -157,10 +157,16 @@ fn statement_is_stopped_even_if_its_client_has_left(db: &Database) {
 fn client_that_reads_nothing_delays_no_new_holder(db: &Database) {
     let gate = db.gate();
     let mut old = db.holder(&gate, 33);
-    let rows = db.pick("generate_series(1, 50000)", "seq_1_to_50000");
+    let rows = match db.is_oracle {
+        true => "JSON_TABLE(concat('[', repeat('1,', 49999), '1]'), '$[*]' COLUMNS (n int PATH '$')) rows_of",
+        false => db.pick("generate_series(1, 50000)", "seq_1_to_50000"),
+    };
     old.send(&format!("SELECT repeat('x', 10000) FROM {rows}"));
     db.wait_for_sessions(
-        db.pick("wait_event = 'ClientWrite'", "state = 'Writing to net'"),
+        db.pick(
+            "wait_event = 'ClientWrite'",
+            "state IN ('Writing to net', 'Sending to client')",
+        ),
         "1",
     );
     db.holder(&gate, 34).run(&insert(34));

@@ -1,4 +1,6 @@
 //! Tests of the PostgreSQL and MySQL gates with a real PostgreSQL and a real MariaDB.
+//!
+//! Some tests also use Oracle's MySQL. With `FENCEGATE_MYSQL=oracle`, all tests use it that don't need MariaDB.
 
 #[path = "../harness/mod.rs"]
 mod harness;

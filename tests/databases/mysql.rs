@@ -52,7 +52,8 @@ fn packets_around_the_largest_size_pass_in_both_directions() {
 
 #[test]
 fn command_is_in_flight_until_its_last_result() {
-    let (db, gate) = start();
+    let db = Database::mariadb_only();
+    let gate = db.gate();
     db.direct().run(&format!(
         "CREATE PROCEDURE p() SQL SECURITY INVOKER BEGIN SELECT ''; SELECT 2; {BLOCKED}; END"
     ));
@@ -81,7 +82,8 @@ fn command_is_in_flight_until_its_last_result() {
 
 #[test]
 fn cursors_and_rare_commands_get_the_answers_of_the_server() {
-    let (db, gate) = start();
+    let db = Database::mariadb_only();
+    let gate = db.gate();
     for (token, flags, eof) in [(1, 0, 1), (3, DEPRECATE_EOF, 0)] {
         let mut client = Login {
             flags,

@@ -1,6 +1,5 @@
 //! PostgreSQL, MariaDB and MySQL as an administrator sees them: statements, TLS, a Unix socket, and replicas.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -117,31 +116,8 @@ impl Database {
 
     /// Oracle's MySQL in `target/tmp/mysql-server`, if there is one. It makes its own certificates.
     pub fn mysql_from_conda() -> Option<Database> {
-        let program = from_conda("mysql-server")?.join("mysqld").display().to_string();
-        let (folder, port) = (folder(), free_port());
-        let path = folder.path().display().to_string();
-        let users = format!(
-            "CREATE DATABASE IF NOT EXISTS app;\nCREATE USER IF NOT EXISTS me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON app.* TO me;\n"
-        );
-        fs::write(folder.path().join("users.sql"), users + &admin()).unwrap();
-        let server = move || {
-            let mut server = as_nobody(&program);
-            server.args(["--no-defaults", "--bind-address=127.0.0.1", "--mysqlx=OFF"]);
-            server.args([
-                format!("--datadir={path}/data"),
-                format!("--socket={path}/socket"),
-                format!("--port={port}"),
-            ]);
-            server
-        };
-        ran(server().arg("--initialize-insecure"));
-        let init = format!("--init-file={}/users.sql", folder.path().display());
-        let begin = move || {
-            let mut server = server();
-            server.arg(&init);
-            server
-        };
-        Some(Database::ready(Kind::Mysql, Service::start(folder, port, begin)))
+        let service = Service::oracle_with(&[], &[], &admin())?;
+        Some(Database::ready(Kind::Mysql, service))
     }
 
     pub fn port(&self) -> u16 {

@@ -1,0 +1,48 @@
+//! Oracle's MySQL, which `.ci/setup` installs into `target/tmp/mysql-server`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{PASSWORD, Service, as_nobody, copy_for_server, folder, ran};
+use crate::harness::backends::free_port;
+
+impl Service {
+    /// Like [`Service::mariadb_with`]. `None` if Oracle's MySQL is not installed.
+    pub fn oracle_with(options: &'static [&str], files: &[PathBuf], sql: &str) -> Option<Service> {
+        let program = oracle_program("mysqld")?;
+        let (folder, port) = (folder(), free_port());
+        let path = folder.path().display().to_string();
+        let users = format!(
+            "CREATE DATABASE IF NOT EXISTS app;\nCREATE USER IF NOT EXISTS me IDENTIFIED BY '{PASSWORD}';\n\
+             GRANT ALL ON app.* TO me;\n{sql}"
+        );
+        fs::write(folder.path().join("users.sql"), users).unwrap();
+        let init = format!("--init-file={path}/users.sql");
+        let server = move || {
+            let mut server = as_nobody(&program);
+            server.args(["--no-defaults", "--bind-address=127.0.0.1", "--mysqlx=OFF"]);
+            server.args(["--innodb-redo-log-capacity=16M", "--innodb-doublewrite=OFF"]);
+            server.args(["--innodb-flush-method=nosync", "--skip-name-resolve"]);
+            server.args([
+                format!("--datadir={path}/data"),
+                format!("--socket={path}/socket"),
+                format!("--port={port}"),
+            ]);
+            server
+        };
+        ran(server().arg("--initialize-insecure"));
+        copy_for_server(files, &folder.path().join("data"));
+        let begin = move || {
+            let mut server = server();
+            server.arg(&init).args(options);
+            server
+        };
+        Some(Service::start(folder, port, begin))
+    }
+}
+
+/// The path of a program of Oracle's MySQL, if it is installed.
+pub fn oracle_program(name: &str) -> Option<String> {
+    let programs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mysql-server/bin");
+    Some(programs.join(name).canonicalize().ok()?.display().to_string())
+}
