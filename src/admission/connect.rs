@@ -64,7 +64,8 @@ pub async fn connect_early(pool: &Pool, wanted: Use) -> Result<Conn, Refusal> {
     connected.map_err(|why| no_connection(pool, &why, false))
 }
 
-fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal {
+/// The refusal for a client without a connection. `raised` says that its token has raised a mark.
+pub(crate) fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal {
     match why {
         NoConn::Full => {
             // `overloaded` would tell the client that nothing was raised.

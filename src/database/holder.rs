@@ -170,6 +170,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Ok(server)
     }
 
+    /// What decides whether the login may have a spare connection.
+    pub(super) fn standing(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
+        (&self.serving.core, self.keeper, &self.claims)
+    }
+
     // ---- the rules
 
     /// What the client has said about its session.

@@ -11,6 +11,7 @@ mod holder;
 mod last_answers;
 mod link;
 mod names;
+pub(crate) mod room;
 mod session;
 mod settings;
 pub(crate) mod transaction;
@@ -112,6 +113,8 @@ pub struct Database<D>(PhantomData<D>);
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
+    /// See `room.rs`.
+    spare: Pool,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -142,6 +145,7 @@ impl<D: Dialect> Protocol for Database<D> {
     fn core(gate: &Gate<Self>) -> Core {
         Core {
             pool: gate.pool().without_tls(),
+            spare: gate.pool().without_tls().into_spare(),
         }
     }
 

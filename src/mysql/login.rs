@@ -8,8 +8,8 @@ use super::Mysql;
 use super::kill::{ServerSession, while_waiting};
 use super::packets::Packets;
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, check_login, send_server};
-use crate::upstream::{Conn, Use};
+use crate::database::{ClientLink, End, Holder, Link, check_login, room, send_server};
+use crate::upstream::Conn;
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error};
 
@@ -57,7 +57,7 @@ async fn greet(
 ) -> Result<(Conn, Greeting), End> {
     let listener = &holder.gate().listener;
     // The server speaks first, so the gate connects before it knows whether the client is a holder.
-    let mut server = holder.connect(Use::FencedWrite).await?;
+    let mut server = room::connect_for_anyone(holder).await?;
     let payload = packets.read_server(&mut server).await?;
     if payload.first() == Some(&ERR) {
         return packets.send_client(client, &payload).await.and(Err(End::Over));
@@ -118,7 +118,11 @@ pub async fn authenticate(
     let success = holder
         .in_time(relay_password_check(packets, client, server))
         .await?;
-    if let Err(end) = admit(holder, (client, server), &login).await {
+    let admitted = match admit(holder, (client, server), &login).await {
+        Ok(()) => room::take_freed_place(holder, server).await,
+        refused => refused,
+    };
+    if let Err(end) = admitted {
         // Without this, the server would log a broken connection.
         let _best_effort = send_server(server, MysqlConversation::QUIT).await;
         server.stream().forgive();
@@ -181,6 +185,7 @@ async fn admit(
     login: &LoginPacket,
 ) -> Result<(), End> {
     check_login(holder, RESERVED)?;
+    room::take_free_place(holder, server).await?;
     if holder.is_per_transaction() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use super::cancel::{self, CancelKey};
 use super::set::{self, SessionSettings};
 use super::transaction::Pooled;
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, check_login, read_server, send_server};
+use crate::database::{ClientLink, End, Holder, Link, check_login, read_server, room, send_server};
 use crate::rules::database::Label;
 use crate::upstream::{Conn, Use};
 use crate::wire::Malformed;
@@ -108,7 +108,16 @@ async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) ->
         settings: None,
         pooled: Pooled::default(),
     };
-    Ok((session, connect(holder).await?, PostgresConversation::encrypted()))
+    let wanted = if holder.has_token() {
+        Use::FencedWrite
+    } else {
+        Use::Other
+    };
+    Ok((
+        session,
+        holder.connect(wanted).await?,
+        PostgresConversation::encrypted(),
+    ))
 }
 
 async fn open(
@@ -143,7 +152,7 @@ async fn open(
         .await?;
     let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
     if holder.has_token()
-        && let Err(end) = holder.admit(&client.stream).await
+        && let Err(end) = admit(holder, client, &mut server).await
     {
         // Without this, the server would log a broken connection.
         let _best_effort = send_server(&mut server, PostgresConversation::QUIT).await;
@@ -159,14 +168,17 @@ async fn open(
     Ok((session, server, conversation))
 }
 
+async fn admit(holder: &mut Holder<'_, Postgres>, client: &ClientLink, server: &mut Conn) -> Result<(), End> {
+    room::take_free_place(holder, server).await?;
+    holder.admit(&client.stream).await?.settle();
+    room::take_freed_place(holder, server).await
+}
+
 async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
-    let mut server = holder
-        .connect(if holder.has_token() || holder.is_per_transaction() {
-            Use::FencedWrite
-        } else {
-            Use::Other
-        })
-        .await?;
+    let mut server = match holder.has_token() || holder.is_per_transaction() {
+        true => room::connect_for_token(holder).await?,
+        false => holder.connect(Use::Other).await?,
+    };
     let Some(tls) = &holder.gate().listener.upstream.tls else {
         return Ok(server);
     };

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -24,6 +24,8 @@ use crate::observe::Pace;
 const IDLE_MAX: Duration = Duration::from_secs(4);
 /// One connection of so many is reserved for fenced writes.
 const RESERVED_ONE_IN: usize = 8;
+/// So many connections of [`Pool::into_spare`] can be open beside `max_connections`.
+const SPARE_MAX: usize = 4;
 
 /// What a connection is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +64,8 @@ pub struct Slots {
     idle: Mutex<Vec<Weak<Idle>>>,
     /// Limits the log lines that say that the backend can't be connected.
     unreachable: Pace,
+    /// Counts the spare connections.
+    spare: OnceLock<Arc<Slots>>,
 }
 
 /// One core's idle connections. The one that was used last is at the end.
@@ -148,6 +152,7 @@ impl Slots {
             reserved: Share::new(reserved),
             idle: Mutex::default(),
             unreachable: Pace::new(),
+            spare: OnceLock::new(),
         })
     }
 
@@ -332,6 +337,24 @@ impl Pool {
             let (listener, backend) = (&*self.listener, &self.upstream);
             tracing::warn!(listener, %backend, %error, left_out, "the gate can't connect to the backend");
         }
+    }
+
+    /// For a few connections that don't count towards `max_connections`.
+    pub(crate) fn into_spare(self) -> Pool {
+        let slots = Arc::clone(self.slots.spare.get_or_init(|| Slots::new(SPARE_MAX)));
+        Pool { slots, ..self }
+    }
+
+    /// Whether the connection counts towards this pool's limit.
+    pub(crate) fn counts(&self, conn: &Conn) -> bool {
+        Arc::ptr_eq(&self.slots, &conn.slot.slots)
+    }
+
+    /// Makes a spare connection one of this pool, for fenced writes. It waits up to `patience` for a slot.
+    pub(crate) async fn take_over(&self, conn: &mut Conn, patience: Duration) -> Result<(), NoConn> {
+        let slot = self.slots.take(Use::FencedWrite, patience).await;
+        conn.slot = slot.ok_or(NoConn::Full)?;
+        Ok(())
     }
 
     /// Takes a connection back. Its last answer must have come whole.

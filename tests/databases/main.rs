@@ -25,6 +25,7 @@ macro_rules! for_both {
 mod cancel_requests;
 mod client;
 mod database;
+mod full_gate;
 mod late_writes;
 mod lock_names;
 mod mysql;
