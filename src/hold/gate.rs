@@ -228,6 +228,12 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
             if tls.mode != Mode::Off {
                 options.take_all(TlsOptions::is_for_tls);
                 options.extend(tls.switch_off.clone());
+                // Without TLS, these drivers send a password that the server has not cached only with this option.
+                let is_node = given.iter().any(|one| one.checks_as_node().is_some());
+                let needs_key = !is_postgres && (scheme.driver == "jdbc" || is_node);
+                if needs_key && !options.has(&["allowpublickeyretrieval"]) {
+                    options.extend(Some("allowPublicKeyRetrieval=true".into()));
+                }
             }
             Ok(tls)
         }

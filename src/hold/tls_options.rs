@@ -1,6 +1,7 @@
 //! The options for TLS in the URL of Redis or of a database, as the usual clients spell them. `hold` makes the
 //! TLS connection in the client's place, because it has to add the token.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::say::say;
@@ -149,11 +150,20 @@ impl Setting {
         !self.is(&["false", "0", "no", "off"])
     }
 
+    /// For `ssl={"rejectUnauthorized":true}` of node's mysql2: whether the certificate is to be checked. `None` for
+    /// other values, also if the object has more members.
+    pub(super) fn checks_as_node(&self) -> Option<bool> {
+        let mut members: BTreeMap<String, bool> = serde_json::from_str(&self.value).ok()?;
+        let checks = members.remove("rejectUnauthorized").unwrap_or(true);
+        (self.name == "ssl" && members.is_empty()).then_some(checks)
+    }
+
     /// Whether it says that the certificate is not to be checked.
     fn waives_check(&self) -> bool {
         match &*self.name {
             "sslcertreqs" => self.is(&["none", "cert_none", "0"]),
             "sslmode" | "tls" => self.is(&["trust", "no-verify", "skip-verify"]),
+            "ssl" => self.checks_as_node() == Some(false),
             "sslfactory" => self.value.ends_with(".NonValidatingFactory"),
             "skipverify" | "trustservercertificate" => self.is_on(),
             "verifyservercertificate" => !self.is_on(),
@@ -183,6 +193,7 @@ fn mode(given: &[Setting]) -> Result<Option<Mode>, String> {
         "" if setting.name == "sslmode" => return Ok(None),
         "allow" | "prefer" | "preferred" => Mode::Preferred,
         "" | "true" | "1" | "yes" | "on" | "trust" | "no-verify" | "skip-verify" => Mode::Required,
+        _ if setting.checks_as_node().is_some() => Mode::Required,
         _ if value.starts_with("require") || value.starts_with("verify") => Mode::Required,
         _ => {
             return Err(

@@ -7,11 +7,14 @@
 use super::Mysql;
 use super::kill::{ServerSession, while_waiting};
 use super::packets::Packets;
+use super::password;
 use crate::base::Reason;
 use crate::database::{ClientLink, End, Holder, Link, check_login, room, send_server};
 use crate::upstream::Conn;
 use crate::wire::conversation::Conversation;
-use crate::wire::mysql::{ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error};
+use crate::wire::mysql::{
+    ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, switched_nonce,
+};
 
 /// See [`crate::database::Dialect::log_in`].
 pub async fn log_in(
@@ -116,7 +119,7 @@ pub async fn authenticate(
         .send_server(server, &login.to_payload(server.stream().secured().is_some()))
         .await?;
     let success = holder
-        .in_time(relay_password_check(packets, client, server))
+        .in_time(relay_password_check(packets, (client, server), login.nonce()))
         .await?;
     let admitted = match admit(holder, (client, server), &login).await {
         Ok(()) => room::take_freed_place(holder, server).await,
@@ -137,10 +140,10 @@ pub async fn authenticate(
 /// Returns the server's OK.
 async fn relay_password_check(
     packets: &mut Packets,
-    client: &mut ClientLink,
-    server: &mut Conn,
+    (client, server): (&mut ClientLink, &mut Conn),
+    nonce: &[u8],
 ) -> Result<Vec<u8>, End> {
-    let mut may_answer = false;
+    let (mut nonce, mut may_answer, mut wants_password) = (nonce.to_vec(), false, false);
     loop {
         // Not every packet of the server needs an answer. Neither branch loses a byte if the other one wins.
         tokio::select! {
@@ -150,32 +153,26 @@ async fn relay_password_check(
                 match payload.first().copied() {
                     Some(OK) => return Ok(payload),
                     Some(ERR) => return packets.send_client(client, &payload).await.and(Err(End::Over)),
-                    _ if payload == ASKS_FOR_PASSWORD && loses_tls(client, server) => {
-                        // An empty password ends the login in order.
-                        packets.send_server(server, &[0]).await?;
-                        packets.read_server(server).await?;
-                        return Err(End::new(Reason::NotAllowed, NEEDS_TLS));
-                    }
                     _ => packets.send_client(client, &payload).await?,
                 }
-                may_answer = true;
+                (may_answer, wants_password) = (true, payload == ASKS_FOR_PASSWORD);
+                if let Some(new) = switched_nonce(&payload) {
+                    nonce = new.to_vec();
+                }
             }
             header = client.read(HEADER), if may_answer => {
                 may_answer = false;
                 // Number 0 is a command that was sent early. It stays in the inbox until the session is admitted.
                 if header?[HEADER - 1] != 0 {
-                    let payload = packets.read_client(client).await?;
+                    let mut payload = packets.read_client(client).await?;
+                    if wants_password {
+                        payload = password::convert(packets, (client, server), payload, &nonce).await?;
+                    }
                     packets.send_server(server, &payload).await?;
                 }
             }
         }
     }
-}
-
-/// Whether bytes that come inside TLS would go on over the network without it.
-fn loses_tls(client: &ClientLink, server: &Conn) -> bool {
-    let server = server.stream();
-    client.stream.secured().is_some() && server.secured().is_none() && server.peer_address().is_some()
 }
 
 /// Admits the session. While it waits for older holders, its connection stops their statements.
@@ -204,7 +201,3 @@ async fn admit(
 
 /// The usual name of the token belongs to the gate, also if no rule reads it.
 pub const RESERVED: &str = "fencing_token";
-/// `caching_sha2_password` sends this if it has not cached the password. A client with TLS answers in clear text.
-const ASKS_FOR_PASSWORD: [u8; 2] = [1, 4];
-const NEEDS_TLS: &str =
-    "the password would go to the server in clear text; set upstream.tls in this listener";

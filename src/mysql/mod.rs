@@ -4,6 +4,8 @@
 mod kill;
 mod login;
 mod packets;
+mod password;
+mod rsa;
 mod transaction;
 
 use self::kill::{Killer, ServerSession};

@@ -29,6 +29,7 @@ mod full_gate;
 mod late_writes;
 mod lock_names;
 mod mysql;
+mod mysql_passwords;
 mod operating;
 mod paused_server;
 mod postgres;

@@ -172,7 +172,7 @@ fn mariadb_client_is_fenced_with_tls_on_any_side() {
     }
 }
 
-fn with_tls(mut setup: Setup, certificate: Option<&str>, to_server: bool) -> Setup {
+pub fn with_tls(mut setup: Setup, certificate: Option<&str>, to_server: bool) -> Setup {
     setup.listener.extend(certificate.map(|name| PKI.listener(name)));
     setup.upstream.extend(to_server.then(|| PKI.upstream()));
     setup

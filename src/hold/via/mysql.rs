@@ -14,10 +14,11 @@ use super::refusals::{Request, database_refusal, is_for_token, statement};
 use super::relay::{Dialect, Session, relay};
 use crate::base::percent;
 use crate::hold::gate::Place;
+use crate::hold::tls_options::Mode;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
-    COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK, PAYLOAD_MAX, error,
-    header, packet,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
+    LoginPacket, OK, PAYLOAD_MAX, SWITCH, error, header, packet,
 };
 
 /// The login of one connection.
@@ -154,8 +155,10 @@ impl Handshake {
             gate = Endpoint::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
+        let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Off);
         self.login = Some(login);
-        self.relay_password_check(client, &mut gate, port).await?;
+        self.relay_password_check((client, &mut gate), port, switch)
+            .await?;
         Ok(gate)
     }
 
@@ -178,19 +181,24 @@ impl Handshake {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Returns when the client has got the gate's OK or error.
+    /// Returns when the client has got the gate's OK or error. The client gets `switch` in place of a request for
+    /// its password.
     async fn relay_password_check(
         &mut self,
-        client: &mut Endpoint,
-        gate: &mut Endpoint,
+        (client, gate): (&mut Endpoint, &mut Endpoint),
         port: &Port,
+        mut switch: Option<Vec<u8>>,
     ) -> Result<(), NotOpened> {
-        let mut has_early_command = false;
+        let (mut has_early_command, mut has_switched) = (false, false);
         loop {
             // Not every packet of the gate needs an answer. Neither branch loses a byte if the other one wins.
             tokio::select! {
                 payload = read(gate) => {
-                    let payload = payload?;
+                    let mut payload = payload?;
+                    // A client follows only one switch, so this must be the gate's first packet.
+                    if let Some(switch) = switch.take().filter(|_| payload == ASKS_FOR_PASSWORD) {
+                        (payload, has_switched) = (switch, true);
+                    }
                     if let Some(why) = refusal(&payload) {
                         port.refusals.note(Some("the login"), &why);
                     }
@@ -202,7 +210,10 @@ impl Handshake {
                 header = client.peek(HEADER), if !has_early_command => {
                     has_early_command = header.map_err(client_left)?[HEADER - 1] == 0;
                     if !has_early_command {
-                        let payload = self.read_client(client).await?;
+                        let mut payload = self.read_client(client).await?;
+                        if has_switched && payload == SHA256_ASKS_FOR_KEY {
+                            payload = ASKS_FOR_KEY.into();
+                        }
                         self.send_gate(gate, &payload).await?;
                     }
                 }
@@ -259,11 +270,22 @@ fn add_token(login: &mut LoginPacket, port: &Port) {
     }
 }
 
+/// Oracle's C library would use TLS by itself. Without it, `caching_sha2_password` sends a password only with
+/// `--get-server-public-key`. Its plugin `sha256_password` always asks for the key, and encrypts in the same way.
+/// This is the payload that switches to it. Later versions may lack that plugin.
+fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
+    let said = |name: &[u8]| login.attributes.iter().find(|(other, _)| other == name);
+    let (name, version) = (&said(b"_client_name")?.1, &said(b"_client_version")?.1);
+    let has_plugin = name == b"libmysql" && matches!(version[..], [b'8' | b'9', b'.', ..]);
+    has_plugin.then(|| [&[SWITCH][..], b"sha256_password\0", login.nonce(), &[0]].concat())
+}
+
 /// The payload of the next packet.
 async fn read(from: &mut Endpoint) -> io::Result<Vec<u8>> {
     let (len, _) = header(from.peek(HEADER).await?).expect("the header has come whole");
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
+const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// The gate closes the connection right behind its error.
 const END_MAX: Duration = Duration::from_secs(2);

@@ -14,6 +14,7 @@ pub struct Greeting {
     payload: Vec<u8>,
     /// Where the lower half of the capabilities is in the payload.
     capabilities_at: usize,
+    nonce: Vec<u8>,
 }
 
 impl Greeting {
@@ -28,7 +29,7 @@ impl Greeting {
         }
         let _version = rest.terminated()?;
         let connection_id = rest.number(4)?;
-        let _salt = rest.take(9)?;
+        let nonce = &rest.take(9)?[..8];
         let capabilities_at = payload.len() - rest.0.len();
         let fixed = rest.take(18)?;
         Ok(Greeting {
@@ -36,6 +37,7 @@ impl Greeting {
             capabilities: u32::from_le_bytes([fixed[0], fixed[1], fixed[5], fixed[6]]),
             payload: payload.to_vec(),
             capabilities_at,
+            nonce: nonce.iter().chain(rest.0).take(NONCE).copied().collect(),
         })
     }
 
@@ -74,6 +76,8 @@ pub struct LoginPacket {
     plugin: Vec<u8>,
     /// The character set of a `COM_CHANGE_USER`; `None` in the first login.
     changed_charset: Option<Vec<u8>>,
+    /// That of the greeting.
+    nonce: Vec<u8>,
 }
 
 impl LoginPacket {
@@ -114,6 +118,7 @@ impl LoginPacket {
             plugin: optional_text(&mut rest, capabilities & PLUGIN != 0)?,
             attributes: attributes(&mut rest, capabilities & ATTRIBUTES != 0)?,
             changed_charset: None,
+            nonce: greeting.nonce.clone(),
         };
         keep_known_of_mariadb(&mut login.fixed[24..]);
         Ok(login)
@@ -129,6 +134,7 @@ impl LoginPacket {
         Ok(LoginPacket {
             capabilities: self.capabilities,
             fixed: self.fixed.clone(),
+            nonce: self.nonce.clone(),
             user: rest.terminated()?.to_vec(),
             proof: proof(&mut rest, false)?,
             database: rest.terminated()?.to_vec(),
@@ -182,6 +188,11 @@ impl LoginPacket {
 
     pub(super) fn has_query_attributes(&self) -> bool {
         self.capabilities & QUERY_ATTRIBUTES != 0
+    }
+
+    /// The random bytes that the server mixes into the password check, unless it [sends others](switched_nonce).
+    pub(crate) fn nonce(&self) -> &[u8] {
+        &self.nonce
     }
 
     /// Sets the database, if the client has named none.
@@ -257,6 +268,13 @@ impl std::fmt::Debug for LoginPacket {
     }
 }
 
+/// The new nonce, if this payload of the server begins the password check anew.
+pub(crate) fn switched_nonce(payload: &[u8]) -> Option<&[u8]> {
+    let mut rest = Payload(payload.strip_prefix(&[SWITCH])?);
+    let _plugin = rest.terminated().ok()?;
+    rest.take(NONCE).ok()
+}
+
 fn proof(rest: &mut Payload<'_>, may_be_long: bool) -> Result<Vec<u8>, Malformed> {
     if !may_be_long && rest.0.first().is_some_and(|len| *len > 250) {
         return Err(Malformed("the proof of the password is too long"));
@@ -309,6 +327,16 @@ fn keep_known_of_mariadb(capabilities: &mut [u8]) {
     capabilities[1..].fill(0);
 }
 
+/// The first byte of a packet that names another plugin for the password check.
+pub(crate) const SWITCH: u8 = 0xFE;
+/// The first byte of a packet of the server's plugin.
+pub(crate) const MORE_DATA: u8 = 1;
+/// `caching_sha2_password` sends this if it has not cached the password.
+pub(crate) const ASKS_FOR_PASSWORD: [u8; 2] = [MORE_DATA, 4];
+/// A client without TLS answers with this, to get the key with which it encrypts the password.
+pub(crate) const ASKS_FOR_KEY: [u8; 1] = [2];
+
+const NONCE: usize = 20;
 const TLS_REQUEST: usize = 32;
 const ATTRIBUTES_MAX: usize = 1000;
 

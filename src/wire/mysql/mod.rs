@@ -10,6 +10,7 @@ mod steps;
 
 pub(crate) use self::commands::MysqlCommands;
 pub use self::conversation::MysqlConversation;
+pub(crate) use self::handshake::{ASKS_FOR_KEY, ASKS_FOR_PASSWORD, MORE_DATA, SWITCH, switched_nonce};
 pub use self::handshake::{Greeting, LoginPacket};
 pub use self::statements::{MysqlStatements, Reading};
 pub(crate) use self::steps::listed;

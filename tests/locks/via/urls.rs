@@ -68,13 +68,18 @@ fn the_job_keeps_its_scheme_and_its_options_but_no_other_address() {
         ),
         (
             "jdbc:mysql://g/d?useSSL=true&requireSSL=true",
-            "jdbc:mysql://L/d",
+            "jdbc:mysql://L/d?allowPublicKeyRetrieval=true",
             "mysql://g?ssl-mode=require",
         ),
         (
-            "jdbc:mariadb://g/d?sslMode=verify-full",
-            "jdbc:mariadb://L/d?sslMode=DISABLED",
+            "jdbc:mariadb://g/d?sslMode=verify-full&allowPublicKeyRetrieval=false",
+            "jdbc:mariadb://L/d?allowPublicKeyRetrieval=false&sslMode=DISABLED",
             "mariadb://g?sslMode=require",
+        ),
+        (
+            r#"mysql://g/d?ssl={"rejectUnauthorized":false}"#,
+            "mysql://L/d?allowPublicKeyRetrieval=true",
+            "mysql://g?ssl-mode=require&ssl_cert_reqs=none",
         ),
         (
             "mysql://g/d?useSSL=false",
