@@ -155,7 +155,7 @@ fn mariadb(proxy: &Proxy, (_, clients, queries, sql): Case, token: u32, script: 
     (0..clients).map(client).collect()
 }
 
-fn start_postgres(port: u16, folder: &Path) -> Process {
+pub fn start_postgres(port: u16, folder: &Path) -> Process {
     let command = |name, options: &str| server_command(postgres_program(name), options, folder);
     fs::write(folder.join("password"), PASSWORD).unwrap();
     output(&mut command(
@@ -168,7 +168,7 @@ fn start_postgres(port: u16, folder: &Path) -> Process {
     server
 }
 
-fn start_mariadb(port: u16, folder: &Path) -> Process {
+pub fn start_mariadb(port: u16, folder: &Path) -> Process {
     let sql = format!(
         "CREATE DATABASE app;\nCREATE USER me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON app.* TO me;\n"
     );
@@ -190,8 +190,9 @@ fn postgres_program(name: &str) -> PathBuf {
     newest.unwrap().join("bin").join(name)
 }
 
-fn server_folder() -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
+/// Not in `/tmp`, because that may be in memory, where a commit costs nothing.
+pub fn server_folder() -> TempDir {
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
     if is_root() {
         chown(&folder, Some(NOBODY), Some(NOBODY)).unwrap();
     }

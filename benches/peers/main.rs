@@ -29,6 +29,7 @@ mod s3;
 mod store;
 mod table;
 mod tcp;
+mod transactions;
 
 fn main() {
     cores::move_load_to(&cores::all_but_last());
@@ -37,6 +38,7 @@ fn main() {
     redis::measure(&mut table);
     tcp::measure(&mut table);
     databases::measure(&mut table);
+    transactions::measure(&mut table);
     http::measure_cores(&mut table);
     rules::measure(&mut table);
     s3::measure(&mut table);

@@ -1,0 +1,281 @@
+//! The cases with a new token for each transaction, and for a Redis pipeline over new resources.
+//!
+//! A pool has 16 connections, and each of them changes accounts of its own. So no transaction waits for a lock. The
+//! stores sync each commit. Through haproxy the clients send the same statements, except for Redis's `FENCE`.
+
+use std::cell::Cell;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mysql_async::prelude::Queryable;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
+
+use crate::configs::PASSWORD;
+use crate::databases::{server_folder, start_mariadb, start_postgres};
+use crate::options::is_selected;
+use crate::process::{Process, free_port};
+use crate::proxy::{Proxy, Setup};
+use crate::table::{Table, in_turns};
+
+const POSTGRES: &str = "    protocol: postgres
+    rules:
+      - { name: r, scope: transaction, resource: { startup_option: fencegate.resource }, token: { startup_option: fencegate.token } }
+";
+const MYSQL: &str = "    protocol: mysql
+    rules:
+      - { name: r, scope: transaction, resource: { connection_attribute: fencing_resource }, token: { connection_attribute: fencing_token } }
+";
+const REDIS: &str = r#"    protocol: redis
+    rules:
+      - { name: r, scope: transaction, match: { keys: "account:{id}" }, resource: "account/{id}", token: { connection: true } }
+"#;
+const REDIS_SESSIONS: &str = r#"    protocol: redis
+    rules:
+      - { name: r, match: { keys: "key:{id}" }, resource: "key/{id}", token: { connection: true } }
+"#;
+
+const CLIENTS: u64 = 16;
+const ACCOUNTS: u64 = 8 * CLIENTS;
+const TURN: Duration = Duration::from_secs(3);
+/// The commands of a pipeline, and the pipelines of a turn.
+const PIPELINE: usize = 100;
+const PIPELINES: usize = 200;
+
+pub fn measure(table: &mut Table) {
+    if is_selected("transactions-postgres") {
+        let (port, folder) = (free_port(), server_folder());
+        let server = start_postgres(port, folder.path());
+        compare::<Postgres>(table, "transactions-postgres", Setup::tcp(port, POSTGRES));
+        server.stop();
+    }
+    if is_selected("transactions-mysql") {
+        let (port, folder) = (free_port(), server_folder());
+        let _server = start_mariadb(port, folder.path());
+        compare::<Mysql>(table, "transactions-mysql", Setup::tcp(port, MYSQL));
+    }
+    if is_selected("transactions-redis") {
+        let (port, folder) = (free_port(), server_folder());
+        let mut command = Command::new("redis-server");
+        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
+        command.args(["--appendonly", "yes", "--appendfsync", "always"]);
+        let _server = Process::listening(command.current_dir(&folder), port);
+        compare::<Redis>(table, "transactions-redis", Setup::tcp(port, REDIS));
+    }
+    if is_selected("pipeline-new-resources") {
+        pipelines(table, "pipeline-new-resources");
+    }
+}
+
+/// One connection of a pool.
+trait Client {
+    async fn connect(port: u16, is_fenced: bool) -> Self;
+    async fn create_accounts(&mut self);
+    /// Adds 1 to the account in one transaction.
+    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String>;
+}
+
+fn compare<C: Client>(table: &mut Table, case: &str, setup: Setup) {
+    let proxies = setup.start_all(&["haproxy"]);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let tokens = Cell::new(1);
+    runtime.block_on(async {
+        C::connect(setup.backend, false).await.create_accounts().await;
+        for proxy in &proxies {
+            // An account's first mark is not measured.
+            load::<C>(proxy, &tokens, TURN / 6).await;
+            let is_fenced = proxy.candidate.fences();
+            let stale = C::connect(proxy.port, is_fenced).await.deposit(0, 1).await;
+            assert_eq!(
+                stale.as_ref().is_err_and(|error| error.contains("stale")),
+                is_fenced,
+                "{stale:?}"
+            );
+        }
+    });
+    let rates = in_turns(&proxies, |proxy| {
+        runtime.block_on(load::<C>(proxy, &tokens, TURN))
+    });
+    let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
+    table.add(case, "transactions/s", &candidates, &rates, |rate| *rate);
+    let ratios = |own: &Vec<f64>| {
+        own.iter()
+            .zip(&rates[0])
+            .map(|(rate, base)| rate / base)
+            .collect()
+    };
+    let ratios: Vec<Vec<f64>> = rates.iter().map(ratios).collect();
+    let unit = format!("the same ÷ {}", candidates[0].name);
+    table.add(case, &unit, &candidates, &ratios, |ratio| *ratio);
+}
+
+/// Returns the transactions a second. None of them may fail.
+async fn load<C: Client>(proxy: &Proxy, tokens: &Cell<u64>, time: Duration) -> f64 {
+    let pool = join_all((0..CLIENTS).map(|_| C::connect(proxy.port, proxy.candidate.fences()))).await;
+    let (start, first_token) = (Instant::now(), tokens.get());
+    let workers = pool.into_iter().zip(0..).map(|(mut client, first)| async move {
+        for account in (first..ACCOUNTS).step_by(CLIENTS as usize).cycle() {
+            tokens.set(tokens.get() + 1);
+            client.deposit(account, tokens.get()).await.unwrap();
+            if start.elapsed() >= time {
+                break;
+            }
+        }
+    });
+    join_all(workers).await;
+    (tokens.get() - first_token) as f64 / start.elapsed().as_secs_f64()
+}
+
+fn accounts_sql() -> String {
+    let rows: Vec<_> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
+    let table = "CREATE TABLE accounts (id int PRIMARY KEY, balance bigint)";
+    format!("{table}; INSERT INTO accounts VALUES {}", rows.join(", "))
+}
+
+/// The statements of one transaction. Each waits for the answer to the one before, as in an ORM.
+fn statements(presenting: String, account: u64) -> [String; 4] {
+    let update = format!("UPDATE accounts SET balance = balance + 1 WHERE id = {account}");
+    ["BEGIN".into(), presenting, update, "COMMIT".into()]
+}
+
+struct Postgres(tokio_postgres::Client);
+
+impl Client for Postgres {
+    async fn connect(port: u16, _: bool) -> Self {
+        let url = format!("postgres://me:{PASSWORD}@127.0.0.1:{port}/postgres");
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls)
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        Postgres(client)
+    }
+
+    async fn create_accounts(&mut self) {
+        self.0.batch_execute(&accounts_sql()).await.unwrap();
+    }
+
+    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
+        let presenting = format!(
+            "SELECT set_config('fencegate.resource', 'account/{account}', true), set_config('fencegate.token', '{token}', true)"
+        );
+        for sql in statements(presenting, account) {
+            self.0
+                .batch_execute(&sql)
+                .await
+                .map_err(|error| format!("{error:?}"))?;
+        }
+        Ok(())
+    }
+}
+
+struct Mysql(mysql_async::Conn);
+
+impl Client for Mysql {
+    async fn connect(port: u16, _: bool) -> Self {
+        // With these options the driver asks the server nothing.
+        let options = "prefer_socket=false&max_allowed_packet=1000000&wait_timeout=600";
+        let url = format!("mysql://me:{PASSWORD}@127.0.0.1:{port}/app?{options}");
+        Mysql(mysql_async::Conn::from_url(url).await.unwrap())
+    }
+
+    async fn create_accounts(&mut self) {
+        for sql in accounts_sql().split(';') {
+            self.0.query_drop(sql).await.unwrap();
+        }
+    }
+
+    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
+        let presenting = format!("SET @fencing_resource = 'account/{account}', @fencing_token = '{token}'");
+        for sql in statements(presenting, account) {
+            self.0.query_drop(sql).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+/// It sends a transaction in one piece, as redis-py and ioredis do.
+struct Redis {
+    stream: tokio::io::BufReader<tokio::net::TcpStream>,
+    is_fenced: bool,
+}
+
+impl Client for Redis {
+    async fn connect(port: u16, is_fenced: bool) -> Self {
+        let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let stream = tokio::io::BufReader::new(stream);
+        Redis { stream, is_fenced }
+    }
+
+    async fn create_accounts(&mut self) {}
+
+    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
+        let fence = self.is_fenced.then(|| command(&format!("FENCE {token}")));
+        let change = command(&format!("INCR account:{account}"));
+        let request = command("MULTI") + &fence.unwrap_or_default() + &change + &command("EXEC");
+        self.stream.write_all(request.as_bytes()).await.unwrap();
+        // The new balance is the last line of the replies.
+        let mut line = String::new();
+        while !line.starts_with(':') {
+            line.clear();
+            if self.stream.read_line(&mut line).await.unwrap() == 0 || line.starts_with('-') {
+                return Err(line);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One client with one token sends each pipeline twice. The first time, each of its keys is a new resource.
+fn pipelines(table: &mut Table, case: &str) {
+    let port = free_port();
+    let _server = crate::redis::server(port);
+    let gates = Setup::tcp(port, REDIS_SESSIONS).start_all(&[]);
+    let mut keys = 0..;
+    let times = in_turns(&gates, |gate| {
+        let mut client = BufReader::new(TcpStream::connect(("127.0.0.1", gate.port)).unwrap());
+        client.get_ref().set_nodelay(true).unwrap();
+        let mut micros = |request: &str, replies: usize| {
+            let start = Instant::now();
+            client.get_mut().write_all(request.as_bytes()).unwrap();
+            for line in (&mut client).lines().take(replies) {
+                assert_eq!(line.unwrap(), "+OK");
+            }
+            start.elapsed().as_secs_f64() * 1e6
+        };
+        micros(&(command("FENCE 34") + &command("SET key:first x")), 2);
+        let mut means = [0.0; 2];
+        for _ in 0..PIPELINES {
+            let set = |key: u64| command(&format!("SET key:{key} x"));
+            let request: String = keys.by_ref().take(PIPELINE).map(set).collect();
+            for mean in &mut means {
+                *mean += micros(&request, PIPELINE) / PIPELINES as f64;
+            }
+        }
+        means
+    });
+    let candidates: Vec<_> = gates.iter().map(|gate| gate.candidate.clone()).collect();
+    let unit = format!("µs for {PIPELINE} SETs of new resources");
+    table.add(case, &unit, &candidates, &times, |[new, _]| *new);
+    table.add(
+        case,
+        "the same ÷ of known resources",
+        &candidates,
+        &times,
+        |[new, known]| new / known,
+    );
+}
+
+/// The words of `text` as a command of Redis.
+fn command(text: &str) -> String {
+    let words: Vec<_> = text
+        .split(' ')
+        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
+        .collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
+}
