@@ -62,6 +62,20 @@ fn each_statement_of_a_pipeline_is_cancelled_through_pgbouncer() {
     assert_is_content(&pooler);
 }
 
+#[test]
+fn cancelled_transaction_keeps_its_connection_through_pgbouncer() {
+    let db = Database::postgres();
+    let pooler = Service::pgbouncer_before(db.port);
+    let gate = db.pooled_setup("").start(pooler.port);
+    let mut old = db.begin(&gate, "order/7", 33);
+    let _lock = db.block(&mut old);
+    db.begin(&gate, "order/7", 34).run("SELECT n FROM latch; COMMIT");
+    db.refuses(old.answer(), "stale-token");
+    old.run("ROLLBACK");
+    db.is_usable(&mut old, 1);
+    assert_is_content(&pooler);
+}
+
 fn assert_survives(db: &Database, relay: &Relay, pooler: &Service) {
     relay.calm();
     wait_until("the end of the request", || {

@@ -2,12 +2,13 @@
 
 use crate::client::{Client, Login};
 use crate::database::{Database, fails, insert};
-use crate::harness::gate::{Gate, wait_until};
+use crate::harness::gate::{Gate, Setup, wait_until};
 
 for_both!(
     new_holders_log_in_although_older_sessions_have_all_connections,
     wrong_password_at_a_full_gate_closes_nothing,
     full_gate_takes_no_more_sessions_than_max_connections,
+    pool_gets_no_spare_connection,
 );
 
 /// There are more holders than spare connections, so each has to give its spare connection back.
@@ -50,6 +51,12 @@ fn full_gate_takes_no_more_sessions_than_max_connections(db: &Database) {
     }
 }
 
+fn pool_gets_no_spare_connection(db: &Database) {
+    let gate = limited(db.pooled_setup(""), 2).start(db.port);
+    let _pool = [(); 2].map(|()| db.login(gate.port).open());
+    fails(db.login(gate.port).try_open(), "fencegate: overloaded");
+}
+
 /// On a loaded machine, the older sessions can need longer than `connect_timeout` to close.
 fn enter(login: &Login) -> Client {
     let mut client = None;
@@ -64,10 +71,12 @@ fn enter(login: &Login) -> Client {
 }
 
 fn start(db: &Database, max_connections: usize) -> Gate {
-    let mut setup = db.setup_with(&["name: all, resource: '{user}', token: { SOURCE: fencegate.token }"]);
+    let setup = db.setup_with(&["name: all, resource: '{user}', token: { SOURCE: fencegate.token }"]);
+    limited(setup, max_connections).start(db.port)
+}
+
+fn limited(mut setup: Setup, max_connections: usize) -> Setup {
     setup.upstream.retain(|key| !key.starts_with("connect_timeout"));
     let setup = setup.upstream("connect_timeout: 500ms");
-    setup
-        .upstream(&format!("max_connections: {max_connections}"))
-        .start(db.port)
+    setup.upstream(&format!("max_connections: {max_connections}"))
 }
