@@ -91,7 +91,9 @@ fn assert_survives(db: &Database, relay: &Relay, pooler: &Service) {
 /// Newer versions don't exit, but they log a client that has left early.
 fn assert_is_content(pooler: &Service) {
     let log = pooler.pgbouncer_log();
-    assert!(!log.contains("FATAL") && !log.contains("unexpected eof"), "{log}");
+    // The connection of a request has no user.
+    let has_left = |line: &str| line.contains("(nouser)") && line.contains("unexpected eof");
+    assert!(!log.contains("FATAL") && !log.lines().any(has_left), "{log}");
 }
 
 fn start() -> (Database, Relay, Service) {
