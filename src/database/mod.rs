@@ -11,6 +11,7 @@ mod holder;
 mod last_answers;
 mod link;
 mod names;
+pub(crate) mod room;
 mod session;
 mod settings;
 pub(crate) mod transaction;
@@ -98,6 +99,12 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     /// `is_lost` says that the session's connection broke, so the server may be another one by now.
     fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
 
+    /// Waits until the server has acted on the requests to cancel that are on their way. A pooler must not get the
+    /// session's end before that.
+    fn cancels_ended(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether [`Dialect::cancel`] still waits for a connection on which it can ask the server.
     fn is_cancel_deferred(&self) -> bool {
         false
@@ -112,6 +119,8 @@ pub struct Database<D>(PhantomData<D>);
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
+    /// See `room.rs`.
+    spare: Pool,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -143,6 +152,7 @@ impl<D: Dialect> Protocol for Database<D> {
     fn core(gate: &Gate<Self>) -> Core {
         Core {
             pool: gate.pool().without_tls(),
+            spare: gate.pool().without_tls().into_spare(),
         }
     }
 

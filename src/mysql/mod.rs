@@ -4,7 +4,9 @@
 mod kill;
 mod login;
 mod packets;
+mod password;
 mod role;
+mod rsa;
 mod transaction;
 
 use self::kill::{Killer, ServerSession};

@@ -1,4 +1,6 @@
 //! Tests of the PostgreSQL and MySQL gates with a real PostgreSQL and a real MariaDB.
+//!
+//! Some tests also use Oracle's MySQL. With `FENCEGATE_MYSQL=oracle`, all tests use it that don't need MariaDB.
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -20,12 +22,15 @@ macro_rules! for_both {
     )*};
 }
 
+mod cancel_requests;
 mod client;
 mod database;
 mod failover;
+mod full_gate;
 mod late_writes;
 mod lock_names;
 mod mysql;
+mod mysql_passwords;
 mod operating;
 mod paused_server;
 mod postgres;
