@@ -40,6 +40,11 @@ impl WaitLimit {
     pub fn new(waiting_max: usize) -> WaitLimit {
         WaitLimit(Semaphore::new(waiting_max.min(Semaphore::MAX_PERMITS)))
     }
+
+    /// How many more requests may wait at this moment.
+    pub(crate) fn free(&self) -> usize {
+        self.0.available_permits()
+    }
 }
 
 impl Keeper {
@@ -284,6 +289,11 @@ impl<'k> Admission<'k, '_> {
                 .lapse
                 .as_mut()
                 .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+    }
+
+    /// Whether the request has started a raise.
+    pub(crate) fn has_raised(&self) -> bool {
+        self.raised
     }
 
     /// The ask for which the request waits for a lock service, if it does.

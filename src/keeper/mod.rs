@@ -8,6 +8,7 @@
 
 mod active;
 mod admission;
+mod ahead;
 mod ask;
 mod confirmation;
 mod current;

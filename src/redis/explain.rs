@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use super::classify::Kind;
+use super::command::ConnectionCommand;
 use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
 use super::{Settings, control_for_people};
 use crate::config::{Credentials, Listener};
 use crate::gate::{Asked, Lines, Unit};
-use crate::rules::redis::{Act, Carrier, Identity, Notes, Table, Touched, Unread};
+use crate::rules::redis::{Act, Carrier, Identity, Notes, Place, RedisRules, Table, Touched, Unread};
 use crate::rules::verdict::{Claims, Verdict};
-use crate::rules::{BY_LOCK, Missing, Sender};
+use crate::rules::{BY_LOCK, Missing, Scope, Sender};
 
 /// Explains the command that is asked about.
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -28,10 +29,13 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         let change = settings
             .rules
             .read_labelled(Carrier::Fence, token.as_bytes(), labels);
-        identity.apply(&change.map_err(|unread| match unread {
+        let change = change.map_err(|unread| match unread {
             Unread::Token => format!("{token:?} is not a token that a rule of this listener reads"),
             Unread::Locks(why) => why.to_owned(),
-        })?);
+        })?;
+        // The first place in a transaction counts under both scopes.
+        let presented = settings.rules.present(&mut identity, &change, Place::First);
+        presented.map_err(|misplaced| misplaced.words().1)?;
     } else if labels.name_a_lock() {
         return Err("a lock's name comes with a token; give --token too".into());
     }
@@ -41,7 +45,12 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     }
     let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
     let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
-    if let Some(decision) = refusal.as_deref().or(super::command::explain(&words)) {
+    let of_scope = of_scope(&settings.rules, &words);
+    if let Some(decision) = refusal
+        .as_deref()
+        .or(of_scope)
+        .or(super::command::explain(&words))
+    {
         lines.add("decision", decision);
         return Ok(lines.0);
     }
@@ -91,8 +100,45 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             &format!("{} by rule {}, {token}", claim.resource, rule.name),
         );
     }
+    let rules = &settings.rules;
+    let mut takers = notes
+        .claims
+        .all()
+        .map(|claim| claim.rule)
+        .chain(notes.claims.rule());
+    if takers.any(|rule| rules.former.scope(&rules.rules[rule]) == Scope::Transaction) {
+        let scope = "transaction: a token counts only as FENCE at the start of this command's MULTI, and is compared again at EXEC";
+        lines.add("scope", scope);
+    }
     lines.add("decision", &decision(settings, &notes.claims));
     Ok(lines.0)
+}
+
+/// What the gate does with a command that presents a token, if `scope: transaction` changes that.
+fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
+    if !rules.has_scope(Scope::Transaction) {
+        return None;
+    }
+    Some(
+        match (
+            ConnectionCommand::read(words)?,
+            rules.takes_tokens_of_connections(),
+        ) {
+            (ConnectionCommand::Fence, false) => {
+                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; elsewhere it is refused (scope: transaction)"
+            }
+            (ConnectionCommand::Fence, true) => {
+                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; outside a transaction it presents the connection's token, which doesn't count for rules with scope: transaction"
+            }
+            (
+                ConnectionCommand::SetName(_) | ConnectionCommand::Hello { .. } | ConnectionCommand::Auth(_),
+                false,
+            ) => {
+                "passes, unless a name has a token: that is refused, because no transaction would carry it (scope: transaction)"
+            }
+            _ => return None,
+        },
+    )
 }
 
 /// Asks the server for its command table, and for the keys of the command if the table can't tell them.

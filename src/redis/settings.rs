@@ -251,6 +251,12 @@ impl RuleKeys {
         let about = (&self.places, self.action);
         let fences = fences_of(reader, about, single, self.fences.take(), one)?;
         self.r#match.warn(reader, self.action, &fences);
+        for token in fences.iter().map(|fence| &fence.token) {
+            let is_unused = self.scope == Scope::Transaction && token.pattern.is_some();
+            let doubt =
+                "it finds tokens in names, and under scope: transaction only FENCE counts; leave it out";
+            reader.doubt(&token.places, "pattern", is_unused.then(|| doubt.into()));
+        }
         let keys = self.r#match.keys.as_ref();
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));
         Some(ReadRule {

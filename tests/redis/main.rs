@@ -9,6 +9,8 @@ mod edges;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;
+mod pipelines;
 mod plain;
 mod random_holders;
 mod several_rules;
+mod transactions;

@@ -110,7 +110,7 @@ impl<'a> Session<'a> {
             }
         };
         let words = command.words();
-        let decided = self.decide(&words, command.count()).await;
+        let decided = self.decide(&words, command.count(), command.behind()).await;
         drop(words);
         let fate = match decided {
             Ok(decision) => self.carry_out(decision, &command),
@@ -123,11 +123,21 @@ impl<'a> Session<'a> {
         if fate == Fate::Postponed {
             self.ask_for_auth().await?;
         }
-        Ok(matches!(fate, Fate::Sent | Fate::Answered))
+        let is_taken = matches!(fate, Fate::Sent | Fate::Answered);
+        if is_taken {
+            self.ahead.next_command();
+        }
+        Ok(is_taken)
     }
 
-    /// Decides about a command of `count` words. `words` are those that have come.
-    async fn decide(&mut self, words: &[&[u8]], count: usize) -> Result<Decision<'a>, NotSent> {
+    /// Decides about a command of `count` words. `words` are those that have come, and `behind` are the bytes
+    /// after the command.
+    async fn decide(
+        &mut self,
+        words: &[&[u8]],
+        count: usize,
+        behind: &[u8],
+    ) -> Result<Decision<'a>, NotSent> {
         let is_whole = words.len() == count;
         let command = ConnectionCommand::read(words);
         if self.server.state.is_replica {
@@ -152,8 +162,8 @@ impl<'a> Session<'a> {
             {
                 self.decide_login(login, words).await
             }
-            Some(command) if is_whole => self.decide_connection_command(command, words).await,
-            None if !words.is_empty() => self.decide_by_keys(words, count).await,
+            Some(command) if is_whole => self.decide_connection_command(command, words, behind).await,
+            None if !words.is_empty() => self.decide_by_keys(words, count, behind).await,
             Some(_) | None => Err(NotSent::NeedsMore),
         }
     }

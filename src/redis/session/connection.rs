@@ -5,18 +5,19 @@ use super::Session;
 use super::commands::{Decision, NotSent};
 use super::pending::{Naming, ReplyKind};
 use super::resource::Resources;
-use crate::base::{Labels, Reason};
+use crate::base::Reason;
 use crate::keeper::Flight;
 use crate::redis::command::{ConnectionCommand, lower};
 use crate::redis::error_reply::ErrorReply;
-use crate::rules::redis::{Carrier, Unread};
-use crate::rules::{BY_LOCK, Policy};
+use crate::rules::Policy;
+use crate::rules::redis::{Carrier, Misplaced};
 
 impl<'a> Session<'a> {
     pub(super) async fn decide_connection_command(
         &mut self,
         command: ConnectionCommand<'_>,
         words: &[&[u8]],
+        behind: &[u8],
     ) -> Result<Decision<'a>, NotSent> {
         if self.profile.transaction.is_some() && !command.fits_a_transaction() {
             self.profile.abort_transaction();
@@ -28,7 +29,7 @@ impl<'a> Session<'a> {
             ConnectionCommand::Fence => return self.fence(&words[1..]),
             ConnectionCommand::ClientReply(how) => return self.set_replies(how),
             ConnectionCommand::ReplicaAck => return Ok(Decision::Done),
-            ConnectionCommand::Exec => return self.decide_exec().await,
+            ConnectionCommand::Exec => return self.decide_exec(behind).await,
             ConnectionCommand::Sync if self.gate.settings.rules.unmatched.reads == Policy::Deny => {
                 let detail = "a replica reads every key, and unmatched.reads is deny";
                 return Err(ErrorReply::new(Reason::UnmatchedWrite, detail).into());
@@ -37,7 +38,13 @@ impl<'a> Session<'a> {
             ConnectionCommand::SetName(name) => self.naming(None, Some(name), false)?,
             ConnectionCommand::Auth(user) => self.naming(Some(user), None, false)?,
             ConnectionCommand::Hello { user, name } => self.naming(user, name, true)?,
-            ConnectionCommand::Multi => ReplyKind::Multi,
+            ConnectionCommand::Multi => {
+                // The server refuses a second `MULTI` and goes on. It may come from the next user of a pool.
+                if self.profile.identity.is_of_transaction() {
+                    self.profile.abort_transaction();
+                }
+                ReplyKind::Multi
+            }
             ConnectionCommand::Discard => ReplyKind::Discard,
             ConnectionCommand::Reset => ReplyKind::Reset,
             ConnectionCommand::Quit => ReplyKind::Quit,
@@ -62,49 +69,6 @@ impl<'a> Session<'a> {
         Ok(Decision::Send(kind, Flight::unfenced(), Resources::new()))
     }
 
-    /// `FENCE token`, with labels behind it, or `FENCE TOKENS list`. The last token counts. After a malformed one
-    /// the connection has no token.
-    fn fence(&mut self, arguments: &[&[u8]]) -> Result<Decision<'a>, NotSent> {
-        let (text, rest) = match arguments {
-            [] => return Err(NotSent::Error(WRONG_COUNT.into())),
-            [first, _, ..] if first.eq_ignore_ascii_case(b"tokens") => (BY_LOCK.as_bytes(), arguments),
-            [token, rest @ ..] => (*token, rest),
-        };
-        let Some(labels) = Labels::read(rest.iter().copied()) else {
-            self.profile.identity.fail(Carrier::Fence);
-            let error = if rest.len() % 2 == 1 {
-                WRONG_COUNT
-            } else {
-                WRONG_WORDS
-            };
-            return Err(NotSent::Error(error.into()));
-        };
-        let change = self
-            .gate
-            .settings
-            .rules
-            .read_labelled(Carrier::Fence, text, labels);
-        let change = change.map_err(|unread| self.refuse_token(Carrier::Fence, text, unread))?;
-        self.profile.is_holder = true;
-        self.profile.identity.apply(&change);
-        Ok(Decision::Answer(b"+OK\r\n".to_vec()))
-    }
-
-    fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
-        // A client that has turned replies off doesn't get the error.
-        match self.profile.wants_all_replies() {
-            true => self.profile.identity.clear(),
-            false => self.profile.identity.fail(carrier),
-        }
-        let shown: String = text.escape_ascii().map(char::from).take(60).collect();
-        let why = match unread {
-            Unread::Token => format!("{shown:?} contains no token that a rule of this listener reads"),
-            Unread::Locks(why) => why.to_owned(),
-        };
-        let detail = why + "; the connection now has no token";
-        ErrorReply::new(Reason::MalformedToken, detail)
-    }
-
     /// Reads the tokens in a user's name and in a client's name. They count once the server has accepted the
     /// names.
     fn naming(
@@ -119,6 +83,12 @@ impl<'a> Session<'a> {
             let change = self.gate.settings.rules.read_presented(carrier, text);
             let change = change.map_err(|unread| self.refuse_token(carrier, text, unread))?;
             if change.has_token() {
+                if !self.gate.settings.rules.takes_tokens_of_connections() {
+                    // Some libraries ignore errors for names.
+                    self.profile.identity.fail(carrier);
+                    let (reason, detail) = Misplaced::NoTransaction.words();
+                    return Err(ErrorReply::new(reason, detail).into());
+                }
                 self.profile.is_holder = true;
             }
             changes.push(change);
@@ -142,14 +112,14 @@ impl<'a> Session<'a> {
     }
 
     /// `EXEC`. All commands of the transaction are admitted together, each with the token that it came with.
-    async fn decide_exec(&mut self) -> Result<Decision<'a>, NotSent> {
+    async fn decide_exec(&mut self, behind: &[u8]) -> Result<Decision<'a>, NotSent> {
         let Some(transaction) = &mut self.profile.transaction else {
             return Err(NotSent::Error("ERR EXEC without MULTI".into()));
         };
         let answer = match transaction.take() {
             None => b"-EXECABORT Transaction discarded because of previous errors.\r\n".to_vec(),
             Some(queued) => {
-                match self.admit_transaction(&queued).await {
+                match self.admit_transaction(&queued, behind).await {
                     Ok((flight, resources)) => return Ok(Decision::Send(ReplyKind::Exec, flight, resources)),
                     Err(NotSent::End(end)) => return Err(end.into()),
                     Err(NotSent::Refused(error)) => {
@@ -168,6 +138,3 @@ impl<'a> Session<'a> {
         Ok(Decision::Answer(answer))
     }
 }
-
-const WRONG_COUNT: &str = "ERR wrong number of arguments for 'fence' command";
-const WRONG_WORDS: &str = "ERR syntax error; write FENCE token [LOCK name] [HOLDER text], or FENCE TOKENS name=token,name=token [HOLDER text]";

@@ -56,7 +56,7 @@ impl<'a> Session<'a> {
 
     /// Gives the transaction up, and has the server throw its commands away.
     pub(super) fn end_transaction(&mut self) {
-        self.profile.transaction = None;
+        self.profile.end_transaction();
         self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
     }
 

@@ -30,7 +30,8 @@ impl Session<'_> {
             && !self.server.state.is_monitor
             && !self.server.state.is_replica
             && self.profile.transaction.is_none()
-            && self.profile.wants_all_replies();
+            && self.profile.wants_all_replies()
+            && self.ahead.is_empty();
         if !is_usual {
             return false;
         }

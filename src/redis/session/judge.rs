@@ -3,8 +3,10 @@
 //! everything else goes on. In a transaction the tokens are compared as the commands come, and raise no mark
 //! before `EXEC`.
 
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use super::client::Transaction;
@@ -15,7 +17,7 @@ use super::wait::WakeOn;
 use super::{RULES_CHANGED, Session};
 use crate::admission::{self, Refusal};
 use crate::base::Reason;
-use crate::keeper::{Flight, Refused};
+use crate::keeper::{Flight, Refused, WaitLimit};
 use crate::net::Alarm;
 use crate::observe::events::Actor;
 use crate::observe::paced;
@@ -24,9 +26,9 @@ use crate::redis::command::{lower, may_block};
 use crate::redis::control::ControlError;
 use crate::redis::error_reply::ErrorReply;
 use crate::redis::keys::Keys;
-use crate::rules::redis::{Act, Table, Touched};
+use crate::rules::redis::{Act, NEEDS_FENCE, Table, Touched};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::rules::{Renaming, Rules, changes_locks};
+use crate::rules::{Renaming, Rules, Scope, changes_locks};
 use crate::upstream::Use;
 
 /// The flight of a command that was let through, and the resources for which it was compared.
@@ -38,6 +40,7 @@ impl<'a> Session<'a> {
         &mut self,
         words: &[&[u8]],
         count: usize,
+        behind: &[u8],
     ) -> Result<Decision<'a>, NotSent> {
         let is_whole = words.len() == count;
         self.reach().await?;
@@ -77,12 +80,16 @@ impl<'a> Session<'a> {
             from: self.peer.sender(),
         };
         rules.extract(&act, keys.of(words, write), &mut self.notes);
-        let compared = self.carry_out_verdict(name, write).await;
+        let compared = self.carry_out_verdict(name, write, behind).await;
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
             self.note_observed(name);
         }
         let (flight, resources) = compared.map_err(|not_sent| match not_sent {
-            NotSent::Refused(error) => {
+            NotSent::Refused(mut error) => {
+                let scope = error.rule.map(|rule| rules.former.scope(&rules.rules[rule]));
+                if (error.refusal.reason, scope) == (Reason::MissingToken, Some(Scope::Transaction)) {
+                    error.refusal.detail = NEEDS_FENCE.into();
+                }
                 let key = keys.of(words, write).next().map(|key| key.name);
                 error.for_command(name).for_key(key).into()
             }
@@ -110,7 +117,12 @@ impl<'a> Session<'a> {
     // ---- the tokens
 
     /// Carries out the verdict on the command that was judged last.
-    async fn carry_out_verdict(&mut self, command: &str, write: bool) -> Result<Admitted<'a>, NotSent> {
+    async fn carry_out_verdict(
+        &mut self,
+        command: &str,
+        write: bool,
+        behind: &[u8],
+    ) -> Result<Admitted<'a>, NotSent> {
         let claims = &self.notes.claims;
         match claims.verdict() {
             Verdict::Refuse(objection) => return Err(objected(objection, claims, command).into()),
@@ -120,7 +132,7 @@ impl<'a> Session<'a> {
             Verdict::Compare => {
                 let resources = Resource::all_of(claims);
                 if self.profile.transaction.is_none() {
-                    return self.admit(resources, write, claims.drain_timeout()).await;
+                    return self.admit(resources, write, claims.drain_timeout(), behind).await;
                 }
                 if let Some(refused) = self.keeper.look(&asks(&resources)) {
                     return Err(self.not_admitted(refused, &resources).into());
@@ -136,7 +148,11 @@ impl<'a> Session<'a> {
     }
 
     /// Carries out the verdict on all commands of a transaction together.
-    pub(super) async fn admit_transaction(&mut self, queued: &Transaction) -> Result<Admitted<'a>, NotSent> {
+    pub(super) async fn admit_transaction(
+        &mut self,
+        queued: &Transaction,
+        behind: &[u8],
+    ) -> Result<Admitted<'a>, NotSent> {
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
         if self.is_replaced() {
             let (latest, own) = (self.current_gate.get(), &self.gate.settings.rules);
@@ -154,7 +170,7 @@ impl<'a> Session<'a> {
         let resources = Resource::all_of(claims);
         match claims.verdict() {
             Verdict::Pass | Verdict::Observe => Ok((Flight::unfenced(), resources)),
-            Verdict::Compare => self.admit(resources, write, claims.drain_timeout()).await,
+            Verdict::Compare => self.admit(resources, write, claims.drain_timeout(), behind).await,
             Verdict::Refuse(objection) => {
                 // The older of two tokens is stale, because the client itself has presented a newer one.
                 let stale = objection.claim.filter(|_| objection.fault == Fault::TwoTokens);
@@ -172,18 +188,20 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Compares the tokens for these resources, and waits if older writes have to settle first.
+    /// Compares the tokens for these resources, and waits if older writes have to settle first. `behind` are the
+    /// commands that have come after this one.
     async fn admit(
         &mut self,
         resources: Resources,
         write: bool,
         drain_timeout: Duration,
+        behind: &[u8],
     ) -> Result<Admitted<'a>, NotSent> {
         let (gate, keeper) = (self.gate, self.keeper);
-        let asks = asks(&resources);
+        let (asks, has_raised) = (asks(&resources), self.ahead.has_present());
         let flight = if let Some(flight) = keeper.quick(&asks, write) {
             flight.note_writes(|index| resources[index].write);
-            gate.count_through(&resources, false);
+            gate.count_through(&resources, has_raised);
             flight
         } else {
             // A client without the server's password must not be able to raise a mark, and so to lock others
@@ -194,16 +212,29 @@ impl<'a> Session<'a> {
                 None => return Err(NotSent::AwaitsAuth),
             }
             let (mut alarm, stated) = (Alarm::default(), self.profile.stated());
-            let admission = keeper.admit(&asks, &gate.wait_limit, write, Actor::Client(self.peer.ip));
+            // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
+            let own_place = has_raised.then(|| WaitLimit::new(1));
+            let wait_limit = own_place.as_ref().unwrap_or(&gate.wait_limit);
+            let admission = keeper.admit(&asks, wait_limit, write, Actor::Client(self.peer.ip));
             let admission = admission.described(&stated, |index| resources[index].access());
             let admission = admission::wait(keeper, admission, &asks, drain_timeout, &mut alarm, pending());
-            let Some(outcome) = self.drive(WakeOn::Hangup, admission).await? else {
+            let mut admission = pin!(admission);
+            // The server gets the earlier commands first, because a raise would cut them.
+            while self.relay()? {}
+            let outcome = match poll_fn(|cx| Poll::Ready(admission.as_mut().poll(cx))).await {
+                Poll::Ready(outcome) => Some(outcome),
+                Poll::Pending => {
+                    self.raise_ahead(&resources, behind);
+                    self.drive(WakeOn::Hangup, admission).await?
+                }
+            };
+            let Some(outcome) = outcome else {
                 // This frees its `max_waiting` place. The text goes to the log only.
                 let detail = "the client left while its command waited";
                 return Err(ErrorReply::new(Reason::Draining, detail).into());
             };
             let admitted = outcome.map_err(|refusal| error_reply(refusal, &resources))?;
-            gate.count_through(&resources, admitted.raised);
+            gate.count_through(&resources, has_raised || admitted.raised);
             admitted.flight
         };
         drop(asks);
@@ -235,7 +266,8 @@ impl<'a> Session<'a> {
         if self.server.is_connected() {
             return Ok(());
         }
-        let wanted = match self.profile.is_holder {
+        // If only transactions have tokens, no client can present one before it has a connection.
+        let wanted = match self.profile.is_holder || !self.gate.settings.rules.takes_tokens_of_connections() {
             true => Use::FencedWrite,
             false => Use::Other,
         };

@@ -63,7 +63,7 @@ impl<'a> Session<'a> {
         command: ConnectionCommand<'_>,
         words: &[&[u8]],
     ) -> Result<Decision<'a>, NotSent> {
-        let decision = self.decide_connection_command(command, words).await?;
+        let decision = self.decide_connection_command(command, words, &[]).await?;
         let Decision::Send(ReplyKind::Naming(naming), ..) = decision else {
             unreachable!("AUTH and HELLO name the connection, or are refused");
         };

@@ -4,14 +4,17 @@
 //! client still has to get, and `server/` sends requests and reads replies. [`Session::run`] connects them.
 //! `commands.rs` takes a command, `connection.rs` and `judge.rs` decide about it, `replies.rs` handles its
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
-//! one step for the usual commands, and `calm.rs` is the loop around that step.
+//! one step for the usual commands, and `calm.rs` is the loop around that step. `ahead.rs` starts the
+//! raises of a pipeline together.
 
+mod ahead;
 mod calm;
 mod client;
 mod commands;
 mod connection;
 mod cut;
 mod fast_path;
+mod fence;
 mod judge;
 mod login;
 mod pending;
@@ -26,6 +29,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
+use self::ahead::RaisedAhead;
 use self::client::{Client, Profile, Progress};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
 pub use self::resource::Resource;
@@ -65,6 +69,7 @@ pub struct Session<'a> {
     /// The rule of the commands that were admitted last, and how many of them are not counted yet. The
     /// commands of a pipeline are counted together, before they are sent.
     admitted: (usize, u64),
+    ahead: RaisedAhead,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
     /// The last command is a write outside a transaction, and the gate compares no token for one of its keys.
@@ -138,6 +143,7 @@ impl<'a> Session<'a> {
             alarm: connection.alarm,
             notes: Notes::default(),
             admitted: (0, 0),
+            ahead: RaisedAhead::default(),
             is_ending: false,
             writes_without_token: false,
             writes_by_lock: false,
@@ -317,6 +323,9 @@ impl<'a> Session<'a> {
             return None;
         }
         let in_transaction = self.profile.transaction.is_some() && matches!(kind, ReplyKind::Plain);
+        if let (Some(transaction), true) = (&mut self.profile.transaction, in_transaction) {
+            transaction.note_command();
+        }
         let place = self.server.queue(write);
         let reply = self.pending.push(self.gate, kind, flight, place);
         reply.in_transaction = in_transaction;

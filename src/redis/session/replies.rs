@@ -44,7 +44,16 @@ impl<'a> Session<'a> {
 
     /// Takes a piece of a reply. False if more bytes must come first.
     fn take_reply(&mut self) -> Result<bool, End> {
-        let give = |bytes: &[u8]| self.client.reply(bytes);
+        let is_exec = self
+            .pending
+            .first()
+            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
+        let give = |bytes: &[u8]| match &mut self.profile.transaction {
+            Some(transaction) if is_exec => transaction
+                .own_elements
+                .pass(bytes, |bytes| self.client.reply(bytes)),
+            _ => self.client.reply(bytes),
+        };
         match self.server.next_reply(self.pending.first(), give) {
             Ok(Reply::None) => return Ok(false),
             Ok(Reply::Part) => {}
@@ -87,6 +96,14 @@ impl<'a> Session<'a> {
         if fine {
             self.server.state.is_authenticated = Some(true);
         }
+        if let (Some(transaction), true) = (&mut self.profile.transaction, reply.in_transaction) {
+            transaction.own_elements.note_reply(fine);
+        }
+        match &reply.kind {
+            ReplyKind::Multi => self.server.state.takes_multi = fine,
+            ReplyKind::Naming(_) => self.server.state.takes_multi = false,
+            _ => {}
+        }
         match &reply.kind {
             ReplyKind::AuthProbe => {
                 // Any other error shows that the client is authenticated.
@@ -94,7 +111,7 @@ impl<'a> Session<'a> {
             }
             ReplyKind::ClientId => self.server.state.client_id = Some(frame.integer()),
             ReplyKind::Exec => {
-                self.profile.transaction = None;
+                self.profile.end_transaction();
                 if !fine && !frame.starts_with(b"-EXECABORT") {
                     // An old server may still have the transaction's commands.
                     self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
@@ -103,7 +120,7 @@ impl<'a> Session<'a> {
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => self.tell_why_unblocked(&reply),
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
-            ReplyKind::Discard if fine => self.profile.transaction = None,
+            ReplyKind::Discard if fine => self.profile.end_transaction(),
             ReplyKind::Reset if fine => {
                 self.profile.reset();
                 self.server.state.reset();

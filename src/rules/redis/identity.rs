@@ -29,6 +29,8 @@ pub struct Identity {
     texts: Vec<Text>,
     /// The connection has tried to present another token in this way, and has failed.
     failed: Option<Carrier>,
+    /// If these are the tokens of one transaction: those of the connection, which count again after it.
+    of_connection: Option<Box<Identity>>,
 }
 
 /// What a carrier has brought.
@@ -142,7 +144,8 @@ impl Identity {
 
     /// The holder that came with a token, or else the one in the connection's name.
     pub(crate) fn holder(&self) -> Option<&[u8]> {
-        let name = self.texts.iter().filter(|text| text.carrier == Carrier::Name);
+        let texts = &self.of_connection.as_deref().unwrap_or(self).texts;
+        let name = texts.iter().filter(|text| text.carrier == Carrier::Name);
         let mut all = self.labels().chain(name.map(Text::labels));
         all.find_map(|labels| labels.holder.as_deref())
     }
@@ -178,6 +181,33 @@ impl Identity {
         });
     }
 
+    /// Puts the tokens of a text in the place of the connection's, until [`Identity::end_transaction`].
+    pub(super) fn apply_for_transaction(&mut self, change: &Change) {
+        let of_connection = std::mem::take(self);
+        self.apply(change);
+        self.of_connection = Some(Box::new(of_connection));
+    }
+
+    /// Whether the tokens were presented for the open transaction only.
+    #[inline]
+    pub(crate) fn is_of_transaction(&self) -> bool {
+        self.of_connection.is_some()
+    }
+
+    /// Forgets the tokens of a transaction.
+    pub(crate) fn end_transaction(&mut self) {
+        if let Some(of_connection) = self.of_connection.take() {
+            *self = *of_connection;
+        }
+    }
+
+    /// Whether a text presents nothing new.
+    pub(super) fn is_repeated_by(&self, change: &Change) -> bool {
+        let new = change.text.labels();
+        let is_known = |held: &Labels| (&held.lock, &held.tokens) == (&new.lock, &new.tokens);
+        !self.has_other_token(change) && (!new.name_a_lock() || self.labels().any(is_known))
+    }
+
     /// The labels of a text. One that only repeats the present token keeps that token's labels: a job under
     /// `hold` may send its number too.
     fn labels_after(&self, change: &Change) -> Option<Arc<Labels>> {
@@ -199,9 +229,9 @@ impl Identity {
 
     /// A text was refused. If it has another token or lock than the present one, see [`Identity::fail`].
     pub(crate) fn refuse(&mut self, change: &Change) {
-        let new = change.text.labels();
-        let is_known = |held: &Labels| (&held.lock, &held.tokens) == (&new.lock, &new.tokens);
-        if self.has_other_token(change) || new.name_a_lock() && !self.labels().any(is_known) {
+        // The text was meant for the connection, and a transaction is aborted by the refusal.
+        self.end_transaction();
+        if !self.is_repeated_by(change) {
             self.fail(change.text.carrier);
         }
     }

@@ -6,11 +6,11 @@ use super::identity::{Identity, Presented};
 use super::keys::Captured;
 use super::notes::{Claimed, Notes, Verdict};
 use super::{RedisRule, RedisRules};
-use crate::base::TokenFormat;
+use crate::base::{Labels, TokenFormat};
 use crate::rules::index::{Field, Seen};
 use crate::rules::sent::malformed;
 use crate::rules::verdict::{self, Extracted};
-use crate::rules::{Action, Guards, Locks, Sender};
+use crate::rules::{Action, Locks, Sender};
 
 /// The parts of a command that rules read, beside its keys.
 #[derive(Clone, Copy, Debug)]
@@ -99,7 +99,7 @@ impl RedisRules {
     #[inline]
     fn extract_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
         let detail = match self.taker(act, key, &mut notes.captured) {
-            Some(rule) => return rule.claim(act, key, &self.former.guards, notes),
+            Some(rule) => return rule.claim(act, key, self, notes),
             None if key.write => "the command writes a key that no rule matches",
             None => "the command reads a key that no rule matches",
         };
@@ -124,7 +124,7 @@ impl RedisRules {
 
     fn extract_keyless(&self, act: &Act<'_>, notes: &mut Notes) {
         let detail = match self.keyless_taker(act, &mut notes.captured) {
-            Some(rule) => return rule.claim(act, NO_KEY, &self.former.guards, notes),
+            Some(rule) => return rule.claim(act, NO_KEY, self, notes),
             None if act.undeclared => "the command's keys are unknown, and no rule matches such commands",
             None => "the command writes without naming a key, and no rule matches the command's name",
         };
@@ -171,13 +171,23 @@ impl RedisRule {
 
     /// Claims the resources that the rule names for a key. The notes must have the key's captures.
     #[inline]
-    fn claim(&self, act: &Act<'_>, key: Key<'_>, guards: &Guards, notes: &mut Notes) {
+    fn claim(&self, act: &Act<'_>, key: Key<'_>, rules: &RedisRules, notes: &mut Notes) {
         let Notes { claims, captured, .. } = notes;
         if !claims.meet(self, key.write, &act.from, "the rule denies it") {
             return;
         }
+        let is_ignored = rules.ignores(self, act.identity);
         for (index, fence) in self.fences.iter().enumerate() {
-            let (presented, labels) = act.identity.with_labels(fence.slot);
+            let (presented, labels) = if is_ignored {
+                if key.write
+                    && let Some(objection) = self.object_to_ignored(fence, act.identity)
+                {
+                    return claims.object(objection);
+                }
+                (Presented::Nothing, Labels::NONE)
+            } else {
+                act.identity.with_labels(fence.slot)
+            };
             let claim = Extracted {
                 rule: self,
                 fence: index,
@@ -188,7 +198,7 @@ impl RedisRule {
                     Presented::Nothing => Ok(None),
                     Presented::Malformed(_) => Err(malformed(fence.format)),
                 },
-                locks: &Locks::of(labels, guards),
+                locks: &Locks::of(labels, &rules.former.guards),
                 write: key.write,
                 from: &act.from,
             };

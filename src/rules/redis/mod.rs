@@ -7,6 +7,7 @@ mod keys;
 mod notes;
 mod reach;
 mod renamed;
+mod scope;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ pub use self::identity::{Carrier, Change, Identity, NoToken, Presented};
 pub use self::judge::{Act, Key};
 pub use self::keys::{KeyPattern, KeyTemplate};
 pub use self::notes::{Claimed, Denial, Notes, Verdict};
+pub(crate) use self::scope::{Misplaced, NEEDS_FENCE, Place};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
 use super::overlap::Comparison;
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
@@ -50,12 +52,13 @@ impl RedisRules {
         self.former.shortcuts.make(&self.rules, |rule| {
             let slots: Vec<usize> = rule.fences.iter().map(|fence| fence.slot).collect();
             let is_keyless = rule.keys.is_none() || rule.undeclared_keys;
-            (slots, is_keyless.then_some(rule.index))
+            let scope = (self.former.scope(rule), rule.enforces());
+            (slots, scope, is_keyless.then_some(rule.index))
         });
         self
     }
 
-    /// All rules that can take a write without keys, and rules that together have all slots.
+    /// All rules that can take a write without keys, and rules that together have all slots and scopes.
     fn samples(&self) -> impl Iterator<Item = &RedisRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -84,7 +87,7 @@ impl Rules for RedisRules {
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        self.compare(before).is_stricter || changes_locks(self, before)
+        self.compare(before).is_stricter || changes_locks(self, before) || self.narrows_scope(before)
     }
 }
 

@@ -4,6 +4,7 @@ use super::judge::NO_KEY;
 use super::keys::Captured;
 use super::notes::Notes;
 use super::{Act, Key, Presented, RedisFence, RedisRule, RedisRules};
+use crate::base::Labels;
 use crate::rules::Locks;
 use crate::rules::named::Choice;
 use crate::rules::verdict::{Extracted, Verdict};
@@ -40,7 +41,10 @@ impl RedisRules {
             let Some((fence, successor)) = rule.successor(old, index) else {
                 continue;
             };
-            let (presented, labels) = act.identity.with_labels(successor.slot);
+            let (presented, labels) = match self.ignores(rule, act.identity) {
+                true => (Presented::Nothing, Labels::NONE),
+                false => act.identity.with_labels(successor.slot),
+            };
             let mut token = match presented {
                 Presented::Token(token, _) if successor.pattern == old_fence.pattern => Some(token),
                 Presented::Token(token, _) => act.identity.token_for(old_fence).or(Some(token)),

@@ -99,6 +99,8 @@ enum Expected {
     /// `+QUEUED`, or a refusal. EXEC gives the result.
     Queued,
     Multi,
+    /// `+QUEUED`, or `+OK` if `MULTI` was refused.
+    Fence,
     /// The result of the queued writes. `watched` says whether the holder has watched a key.
     Exec {
         writes: Vec<usize>,
@@ -235,7 +237,7 @@ impl<'w> Holder<'w> {
     /// Sets a token for these resources on the connection.
     fn set_token(&mut self, plan: &mut Plan, resources: &[usize]) -> u64 {
         if !self.dice.one_in(8) {
-            return self.set_token_by_fence(plan, resources);
+            return self.set_token_by_fence(plan, resources, Expected::Ok);
         }
         let token = self.token(resources);
         // If the server is unreachable, the name isn't set. Then no older token may remain.
@@ -246,9 +248,9 @@ impl<'w> Holder<'w> {
     }
 
     /// Sets a token with `FENCE`, which also works inside a transaction.
-    fn set_token_by_fence(&mut self, plan: &mut Plan, resources: &[usize]) -> u64 {
+    fn set_token_by_fence(&mut self, plan: &mut Plan, resources: &[usize], reply: Expected) -> u64 {
         let token = self.token(resources);
-        plan.text(Expected::Ok, &["FENCE", &token.to_string()]);
+        plan.text(reply, &["FENCE", &token.to_string()]);
         token
     }
 
@@ -358,7 +360,7 @@ impl<'w> Holder<'w> {
                 plan.text(Expected::Queued, &["LLEN", &format!("orders:{resource}")]);
             }
             if self.dice.one_in(25) {
-                token = self.set_token_by_fence(plan, &resources);
+                token = self.set_token_by_fence(plan, &resources, Expected::Fence);
             }
         }
         match self.dice.one_in(12) {
@@ -555,6 +557,7 @@ impl<'w> Holder<'w> {
         let fits = match expected {
             Expected::NoReply => false,
             Expected::Ok => ok,
+            Expected::Fence => queued || ok && *aborts,
             Expected::Discard(writes) => {
                 self.record_outcomes(writes, Outcome::Refused);
                 ok

@@ -3,6 +3,7 @@
 //! While a command is decided, the caller owns its bytes ([`Input::next_command`]), because replies to
 //! earlier commands have to go on meanwhile.
 
+mod elements;
 mod profile;
 
 use std::io;
@@ -331,6 +332,11 @@ impl ReceivedCommand {
             Some(_) => self.parser.words(self.bytes.filled()).len(),
             None => self.parser.known().map_or(0, |known| known.count),
         }
+    }
+
+    /// The bytes that have come behind it.
+    pub fn behind(&self) -> &[u8] {
+        self.len.map_or(&[], |len| &self.bytes.filled()[len..])
     }
 
     /// Whether the gate may hold more of it until it can be decided.

@@ -1,8 +1,9 @@
 //! What a client has set for its connection: its token, whether it wants replies, and its transaction.
 
+use super::elements::OwnElements;
 use crate::observe::statement::Stated;
 use crate::redis::session::pending::ReplyKind;
-use crate::rules::redis::Identity;
+use crate::rules::redis::{Identity, Place};
 use crate::rules::verdict::{Claims, Objection};
 
 /// The client's settings. Those that the server has to accept are noted after its reply.
@@ -34,6 +35,8 @@ pub struct Transaction {
     pub writes_without_token: bool,
     /// One of the commands may change something with a token that names its lock.
     pub writes_by_lock: bool,
+    has_commands: bool,
+    pub own_elements: OwnElements,
 }
 
 impl Profile {
@@ -79,12 +82,37 @@ impl Profile {
     /// A command was refused. If there is a transaction, it must not be executed.
     pub fn abort_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
-            transaction.aborted = true;
+            transaction.abort();
         }
+    }
+
+    /// The transaction is over, and a token that was presented only for it counts no more.
+    pub fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.identity.end_transaction();
     }
 }
 
 impl Transaction {
+    pub fn abort(&mut self) {
+        self.aborted = true;
+    }
+
+    /// A command goes to the server, which queues it.
+    pub fn note_command(&mut self) {
+        self.has_commands = true;
+        self.own_elements.note_command();
+    }
+
+    /// Where a `FENCE` stands that comes now.
+    pub fn place(&self) -> Place {
+        if self.has_commands {
+            Place::Later
+        } else {
+            Place::First
+        }
+    }
+
     /// Adds a command with these claims. Conflicts with the claims of other commands count at `EXEC`.
     ///
     /// # Errors
@@ -97,7 +125,9 @@ impl Transaction {
 
     /// For `EXEC`: all that was queued. `None` if the transaction is aborted, and from the second call on.
     pub fn take(&mut self) -> Option<Transaction> {
-        let queued = std::mem::take(self);
+        let mut queued = std::mem::take(self);
+        // The reply to `EXEC` needs them.
+        std::mem::swap(&mut self.own_elements, &mut queued.own_elements);
         self.aborted = true;
         (!queued.aborted).then_some(queued)
     }

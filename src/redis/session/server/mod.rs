@@ -48,6 +48,8 @@ pub struct ConnectionState {
     /// The client has chosen version 3 of the protocol.
     pub is_resp3: bool,
     pub subscriptions: Subscriptions,
+    /// The server has accepted the last `MULTI` of the present user.
+    pub takes_multi: bool,
     pub is_monitor: bool,
     /// The client is a replica: all bytes from the server are passed on unchanged.
     pub is_replica: bool,

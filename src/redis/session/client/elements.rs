@@ -1,0 +1,178 @@
+//! The gate's own elements in the reply to `EXEC`. The server never gets a `FENCE`, and a client expects one element
+//! for each command that it has queued.
+//!
+//! A command in the place of the `FENCE` would be simpler, but the server's ACL could forbid it.
+
+use std::collections::VecDeque;
+
+use crate::wire::resp::Replies;
+
+/// Knows where the elements belong, and adds them to the reply as it passes.
+#[derive(Debug, Default)]
+pub struct OwnElements {
+    /// For each `FENCE`, how many elements of the server stand before its own.
+    places: VecDeque<u64>,
+    /// The commands that the server has queued, or has not answered yet.
+    commands: u64,
+    /// The commands that the server has queued.
+    queued: u64,
+    stage: Stage,
+    parser: Replies,
+}
+
+/// How far the reply has come.
+#[derive(Debug, Default)]
+enum Stage {
+    /// Only pushes have come.
+    #[default]
+    Before,
+    /// In the first line of the array, of which these bytes have come.
+    Head(Vec<u8>),
+    /// So many elements of the server have passed.
+    Elements(u64),
+}
+
+/// How many times a transaction may have `FENCE`.
+const OWN_MAX: usize = 100_000;
+
+impl OwnElements {
+    /// Adds an element behind those of the commands so far. False if there are too many.
+    pub fn add(&mut self) -> bool {
+        let has_room = self.places.len() < OWN_MAX;
+        if has_room {
+            self.places.push_back(self.commands);
+        }
+        has_room
+    }
+
+    /// A command of the transaction goes to the server.
+    pub fn note_command(&mut self) {
+        self.commands += 1;
+    }
+
+    /// The server has answered the next command. Some errors don't abort the transaction, such as the one for
+    /// `WATCH`. Such a command has no element.
+    pub fn note_reply(&mut self, is_queued: bool) {
+        if is_queued {
+            self.queued += 1;
+            return;
+        }
+        self.commands = self.commands.saturating_sub(1);
+        let behind = self.places.iter_mut().rev();
+        for place in behind.take_while(|place| **place > self.queued) {
+            *place -= 1;
+        }
+    }
+
+    /// Passes the next bytes of the reply to `EXEC` on, or those of a push before it.
+    pub fn pass(&mut self, mut bytes: &[u8], mut give: impl FnMut(&[u8])) {
+        while !self.places.is_empty() && !bytes.is_empty() {
+            let taken = match self.stage {
+                Stage::Before if bytes[0] == b'*' && self.parser.is_between() => {
+                    self.stage = Stage::Head(Vec::new());
+                    0
+                }
+                Stage::Head(_) => self.pass_head(bytes, &mut give),
+                Stage::Before | Stage::Elements(_) => self.pass_value(bytes, &mut give),
+            };
+            bytes = &bytes[taken..];
+            while matches!(self.stage, Stage::Elements(passed) if self.places.front() == Some(&passed)) {
+                self.places.pop_front();
+                give(b"+OK\r\n");
+            }
+        }
+        give(bytes);
+    }
+
+    fn pass_head(&mut self, bytes: &[u8], give: &mut impl FnMut(&[u8])) -> usize {
+        let end = memchr::memchr(b'\n', bytes);
+        let taken = end.map_or(bytes.len(), |end| end + 1);
+        let Stage::Head(line) = &mut self.stage else {
+            unreachable!("the caller has looked at the stage");
+        };
+        line.extend_from_slice(&bytes[..taken]);
+        if end.is_none() && line.len() <= HEAD_BYTES_MAX {
+            return taken;
+        }
+        if *line == format!("*{}\r\n", self.commands).as_bytes() {
+            give(format!("*{}\r\n", self.commands + self.places.len() as u64).as_bytes());
+        } else {
+            // A watched key has changed, and nothing has run.
+            give(line);
+            self.places.clear();
+        }
+        self.stage = Stage::Elements(0);
+        taken
+    }
+
+    fn pass_value(&mut self, bytes: &[u8], give: &mut impl FnMut(&[u8])) -> usize {
+        let Ok((taken, has_ended)) = self.parser.read(bytes) else {
+            // The session reads the same bytes, and ends the connection.
+            self.places.clear();
+            return 0;
+        };
+        give(&bytes[..taken]);
+        if has_ended && !self.parser.frame().is_push() {
+            match &mut self.stage {
+                Stage::Elements(passed) => *passed += 1,
+                // An error, or the null of RESP3.
+                Stage::Before | Stage::Head(_) => self.places.clear(),
+            }
+        }
+        taken
+    }
+}
+
+/// No array has a longer first line.
+const HEAD_BYTES_MAX: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use super::OwnElements;
+
+    /// `queue` has an `f` for a `FENCE`, a `q` for a command that is queued, and an `e` for one that is not.
+    #[track_caller]
+    fn check(queue: &str, reply: &str, expected: &str) {
+        for piece in 1..=reply.len() {
+            let mut elements = OwnElements::default();
+            for command in queue.chars() {
+                match command {
+                    'f' => assert!(elements.add()),
+                    _ => elements.note_command(),
+                }
+            }
+            for command in queue.chars().filter(|command| *command != 'f') {
+                elements.note_reply(command == 'q');
+            }
+            let mut given = Vec::new();
+            for bytes in reply.replace(' ', "\r\n").as_bytes().chunks(piece) {
+                elements.pass(bytes, |bytes| given.extend_from_slice(bytes));
+            }
+            assert_eq!(String::from_utf8(given).unwrap().replace("\r\n", " "), expected);
+        }
+    }
+
+    #[test]
+    fn each_element_has_its_place_however_the_reply_is_split() {
+        check("f", "*0 ", "*1 +OK ");
+        check("fq", "*1 :1 ", "*2 +OK :1 ");
+        check("qffqf", "*2 *2 :1 $2 *1 _ ", "*5 *2 :1 $2 *1 +OK +OK _ +OK ");
+        check("eqefeqf", "*2 :1 -ERR ", "*4 :1 +OK -ERR +OK ");
+    }
+
+    #[test]
+    fn pushes_and_attributes_are_no_elements() {
+        check(
+            "qf",
+            ">1 *0 *1 >1 :0 |1 +a +b :1 ",
+            ">1 *0 *2 >1 :0 |1 +a +b :1 +OK ",
+        );
+    }
+
+    #[test]
+    fn a_transaction_that_has_not_run_has_no_elements() {
+        for reply in ["*-1 ", "_ ", "-EXECABORT ", ">1 :0 *-1 "] {
+            check("fq", reply, reply);
+        }
+    }
+}
