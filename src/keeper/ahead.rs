@@ -4,6 +4,11 @@ use super::{Ask, Keeper};
 use crate::fence::Claim;
 
 impl Keeper {
+    /// The raises that `start` starts share one commit, unless they have to wait for older writes.
+    pub(crate) fn raise_together(&self, mut start: impl FnMut()) {
+        self.ledger.together(&mut start);
+    }
+
     /// Whether a request with these asks would start a raise at this moment. This changes and counts nothing. It is
     /// false if a lock service has to be asked first, because only a request that waits gets the answer.
     pub(crate) fn would_raise(&self, asks: &[Ask<'_>]) -> bool {

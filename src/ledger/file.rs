@@ -104,6 +104,12 @@ impl Ledger for FileLedger {
         self.shared.read(|store| store.scan(prefix, after, limit))
     }
 
+    fn together(&self, submit: &mut dyn FnMut()) {
+        // It fails only if the thread already waits for others. This caller never waits.
+        let _gathering = self.shared.gathering.try_read();
+        submit();
+    }
+
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         self.shared.read(|store| store.audit_trail(limit))
     }
@@ -190,6 +196,7 @@ fn begin(
         shared: Arc::new(Shared {
             store: RwLock::new(Ok(store)),
             marked: AtomicBool::new(true),
+            gathering: RwLock::new(()),
             failing: AtomicBool::new(false),
         }),
         folder,

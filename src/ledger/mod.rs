@@ -217,6 +217,12 @@ pub trait Ledger: Send + Sync + 'static {
     /// [`StoreError`] if the store can't be read now.
     fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError>;
 
+    /// Calls `submit` once. A ledger that can do so puts all changes that come meanwhile into one commit. So `submit`
+    /// has to be short, and must not wait for an answer of the ledger.
+    fn together(&self, submit: &mut dyn FnMut()) {
+        submit();
+    }
+
     /// The latest `limit` resets, the newest first.
     ///
     /// # Errors

@@ -46,9 +46,9 @@ fn new_resources_share_commits() {
         for _ in 0..COUNT {
             assert_eq!(client.replies(commands.len() / COUNT).last().unwrap(), last);
         }
-        // The store begins with the first raise, and takes the others as they come.
+        // It is one, unless the pipeline arrives in pieces or the machine stalls.
         let used = commits(&gate) - before;
-        assert!((1.0..=COUNT as f64 / 5.0).contains(&used), "{block}: {used}");
+        assert!((1.0..=5.0).contains(&used), "{block}: {used}");
         assert_eq!(gate.decided("orders", "raised"), COUNT as f64, "{block}");
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Shared {
     pub(super) marked: AtomicBool,
     /// Whether the latest commit has failed. The log says it once.
     pub(super) failing: AtomicBool,
+    /// Shared by those who are submitting changes for one commit.
+    pub(super) gathering: RwLock<()>,
 }
 
 impl Shared {
@@ -95,6 +97,7 @@ impl Writer {
         loop {
             match next.take().or_else(|| self.wait(jobs)) {
                 Some(Job::Change(change, done)) => {
+                    drop(self.shared.gathering.try_write_for(GATHERING_MAX));
                     let mut batch = vec![(change, done)];
                     while next.is_none() && batch.len() < BATCH_MAX {
                         match jobs.try_recv() {
@@ -363,6 +366,8 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
 
 /// The most changes in one transaction.
 const BATCH_MAX: usize = 4096;
+/// The longest time that a commit waits for the other changes of a pipeline, if their thread doesn't get to run.
+const GATHERING_MAX: Duration = Duration::from_millis(100);
 /// If no job comes for so long after a commit, its witness is synced, so that the next raise doesn't have to
 /// wait for that.
 const QUIET: Duration = Duration::from_millis(20);

@@ -6,7 +6,9 @@
 //! answer in a way that changes the meaning of later ones, and before a raise could make an earlier command stale.
 
 use std::collections::{HashMap, VecDeque};
-use std::task::{Context, Waker};
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 
 use super::client::{Transaction, Words};
 use super::resource::{Resource, Resources, asks};
@@ -79,16 +81,31 @@ struct Scout<'s, 'a> {
 struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
 
 impl Session<'_> {
-    /// Starts the raises of the commands in `behind`. The present command waits at the fences of these resources,
-    /// and its client has logged in.
-    pub(super) fn raise_ahead(&mut self, resources: &[Resource], behind: &[u8]) {
-        let (gate, keeper) = (self.gate, self.keeper);
+    /// Polls the admission of the present command, whose client has logged in. If it has to wait, this starts the
+    /// raises of the commands in `behind` too. After `Pending` the caller has to poll it with a waker of its own.
+    pub(super) fn arrive_with_next<T>(
+        &mut self,
+        mut admission: Pin<&mut impl Future<Output = T>>,
+        resources: &[Resource],
+        behind: &[u8],
+    ) -> Poll<T> {
+        let keeper = self.keeper;
         // A request that the server has not got yet could be cut by one of the raises.
         let is_settled = !self.server.has_requests() && !self.is_ending && !self.serving.is_replaced();
-        if behind.is_empty() || !self.ahead.is_empty() || !is_settled || keeper.store_is_failing() {
-            return;
+        let mut outcome = Poll::Pending;
+        if !behind.is_empty() && self.ahead.is_empty() && is_settled && !keeper.store_is_failing() {
+            keeper.raise_together(|| {
+                outcome = admission.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                if outcome.is_pending() {
+                    self.raise_ahead(resources, behind);
+                }
+            });
         }
-        // All are found first, so that the store gets them at nearly the same moment.
+        outcome
+    }
+
+    fn raise_ahead(&mut self, resources: &[Resource], behind: &[u8]) {
+        let (gate, keeper) = (self.gate, self.keeper);
         for raise in self.find_raises(resources, behind) {
             let asks = asks(&raise.resources);
             let admission = keeper.admit(&asks, &gate.wait_limit, raise.write, Actor::Client(self.peer.ip));

@@ -3,7 +3,7 @@
 //! everything else goes on. In a transaction the tokens are compared as the commands come, and raise no mark
 //! before `EXEC`.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{Future, pending};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -213,7 +213,7 @@ impl<'a> Session<'a> {
             }
             let (mut alarm, stated) = (Alarm::default(), self.profile.stated());
             // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
-            let own_place = has_raised.then(|| WaitLimit::new(1));
+            let own_place = (has_raised && gate.wait_limit.free() == 0).then(|| WaitLimit::new(1));
             let wait_limit = own_place.as_ref().unwrap_or(&gate.wait_limit);
             let admission = keeper.admit(&asks, wait_limit, write, Actor::Client(self.peer.ip));
             let admission = admission.described(&stated, |index| resources[index].access());
@@ -221,12 +221,9 @@ impl<'a> Session<'a> {
             let mut admission = pin!(admission);
             // The server gets the earlier commands first, because a raise would cut them.
             while self.relay()? {}
-            let outcome = match poll_fn(|cx| Poll::Ready(admission.as_mut().poll(cx))).await {
+            let outcome = match self.arrive_with_next(admission.as_mut(), &resources, behind) {
                 Poll::Ready(outcome) => Some(outcome),
-                Poll::Pending => {
-                    self.raise_ahead(&resources, behind);
-                    self.drive(WakeOn::Hangup, admission).await?
-                }
+                Poll::Pending => self.drive(WakeOn::Hangup, admission).await?,
             };
             let Some(outcome) = outcome else {
                 // This frees its `max_waiting` place. The text goes to the log only.
