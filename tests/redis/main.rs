@@ -10,6 +10,8 @@ mod failover;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;
+mod pipelines;
 mod plain;
 mod random_holders;
 mod several_rules;
+mod transactions;
