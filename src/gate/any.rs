@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::sessions::Rival;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol};
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings};
 use crate::base::Idle;
 use crate::config::Listener;
 use crate::net::Watched;
@@ -95,6 +95,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     /// Compares the rules with those of an earlier gate in advance. Its sessions ask for the result, and must not
     /// stop their core to work it out.
     fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
+    /// Tells a new gate where it finds the gates of the other listeners.
+    fn join(&self, _siblings: &Arc<Siblings>) {}
     /// How many sessions have commands at the store that could write past the rules of the last `rivals`.
     fn loose_sessions(&self) -> usize {
         0
@@ -228,6 +230,10 @@ impl<P: Protocol> AnyGate for Gate<P> {
         if let Some(earlier) = typed::<P>(earlier) {
             P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
         }
+    }
+
+    fn join(&self, siblings: &Arc<Siblings>) {
+        self.siblings.get_or_init(|| Arc::clone(siblings));
     }
 
     fn loose_sessions(&self) -> usize {

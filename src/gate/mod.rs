@@ -13,12 +13,13 @@ mod explain;
 mod origin;
 mod phase;
 mod sessions;
+mod siblings;
 
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -34,6 +35,7 @@ pub use self::origin::{Origin, read_proxy_header};
 pub use self::phase::Phase;
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
+pub(crate) use self::siblings::Siblings;
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
 use crate::keeper::{CurrentKeeper, WaitLimit};
@@ -189,6 +191,8 @@ pub struct Gate<P: Protocol> {
     pub wait_limit: WaitLimit,
     /// The sessions that are open under this gate.
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
+    /// See [`AnyGate::join`].
+    siblings: OnceLock<Arc<Siblings>>,
     /// How many connections to the backend there may be.
     slots: Arc<Slots>,
     /// Which server the connections go to, if the protocol can have several.
@@ -233,6 +237,7 @@ impl<P: Protocol> Gate<P> {
         Gate {
             following,
             sessions: Arc::default(),
+            siblings: OnceLock::new(),
             decisions: by_rule.chain(unmatched).collect(),
             wait_limit: WaitLimit::new(P::max_waiting(&settings)),
             slots: Slots::of(&listener.upstream, slots_before),
@@ -244,6 +249,11 @@ impl<P: Protocol> Gate<P> {
             listener,
             settings,
         }
+    }
+
+    /// The gates of all listeners.
+    pub(crate) fn siblings(&self) -> &Siblings {
+        self.siblings.get_or_init(Arc::default)
     }
 
     /// How long sessions may go on after the listener has closed.

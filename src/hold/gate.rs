@@ -131,6 +131,14 @@ impl GateUrl {
         self.places.chunks(at_once).map(for_one).collect()
     }
 
+    /// The same URL for another Redis listener of this gate.
+    pub(super) fn beside(&self, host: &str, port: u16) -> Result<GateUrl, String> {
+        Ok(GateUrl {
+            places: vec![self.places[0].beside(host, port)?],
+            ..self.clone()
+        })
+    }
+
     /// The same URL for these local ports, which have no TLS.
     pub(super) fn local(&self, ports: &[u16]) -> String {
         let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -185,7 +193,8 @@ impl Scheme {
         });
         let (_, protocol, has_tls, usual_port) = known.ok_or(
             "this scheme is not known; there are http://, https://, redis://, rediss://, postgres://, mysql:// and \
-             tcp://HOST:PORT/RESOURCE. Clients for Sentinel, for a cluster or for SRV records would go past the gate",
+             tcp://HOST:PORT/RESOURCE. Clients for Sentinel or for SRV records would go past the gate. For a cluster, give the \
+             redis:// URL of one listener",
         )?;
         Ok(Scheme {
             protocol,

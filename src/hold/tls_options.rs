@@ -7,6 +7,7 @@ use super::say::say;
 use crate::base::percent::{decoded, encoded};
 
 /// What a URL says about TLS.
+#[derive(Clone)]
 pub(super) struct TlsOptions {
     pub(super) mode: Mode,
     pub(super) checks_certificate: bool,

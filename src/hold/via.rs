@@ -7,6 +7,7 @@
 mod http;
 mod login;
 mod mysql;
+mod nodes;
 mod one_way;
 mod opening;
 mod peer;
@@ -30,6 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use self::nodes::NodePorts;
 use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
 use self::refusals::Refusals;
@@ -50,6 +52,7 @@ pub(super) struct Ports {
     ports: Vec<Arc<Port>>,
     /// A task for each port, which accepts connections.
     accepting: JoinSet<()>,
+    nodes: Arc<NodePorts>,
     /// A task for each connection.
     connections: Arc<Mutex<JoinSet<()>>>,
     /// True when the command has ended.
@@ -65,8 +68,12 @@ struct Port {
     header: String,
     guard: Arc<Guard>,
     is_used: AtomicBool,
-    refusals: Refusals,
+    /// The ports of a cluster's nodes share them.
+    refusals: Arc<Refusals>,
     signed: http::Signed,
+    nodes: Arc<NodePorts>,
+    /// Its gate's address has come in a reply, and not from the user.
+    is_from_reply: bool,
 }
 
 impl Via {
@@ -102,11 +109,13 @@ impl Via {
 
 impl Ports {
     pub(super) fn open(vias: &[Via], presented: &Arc<Presented>, header: &str) -> io::Result<Ports> {
+        let (connections, finishing) = (Arc::default(), watch::Sender::new(false));
         let mut ports = Ports {
             ports: Vec::new(),
             accepting: JoinSet::new(),
-            connections: Arc::default(),
-            finishing: watch::Sender::new(false),
+            nodes: Arc::new(NodePorts::new(&connections, finishing.subscribe())),
+            connections,
+            finishing,
         };
         let guard = Arc::new(Guard::new(
             presented.list().unwrap_or(presented.token()).to_owned(),
@@ -125,9 +134,12 @@ impl Ports {
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
                 is_used: AtomicBool::new(false),
-                refusals: Refusals::of(variable, presented),
+                refusals: Arc::new(Refusals::of(variable, presented)),
                 signed: http::Signed::new(),
+                nodes: Arc::clone(&ports.nodes),
+                is_from_reply: false,
             });
+            ports.nodes.add(&port);
             ports.ports.push(Arc::clone(&port));
             let connections = Arc::clone(&ports.connections);
             let finishing = ports.finishing.subscribe();
@@ -168,7 +180,7 @@ impl Ports {
 
     /// Which write was refused for its token, why, and how many more. `None` if there was no such write.
     pub(super) fn refusal(&self) -> Option<String> {
-        refusals::summary(self.ports.iter().map(|port| &port.refusals))
+        refusals::summary(self.ports.iter().map(|port| &*port.refusals))
     }
 
     /// The ports of each variable. A variable has several if its client chooses among several hosts.
@@ -179,6 +191,8 @@ impl Ports {
     /// Accepts no new connections, and waits until the gates have got everything that the command has sent.
     pub(super) async fn finish(&mut self) {
         self.finishing.send_replace(true);
+        while self.accepting.join_next().await.is_some() {}
+        self.accepting = self.nodes.end();
         while self.accepting.join_next().await.is_some() {}
         let mut connections = std::mem::take(&mut *self.connections.lock());
         let mut ended = pin!(async { while connections.join_next().await.is_some() {} });
@@ -193,7 +207,10 @@ impl Ports {
 
     /// Closes the ports and resets all connections.
     pub(super) async fn close(&mut self) {
+        let mut nodes = self.nodes.end();
+        nodes.abort_all();
         self.accepting.shutdown().await;
+        nodes.shutdown().await;
         let mut connections = std::mem::take(&mut *self.connections.lock());
         connections.shutdown().await;
     }

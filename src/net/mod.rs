@@ -173,6 +173,11 @@ impl Stream {
         self.tcp_socket()?.peer_addr().ok()
     }
 
+    /// The address to which the peer has connected; `None` for a Unix socket.
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
+        self.tcp_socket()?.local_addr().ok()
+    }
+
     /// One read of at most `max` bytes to the end of `buf`. Zero bytes: the peer has ended its side.
     ///
     /// # Errors

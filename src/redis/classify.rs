@@ -43,7 +43,7 @@ fn is_guarded(name: &str, rules: &RedisRules) -> bool {
 /// commands count as writes, because a renamed command or one of a module could do anything.
 fn is_harmless(name: &str) -> bool {
     let (known, name) = match name.split_once(' ') {
-        Some(("cluster", below)) => ("info nodes slots shards keyslot myid links help", below),
+        Some(("cluster", below)) => (CLUSTER_SHOWS, below),
         Some(("script", below)) => ("load exists flush kill help", below),
         Some(("module", below)) => ("list help", below),
         Some(("function", below)) => ("list dump stats kill help", below),
@@ -59,5 +59,6 @@ fn is_harmless(name: &str) -> bool {
 const HARMLESS: &str = "ping echo info dbsize time publish spublish pubsub config acl memory latency slowlog lastsave role \
     script function module cluster keys scan randomkey wait waitaof unwatch object readonly readwrite asking lolwut save bgsave \
     bgrewriteaof xinfo xgroup";
-const SHOWS: &str =
-    "help get list dump stats exists info nodes slots shards keyslot myid links whoami cat users getuser len";
+const CLUSTER_SHOWS: &str = "info nodes slots shards replicas slaves keyslot myid myshardid links countkeysinslot \
+    getkeysinslot count-failure-reports slot-stats help";
+const SHOWS: &str = "help get list dump stats exists info nodes slots shards replicas slaves keyslot myid links whoami cat users getuser len";

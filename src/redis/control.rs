@@ -202,6 +202,17 @@ impl Control {
         }
     }
 
+    /// Asks on a connection of its own, which is closed after the answer.
+    pub(super) async fn ask_once(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
+        self.in_time(async {
+            let mut conn = self.logged_in().await?;
+            let answer = exchange(&mut conn, question).await?;
+            conn.close();
+            Ok(answer)
+        })
+        .await
+    }
+
     /// Closes the connection.
     pub fn close(&self) {
         if let Ok(mut held) = self.connection.try_lock()
@@ -240,12 +251,17 @@ impl Control {
         answered.unwrap_or(Err(ControlError::Late(self.patience)))
     }
 
-    async fn open(&self) -> Result<OpenConnection, ControlError> {
+    async fn logged_in(&self) -> Result<Conn, ControlError> {
         let mut conn = self.pool.connect(Use::Other, self.patience).await?;
         let shared = || self.credentials.as_ref().map(Credentials::current);
         if let Some(user) = self.user.clone().or_else(shared) {
             log_in(&mut conn, &user).await?;
         }
+        Ok(conn)
+    }
+
+    async fn open(&self) -> Result<OpenConnection, ControlError> {
+        let mut conn = self.logged_in().await?;
         let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
         let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
         tracing::debug!(commands = table.len(), "the backend's commands are read");

@@ -8,6 +8,7 @@ use super::command::ConnectionCommand;
 use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
+use super::sentinel::{NO_SENTINEL, asks_for_addresses};
 use super::{Settings, control_for_people};
 use crate::config::{Credentials, Listener};
 use crate::gate::{Asked, Lines, Unit};
@@ -46,6 +47,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     }
     let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
     let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
+    let refusal = refusal.or_else(|| asks_for_addresses(&words).then(|| format!("refused: {NO_SENTINEL}")));
     let of_scope = of_scope(&settings.rules, &words);
     if let Some(decision) = refusal
         .as_deref()

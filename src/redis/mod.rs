@@ -14,6 +14,8 @@ mod error_reply;
 mod explain;
 mod follow;
 mod keys;
+mod nodes;
+mod sentinel;
 mod session;
 mod settings;
 mod tables;

@@ -1,9 +1,11 @@
 //! The keys of a listener that speaks RESP, the protocol of Redis, and what must hold between them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
 use super::doubts::{doubt_in_rule, doubt_of_name};
+use crate::base::url::Host;
 use crate::config::{
     Choice, Configured, Count, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
     ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
@@ -45,6 +47,10 @@ section! {
     /// A listener that speaks the protocol of Redis.
     pub struct RedisKeys = "a listener" {
         ..listener: ListenerKeys,
+        /// The address at which clients reach this listener, as HOST or HOST:PORT. Clients of a cluster get it in
+        /// place of the server's address. If left out, the address in bind; if that stands for all addresses, the
+        /// one that the client has connected to.
+        advertise: Optional<Advertised> => "gate.example.com:7001",
         /// The server.
         upstream: RedisUpstreamKeys,
         /// Limits for clients.
@@ -158,6 +164,8 @@ scalars! {
     KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", Form::Text, KeyPattern::parse;
     /// The name of a command.
     CommandName(Box<str>): "the name of a command", "names of commands", Form::Text, command;
+    /// A host, and perhaps a port.
+    Advertised((String, Option<u16>)): "HOST or HOST:PORT", "addresses", Form::Text, advertised;
 }
 
 impl Doubtful for KeyName {
@@ -347,6 +355,22 @@ fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<
             None
         }
     }
+}
+
+fn advertised(text: &str) -> Result<(String, Option<u16>), String> {
+    let is_host = |name: &str| match name.parse::<IpAddr>() {
+        Ok(ip) => !ip.is_unspecified(),
+        Err(_) => {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+                && name.bytes().any(|byte| byte.is_ascii_alphabetic())
+        }
+    };
+    let host = Host::read(text).filter(|host| is_host(&host.name) && host.port != Some(0));
+    host.map(|host| (host.name, host.port)).ok_or_else(|| {
+        "clients can't connect to this; write it as gate.example.com, 10.0.0.5:7001 or \"[fd00::5]:7001\""
+            .into()
+    })
 }
 
 /// The name of a command in lower case. It has one word, or two as `CONFIG SET`.

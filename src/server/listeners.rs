@@ -13,7 +13,7 @@ use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
 use super::succession::{One, heirs, may_share_data};
 use crate::config::Listener;
-use crate::gate::{AnyGate, GateContext, Phase};
+use crate::gate::{AnyGate, GateContext, Phase, Siblings};
 use crate::keeper::CurrentKeeper;
 use crate::observe::Metrics;
 use crate::rules::Fenced;
@@ -32,6 +32,8 @@ pub struct Listeners {
     left_out: Vec<Weak<Phase>>,
     /// Gates that a reload has replaced or removed, and that may still have sessions.
     retired: Vec<Retired>,
+    /// The gates of `open`, for each other.
+    siblings: Arc<Siblings>,
     next: usize,
 }
 
@@ -82,6 +84,7 @@ impl Listeners {
             open: Vec::new(),
             left_out: Vec::new(),
             retired: Vec::new(),
+            siblings: Arc::default(),
             next: 0,
         }
     }
@@ -111,6 +114,8 @@ impl Listeners {
             );
             self.open.push(open);
         }
+        self.siblings
+            .replace(self.open.iter().map(|open| Arc::clone(&open.gate) as _));
         for gone in before
             .iter()
             .filter(|old| self.open.iter().all(|open| open.id != old.id))
@@ -216,6 +221,7 @@ impl Listeners {
             forget_old_names,
         };
         let gate = one.settings.merged_gate(&one.listener, &context, predecessors);
+        gate.join(&self.siblings);
         let id = match before {
             Some(open) => {
                 let retired = self.retired.iter().filter(|retired| retired.id == open.id);

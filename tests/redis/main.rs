@@ -4,6 +4,7 @@
 mod harness;
 
 mod changed_keys;
+mod cluster;
 mod credentials;
 mod edges;
 mod failover;

@@ -1,6 +1,7 @@
 //! One address of a gate, and a connection to it.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::hosts::Address;
 use super::tls::Connector;
 use super::{Protocol, Scheme};
 use crate::base::percent::encoded;
+use crate::base::url::Host;
 use crate::hold::tls_options::{Mode, TlsOptions};
 use crate::net::{Stream, dial};
 
@@ -26,8 +28,8 @@ pub(in crate::hold) struct Place {
     port: u16,
     /// A gate that doesn't offer TLS needs no files. So the error waits, unless TLS is required.
     tls: Option<Result<Arc<Connector>, String>>,
-    /// The options for TLS, for an inner `hold`.
-    tls_query: Vec<String>,
+    /// For an inner `hold`, and for other listeners of the gate.
+    tls_options: TlsOptions,
 }
 
 impl Place {
@@ -62,7 +64,49 @@ impl Place {
             address,
             port: port.or(scheme.usual_port).unwrap_or_default(),
             tls,
-            tls_query: options.query.clone(),
+            tls_options: options.clone(),
+        })
+    }
+
+    /// The host to which a connection is made, in lower case, and the port.
+    pub(in crate::hold) fn host_and_port(&self) -> (String, u16) {
+        let host = match &self.address {
+            Address::Tcp { ip: Some(ip), .. } => ip.to_string(),
+            Address::Tcp { host, .. } => host.name.to_ascii_lowercase(),
+            Address::Unix(_) => String::new(),
+        };
+        (host, self.port)
+    }
+
+    /// Another Redis listener of this gate, with the same options for TLS. If the gate has a name here and the other
+    /// listener has only an IP address, its certificate must have this name.
+    pub(super) fn beside(&self, name: &str, port: u16) -> Result<Place, String> {
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("its host is not known; give the listener the key advertise".into());
+        }
+        let host = Host {
+            name: name.to_owned(),
+            port: Some(port),
+        };
+        let (shown, ip) = (host.address(port), name.parse::<IpAddr>().ok());
+        let (address, tls) = match &self.address {
+            Address::Tcp { host: own, .. }
+                if own.name == name || ip.is_some() && own.name.parse::<IpAddr>().is_err() =>
+            {
+                let host = own.clone();
+                (Address::Tcp { host, ip }, self.tls.clone())
+            }
+            _ => {
+                let load = |_| Connector::load(&self.tls_options, "redis", name).map(Arc::new);
+                (Address::Tcp { host, ip }, self.tls.as_ref().map(load))
+            }
+        };
+        Ok(Place {
+            host: shown,
+            address,
+            port,
+            tls,
+            ..self.clone()
         })
     }
 
@@ -125,7 +169,7 @@ impl Place {
 pub(super) fn origin(places: &[Place], login: &str) -> String {
     let first = &places[0];
     let hosts: Vec<_> = places.iter().map(Place::written).collect();
-    let mut query = first.tls_query.clone();
+    let mut query = first.tls_options.query.clone();
     let ips = places.iter().map(|place| match place.address {
         Address::Tcp { ip, .. } => ip.map(|ip| ip.to_string()),
         Address::Unix(_) => None,

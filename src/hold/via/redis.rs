@@ -4,6 +4,7 @@
 //!
 //! `hold` carries out the client's own `CLIENT REPLY` itself. Otherwise the gate would keep its refusals back.
 
+mod cluster;
 mod commands;
 mod replies;
 
@@ -18,7 +19,14 @@ use crate::wire::resp::{Read, Requests};
 struct Redis;
 
 pub(super) async fn serve(client: Endpoint, port: &Port) {
-    match connect(port).await {
+    let opened = async {
+        let mut gate = connect(port).await?;
+        if port.is_from_reply {
+            cluster::check_gate(&mut gate).await?;
+        }
+        Ok(gate)
+    };
+    match opened.await {
         Ok(gate) => relay(&Redis, Session::new(port), client, gate).await,
         Err(why) => {
             client
@@ -81,6 +89,7 @@ impl Dialect for Redis {
         while gate.receive().await? {
             let mut out = Vec::new();
             let at = reader.read(&gate.received, &mut out, session);
+            let at = at.map_err(|_too_large| Broken::Sender)?;
             gate.received.drain(..at);
             gate.send(&out).await?;
             if reader.is_lost() {

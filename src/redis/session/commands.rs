@@ -153,6 +153,7 @@ impl<'a> Session<'a> {
         if has_credentials && touches_secrets(words, is_whole) {
             return Err(ErrorReply::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
         }
+        self.check_discovery(command, words).await?;
         if let Some(command) = command.filter(|_| is_whole) {
             self.check_misplaced_token(command, words)?;
         }

@@ -30,6 +30,7 @@ use crate::rules::redis::{Act, NEEDS_FENCE, Table, Touched};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::rules::{Renaming, Rules, Scope, changes_locks};
 use crate::upstream::Use;
+use crate::wire::resp::addresses::Listing;
 
 /// The flight of a command that was let through, and the resources for which it was compared.
 type Admitted<'a> = (Flight<'a>, Resources);
@@ -100,8 +101,11 @@ impl<'a> Session<'a> {
             && command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
         let kind = match may_block {
             true => ReplyKind::Blocking { unblocking: None },
-            false => ReplyKind::Plain,
+            false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),
         };
+        if name == "asking" {
+            self.prepare_asking();
+        }
         let writes_now = write && self.profile.transaction.is_none();
         self.writes_without_token = writes_now && self.notes.claims.writes_without_token();
         self.writes_by_lock = writes_now && self.profile.identity.names_a_lock();
@@ -282,7 +286,7 @@ impl<'a> Session<'a> {
     }
 
     /// The server's command table. It is read once for each connection.
-    async fn table(&mut self) -> Result<Arc<Table>, NotSent> {
+    pub(super) async fn table(&mut self) -> Result<Arc<Table>, NotSent> {
         if let Some(table) = &self.server.table {
             return Ok(Arc::clone(table));
         }

@@ -10,6 +10,7 @@
 mod ahead;
 mod calm;
 mod client;
+mod cluster;
 mod commands;
 mod connection;
 mod cut;
@@ -322,7 +323,8 @@ impl<'a> Session<'a> {
         if self.is_ending {
             return None;
         }
-        let in_transaction = self.profile.transaction.is_some() && matches!(kind, ReplyKind::Plain);
+        let in_transaction =
+            self.profile.transaction.is_some() && matches!(kind, ReplyKind::Plain | ReplyKind::Listing(_));
         if let (Some(transaction), true) = (&mut self.profile.transaction, in_transaction) {
             transaction.note_command();
         }
@@ -353,6 +355,7 @@ impl<'a> Session<'a> {
             .gate
             .refuse(error, self.peer, &self.profile.stated(), self.keeper);
         self.answer(answer);
+        self.use_up_asking();
         if error.refusal.reason == Reason::NotOwner
             && !Arc::ptr_eq(&self.gate.current_keeper.get(), self.keeper)
         {

@@ -21,6 +21,7 @@ use crate::keeper::{Flight, LapseWaiter, Lost, Watch, Work};
 use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
 use crate::upstream::QueuedRequest;
+use crate::wire::resp::addresses::is_redirect;
 use crate::wire::resp::{Frame, short_reply};
 
 /// The row of pending replies.
@@ -237,7 +238,7 @@ impl<'a> PendingReplies<'a> {
                 break;
             };
             let text = &bytes[settled..settled + len];
-            if text == b"+QUEUED\r\n" {
+            if text == b"+QUEUED\r\n" || text[0] == b'-' && is_redirect(&text[1..]) {
                 break;
             }
             fine |= text[0] != b'-';

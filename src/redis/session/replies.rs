@@ -11,6 +11,7 @@ use crate::base::Reason;
 use crate::observe::paced;
 use crate::redis::command::SubscriptionKind;
 use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::Piece;
 
 impl<'a> Session<'a> {
     /// Takes the server's replies, as long as the client takes them.
@@ -48,11 +49,20 @@ impl<'a> Session<'a> {
             .pending
             .first()
             .is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
-        let give = |bytes: &[u8]| match &mut self.profile.transaction {
-            Some(transaction) if is_exec => transaction
-                .own_elements
-                .pass(bytes, |bytes| self.client.reply(bytes)),
-            _ => self.client.reply(bytes),
+        let give = |piece: Piece<'_>| match (&mut self.profile.transaction, piece) {
+            (Some(transaction), Piece::Plain(bytes)) if is_exec => {
+                transaction
+                    .own_elements
+                    .pass(bytes, |bytes| self.client.reply(bytes));
+            }
+            (Some(transaction), Piece::Listing(listing, value)) if is_exec => {
+                self.client
+                    .reply_piece(self.gate, Piece::Listing(listing, value.clone()));
+                transaction
+                    .own_elements
+                    .pass_replaced(&value, |bytes| self.client.reply(bytes));
+            }
+            (_, piece) => self.client.reply_piece(self.gate, piece),
         };
         match self.server.next_reply(self.pending.first(), give) {
             Ok(Reply::None) => return Ok(false),

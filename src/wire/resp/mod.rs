@@ -4,6 +4,7 @@
 //! The result is the same however the bytes are split. The readers are at least as strict as Redis: bytes
 //! that Redis could read in another way are a [`ProtocolError`], after which the connection has to be closed.
 
+pub(crate) mod addresses;
 mod inline;
 mod reply;
 mod request;

@@ -63,6 +63,15 @@ impl Replies {
     /// # Errors
     /// [`ProtocolError`]: the rest of the connection can't be read.
     pub fn read(&mut self, bytes: &[u8]) -> Result<(usize, bool), ProtocolError> {
+        self.read_values(bytes, |_, _| {})
+    }
+
+    /// The same. For each value that begins, `begins` gets its index in `bytes`, and how many values are around it.
+    pub(super) fn read_values(
+        &mut self,
+        bytes: &[u8],
+        mut begins: impl FnMut(usize, usize),
+    ) -> Result<(usize, bool), ProtocolError> {
         if self.open.is_empty() && self.state == State::Type {
             self.frame.head.clear();
             self.frame.integer = None;
@@ -75,6 +84,7 @@ impl Replies {
                     return Err(ProtocolError::Reply);
                 }
                 State::Type => {
+                    begins(at, self.open.len());
                     self.line.clear();
                     self.cr = false;
                     self.state = State::Line(there[0]);

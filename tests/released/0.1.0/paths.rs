@@ -673,7 +673,7 @@ use fencegate::redis::Core as _;
 use fencegate::redis::Redis as _;
 const _: fn(&fencegate::redis::Redis) = |fencegate::redis::Redis {  }| ();
 use fencegate::redis::RedisKeys as _;
-const _: fn(&fencegate::redis::RedisKeys) = |fencegate::redis::RedisKeys { places: _, listener: _, upstream: _, limits: _, unmatched: _, rules: _ }| ();
+const _: fn(&fencegate::redis::RedisKeys) = |fencegate::redis::RedisKeys { places: _, listener: _, upstream: _, limits: _, unmatched: _, rules: _, .. }| ();
 use fencegate::redis::Settings as _;
 const _: fn(&fencegate::redis::Settings) = |fencegate::redis::Settings { keys: _, control_user: _, rules: _ }| ();
 use fencegate::redis::User as _;

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use crate::hold::presented::Presented;
 use crate::hold::via::refusals::Request;
+use crate::wire::resp::addresses::Listing;
 
 /// The state of a connection, as its commands show it.
 pub(super) struct Commands {
@@ -32,6 +33,8 @@ pub(super) enum Kind {
     Plain,
     /// Its code can return any error.
     Script,
+    /// Its reply lists servers.
+    Listing(Listing),
     Multi,
     Exec,
     Reset,
@@ -107,7 +110,7 @@ impl Commands {
     }
 
     fn request(&mut self, name: &str, words: &[&[u8]]) -> Request<Note> {
-        let kind = kind(name, words.len());
+        let kind = Listing::of(words).map_or_else(|| kind(name, words.len()), Kind::Listing);
         let (mut what, mut is_write) = describe(words);
         let is_skipped = std::mem::take(&mut self.skips_next);
         if kind == Kind::Reset {
@@ -158,7 +161,8 @@ pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
             .map(|at| at + 1),
         _ => Some(1),
     };
-    let is_write = !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name);
+    let is_write =
+        !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name) && Listing::of(words).is_none();
     let what = match key_at.and_then(|at| words.get(at)).filter(|_| is_write) {
         Some(key) => format!("{name} {}", String::from_utf8_lossy(&key[..key.len().min(400)])),
         None => name,
@@ -190,7 +194,8 @@ static READS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
      HSCAN HTTL HPTTL HEXPIRETIME HPEXPIRETIME LINDEX LLEN LPOS LRANGE SCARD SDIFF SINTER SINTERCARD SUNION SISMEMBER \
      SMISMEMBER SMEMBERS SRANDMEMBER SSCAN ZCARD ZCOUNT ZDIFF ZINTER ZINTERCARD ZUNION ZLEXCOUNT ZMSCORE ZSCORE \
      ZRANDMEMBER ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZRANK ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZREVRANK ZSCAN \
-     PFCOUNT GEODIST GEOHASH GEOPOS GEOSEARCH XLEN XRANGE XREVRANGE XREAD XPENDING XINFO JSON.GET JSON.MGET"
+     PFCOUNT GEODIST GEOHASH GEOPOS GEOSEARCH XLEN XRANGE XREVRANGE XREAD XPENDING XINFO JSON.GET JSON.MGET \
+     ASKING READONLY READWRITE"
         .split(' ')
         .collect()
 });

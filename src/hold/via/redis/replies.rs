@@ -1,10 +1,12 @@
 //! Finds the command of each reply, and the gate's refusals. A refusal is always a whole reply, never a part of
 //! one.
 
+use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
 use crate::hold::via::refusals::is_for_token;
 use crate::hold::via::relay::Session;
-use crate::wire::resp::{Frame, Replies};
+use crate::wire::resp::addresses::Awaited;
+use crate::wire::resp::{Frame, ProtocolError, Replies};
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -13,6 +15,9 @@ pub(super) struct Reader {
     start: Vec<u8>,
     /// Set when that is known.
     fate: Option<Fate>,
+    /// The kind of the present reply's command, once its fate is known.
+    kind: Option<Kind>,
+    addresses: Addresses,
     /// The subscriptions in RESP2, where a message looks like a reply: channels and patterns, and shard channels.
     subscribed: [i64; 2],
     is_monitor: bool,
@@ -31,7 +36,12 @@ enum Fate {
 
 impl Reader {
     /// Appends the replies that the client wants to `out`. Returns how many bytes it has taken.
-    pub(super) fn read(&mut self, bytes: &[u8], out: &mut Vec<u8>, session: &Session<'_, Note>) -> usize {
+    pub(super) fn read(
+        &mut self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        session: &Session<'_, Note>,
+    ) -> Result<usize, ProtocolError> {
         let mut at = 0;
         while at < bytes.len() {
             let is_data = self.replies.is_between()
@@ -47,16 +57,22 @@ impl Reader {
             if self.fate.is_none() && (ends || self.start.len() > START_BYTES) {
                 self.fate = Some(self.judge(session));
             }
-            match self.fate {
-                Some(Fate::Muted) => self.start.clear(),
-                Some(Fate::Passes | Fate::Confirms(_)) => out.append(&mut self.start),
-                None => {}
+            if let Some(fate) = self.fate {
+                let awaited = match self.kind {
+                    Some(Kind::Listing(listing)) => Awaited::Listing(listing),
+                    Some(Kind::Multi) => Awaited::Multi,
+                    Some(Kind::Exec) => Awaited::Exec,
+                    _ => Awaited::Other,
+                };
+                let out = (fate != Fate::Muted).then_some(&mut *out);
+                self.addresses.pass(&self.start, awaited, session.port, out)?;
+                self.start.clear();
             }
             if ends && let Some(Fate::Confirms(kind)) = self.fate.take() {
                 self.subscribed[kind] = self.replies.frame().integer().unwrap_or_default();
             }
         }
-        at
+        Ok(at)
     }
 
     /// Whether the rest of the connection is not made of replies.
@@ -66,19 +82,21 @@ impl Reader {
 
     /// Decides about a reply whose start has come.
     fn judge(&mut self, session: &Session<'_, Note>) -> Fate {
+        self.kind = None;
         let frame = self.replies.frame();
         if let Some(fate) = self.unasked(frame, session) {
             return fate;
         }
         let is_fine = !frame.is_error();
         let note = session.look_at_first(|first| first.note);
-        match note.map(|note| note.kind) {
+        self.kind = note.map(|note| note.kind);
+        match self.kind {
             Some(Kind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
             Some(Kind::Monitor) => self.is_monitor |= is_fine,
             Some(Kind::Multi) if is_fine => self.aborted_by = None,
             _ => {}
         }
-        match self.refusal(note.map(|note| note.kind)) {
+        match self.refusal(self.kind) {
             Some(why) => self.note_refusal(why, session),
             None => drop(session.answered()),
         }

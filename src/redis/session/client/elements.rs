@@ -84,6 +84,16 @@ impl OwnElements {
         give(bytes);
     }
 
+    /// The same for a whole value in whose place the client has got another one. Only what follows it is given.
+    pub fn pass_replaced(&mut self, value: &[u8], mut give: impl FnMut(&[u8])) {
+        let mut left = value.len();
+        self.pass(value, |bytes| {
+            let skipped = left.min(bytes.len());
+            left -= skipped;
+            give(&bytes[skipped..]);
+        });
+    }
+
     fn pass_head(&mut self, bytes: &[u8], give: &mut impl FnMut(&[u8])) -> usize {
         let end = memchr::memchr(b'\n', bytes);
         let taken = end.map_or(bytes.len(), |end| end + 1);

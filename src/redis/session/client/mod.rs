@@ -4,6 +4,7 @@
 //! earlier commands have to go on meanwhile.
 
 mod elements;
+mod late;
 mod profile;
 
 use std::io;
@@ -12,10 +13,14 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};
 use crate::base::Buf;
 use crate::base::buf::BUF_MIN;
 use crate::net::{Alarm, Stream, linger};
+use crate::redis::Gate;
+use crate::redis::nodes::{Translated, translate};
+use crate::wire::resp::addresses::Piece;
 use crate::wire::resp::{ProtocolError, Read, Requests, write_command};
 
 /// A client's connection.
@@ -25,6 +30,8 @@ pub struct Client {
     pub input: Input,
     /// The replies that it has not taken yet.
     replies: Buf,
+    /// Those that come behind them, and are not ready.
+    late: Option<Box<LateReplies>>,
     /// It gets no more replies: it has left, or it doesn't read them and others wait.
     pub is_gone: bool,
 }
@@ -96,6 +103,7 @@ impl Client {
             stream,
             input: Input::default(),
             replies: Buf::default(),
+            late: None,
             is_gone: false,
         }
     }
@@ -136,20 +144,44 @@ impl Client {
 
     /// Adds bytes of a reply.
     pub fn reply(&mut self, bytes: &[u8]) {
-        if !self.is_gone {
-            self.replies.take_spare();
-            self.replies.end().extend_from_slice(bytes);
+        match &mut self.late {
+            _ if self.is_gone => {}
+            None => {
+                self.replies.take_spare();
+                self.replies.end().extend_from_slice(bytes);
+            }
+            Some(late) => late.push(bytes),
+        }
+    }
+
+    /// Adds a piece of the server's reply. The addresses of servers in it become those of their listeners.
+    pub(crate) fn reply_piece(&mut self, gate: &Gate, piece: Piece<'_>) {
+        match piece {
+            Piece::Plain(bytes) => self.reply(bytes),
+            Piece::Listing(..) if self.is_gone => {}
+            Piece::Listing(listing, value) => {
+                match translate(gate, self.stream.local_address(), listing, value) {
+                    Translated::Now(value) => self.reply(&value),
+                    Translated::Later(value) => self.late.get_or_insert_default().push_awaited(value),
+                }
+            }
         }
     }
 
     /// Whether there is room for more replies, or the client gets none any more.
     pub fn takes_replies(&self) -> bool {
-        self.is_gone || self.replies.len() < REPLIES_BYTES_MAX
+        let late = self.late.as_deref().map_or(0, LateReplies::bytes_max);
+        self.is_gone || self.replies.len() + late < REPLIES_BYTES_MAX
     }
 
     /// Writes replies to the socket. True if it took some bytes.
     pub fn write(&mut self) -> bool {
         let mut moved = false;
+        if let Some(late) = &mut self.late
+            && late.take_ready(self.replies.end())
+        {
+            self.late = None;
+        }
         while !self.replies.is_empty() && !self.is_gone {
             match self.stream.try_write(self.replies.filled()) {
                 Ok(taken) => {
@@ -162,6 +194,7 @@ impl Client {
         }
         if self.is_gone {
             self.replies.clear();
+            self.late = None;
         }
         self.replies.release_unless_grown();
         moved
@@ -169,14 +202,15 @@ impl Client {
 
     /// Whether no replies wait.
     pub fn has_all_replies(&self) -> bool {
-        self.replies.is_empty()
+        self.replies.is_empty() && self.late.is_none()
     }
 
     /// Whether the socket takes replies that wait, or, with `reads`, has something to read. If not, this task
     /// is woken once that changes.
     pub fn is_ready(&self, reads: bool, cx: &mut Context<'_>) -> bool {
         let gives = !self.replies.is_empty() && !self.is_gone;
-        (gives && self.stream.poll_write_ready(cx).is_ready())
+        self.late.as_ref().is_some_and(|late| late.is_ready(cx))
+            || (gives && self.stream.poll_write_ready(cx).is_ready())
             || (reads && self.wants_input() && self.stream.poll_read_ready(cx).is_ready())
     }
 

@@ -7,6 +7,7 @@ use crate::redis::command::SubscriptionKind;
 use crate::redis::session::resource::Resources;
 use crate::rules::redis::Change;
 use crate::upstream::QueuedRequest;
+use crate::wire::resp::addresses::{Awaited, Listing};
 
 /// One reply that the client still has to get, or that the gate waits for.
 #[derive(Debug)]
@@ -31,6 +32,8 @@ pub struct PendingReply<'a> {
 pub enum ReplyKind {
     /// From the server, for the client. It settles its flight and changes nothing else.
     Plain,
+    /// The same, to a command that lists servers.
+    Listing(Listing),
     /// From the gate.
     Own(Vec<u8>),
     /// From the server, to a command of the gate. The client never sees it.
@@ -88,9 +91,22 @@ impl ReplyKind {
         matches!(self, Self::Subscriptions { .. } | Self::ShardSubscriptions { .. })
     }
 
+    /// Where the reply may have the addresses of servers.
+    pub(crate) fn awaited(&self) -> Awaited {
+        match self {
+            Self::Listing(listing) => Awaited::Listing(*listing),
+            Self::Multi => Awaited::Multi,
+            Self::Exec => Awaited::Exec,
+            _ => Awaited::Other,
+        }
+    }
+
     /// Whether the next command has to wait for this reply, because the reply decides what the command means.
     pub fn is_barrier(&self) -> bool {
-        !matches!(self, Self::Plain | Self::Own(_) | Self::Ignored | Self::ClientId)
+        !matches!(
+            self,
+            Self::Plain | Self::Listing(_) | Self::Own(_) | Self::Ignored | Self::ClientId
+        )
     }
 }
 

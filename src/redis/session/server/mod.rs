@@ -18,6 +18,7 @@ use crate::base::Buf;
 use crate::redis::command::SubscriptionKind;
 use crate::rules::redis::Table;
 use crate::upstream::{Conn, QueuedRequest, Sent};
+use crate::wire::resp::addresses::{Awaited, Piece, Sieve};
 use crate::wire::resp::{Frame, ProtocolError, Replies};
 
 /// The connection to the server that belongs to one client.
@@ -30,6 +31,7 @@ pub struct Server {
     /// No request can be queued any more.
     has_ended: bool,
     parser: Replies,
+    sieve: Sieve,
     /// The recipient of the reply that is being read.
     recipient: Option<Recipient>,
     pub state: ConnectionState,
@@ -56,6 +58,8 @@ pub struct ConnectionState {
     /// The connection's number at the server, with which a blocking command can be ended. `Some(None)`: it
     /// was asked for and has not come.
     pub client_id: Option<Option<i64>>,
+    /// Where the last `ASKING` stands among all bytes for the server.
+    pub asking_at: Option<u64>,
 }
 
 /// Where bytes from the server go.
@@ -212,17 +216,17 @@ impl Server {
     ///
     /// # Errors
     /// The bytes are not RESP, or not a reply to anything. The connection can't be used any more.
-    pub fn next_reply(
+    pub(crate) fn next_reply(
         &mut self,
         first: Option<&PendingReply<'_>>,
-        give: impl FnOnce(&[u8]),
+        mut give: impl FnMut(Piece<'_>),
     ) -> Result<Reply, ProtocolError> {
         let Some(conn) = self.conn.as_mut().filter(|conn| !conn.inbox.is_empty()) else {
             return Ok(Reply::None);
         };
         let bytes = conn.inbox.filled();
         if self.state.is_replica {
-            give(bytes);
+            give(Piece::Plain(bytes));
             conn.inbox.clear();
             return Ok(Reply::Part);
         }
@@ -238,10 +242,13 @@ impl Server {
                 None => return Ok(Reply::None),
             },
         };
-        let (taken, ended) = self.parser.read(bytes)?;
-        if recipient != Recipient::Nobody {
-            give(&bytes[..taken]);
-        }
+        let asked = first.filter(|_| recipient != Recipient::Unasked);
+        let awaited = asked.map_or(Awaited::Other, |first| first.kind.awaited());
+        let (taken, ended) = self.sieve.read(&mut self.parser, bytes, awaited, |piece| {
+            if recipient != Recipient::Nobody {
+                give(piece);
+            }
+        })?;
         conn.inbox.consume(taken);
         self.recipient = Some(recipient).filter(|_| !ended);
         Ok(match (ended, recipient) {

@@ -1,0 +1,93 @@
+//! More local ports, for the other listeners of a Redis Cluster. A port is opened when a reply first names its
+//! listener, and is like the port through which the reply has come.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::{Port, accept, http, listen};
+
+/// The ports that were opened for replies.
+pub(super) struct NodePorts {
+    /// The number of each port, by its variable and the address of its listener.
+    numbers: Mutex<HashMap<(String, String, u16), u16>>,
+    /// A task for each port. `None` once no port may be opened any more.
+    accepting: Mutex<Option<JoinSet<()>>>,
+    connections: Arc<Mutex<JoinSet<()>>>,
+    finishing: watch::Receiver<bool>,
+}
+
+/// Each port is an open file, and a process often may have only 1024.
+const PORTS_MAX: usize = 256;
+
+impl NodePorts {
+    pub(super) fn new(connections: &Arc<Mutex<JoinSet<()>>>, finishing: watch::Receiver<bool>) -> NodePorts {
+        NodePorts {
+            numbers: Mutex::default(),
+            accepting: Mutex::new(Some(JoinSet::new())),
+            connections: Arc::clone(connections),
+            finishing,
+        }
+    }
+
+    /// Notes a port that the user has asked for, so that its listener gets no second one.
+    pub(super) fn add(&self, port: &Port) {
+        let (host, number) = port.gate.places[0].host_and_port();
+        self.numbers
+            .lock()
+            .insert((port.variable.clone(), host, number), port.number);
+    }
+
+    /// Opens no more ports, and gives the tasks of the open ones.
+    pub(super) fn end(&self) -> JoinSet<()> {
+        self.accepting.lock().take().unwrap_or_default()
+    }
+}
+
+impl Port {
+    /// The local port for a listener that a reply at this port names. Without a host, it has that of this port's gate.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, String> {
+        let host = host.map_or_else(|| self.gate.places[0].host_and_port().0, str::to_ascii_lowercase);
+        let nodes = &self.nodes;
+        let (mut numbers, key) = (nodes.numbers.lock(), (self.variable.clone(), host, port));
+        if let Some(number) = numbers.get(&key) {
+            return Ok(*number);
+        }
+        if numbers.len() >= PORTS_MAX {
+            return Err(format!("hold opens at most {PORTS_MAX} ports"));
+        }
+        let gate = self.gate.beside(&key.1, port)?;
+        let mut accepting = nodes.accepting.lock();
+        let accepting = accepting.as_mut().ok_or("the command has ended")?;
+        let listener = listen().map_err(|error| error.to_string())?;
+        let number = listener.local_addr().map_err(|error| error.to_string())?.port();
+        let port = Arc::new(Port {
+            number,
+            variable: self.variable.clone(),
+            gate,
+            presented: Arc::clone(&self.presented),
+            header: self.header.clone(),
+            guard: Arc::clone(&self.guard),
+            is_used: AtomicBool::new(false),
+            refusals: Arc::clone(&self.refusals),
+            signed: http::Signed::new(),
+            nodes: Arc::clone(nodes),
+            is_from_reply: true,
+        });
+        accepting.spawn(accept(
+            listener,
+            port,
+            Arc::clone(&nodes.connections),
+            nodes.finishing.clone(),
+        ));
+        numbers.insert(key, number);
+        Ok(number)
+    }
+}

@@ -1,0 +1,91 @@
+//! Replaces the addresses of the gate's listeners in replies by local ports, so that a client of a cluster presents
+//! the token at every node.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::hold::via::Port;
+use crate::hold::via::opening::{self, NotOpened};
+use crate::wire::resp::addresses::{
+    Awaited, Endpoint, GATE_PROBE, Listing, Piece, Route, Sieve, Withheld, is_from_gate, rewrite,
+};
+use crate::wire::resp::{ProtocolError, Replies, write_error};
+
+/// Follows all replies of one connection.
+#[derive(Default)]
+pub(super) struct Addresses {
+    parser: Replies,
+    sieve: Sieve,
+}
+
+impl Addresses {
+    /// Takes a reply or a part of one, and appends it to `out`. Without `out`, the client doesn't want it.
+    pub(super) fn pass(
+        &mut self,
+        bytes: &[u8],
+        awaited: Awaited,
+        port: &Port,
+        mut out: Option<&mut Vec<u8>>,
+    ) -> Result<(), ProtocolError> {
+        let give = |piece: Piece<'_>| match (&mut out, piece) {
+            (Some(out), Piece::Plain(bytes)) => out.extend_from_slice(bytes),
+            (Some(out), Piece::Listing(listing, value)) => translate(listing, &value, port, out),
+            (None, _) => {}
+        };
+        self.sieve.read(&mut self.parser, bytes, awaited, give).map(drop)
+    }
+}
+
+fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
+    let mut failure = String::new();
+    let rewritten = rewrite(listing, value, &mut |node| match port
+        .for_listener(node.hosts.first().map(String::as_str), node.ports[0])
+    {
+        Ok(port) => Route::To(Endpoint {
+            host: "127.0.0.1".into(),
+            port,
+            has_tls: false,
+        }),
+        Err(why) => {
+            failure = format!(" for the listener {node}: {why}");
+            port.refusals.warn_once(NO_PORT, &failure);
+            Route::Nowhere
+        }
+    });
+    match rewritten {
+        Ok(value) => out.extend(value),
+        Err(Withheld::NoRoute(_)) => write_error(out, &format!("ERR fencegate hold: {NO_PORT}{failure}")),
+        Err(Withheld::Unreadable) => {
+            write_error(out, "ERR fencegate hold: the list of nodes has an unknown form")
+        }
+    }
+}
+
+/// Makes sure that an address from a reply is a gate's. A gate before version 0.4 gives those of the servers, and a
+/// server would ignore the token.
+pub(super) async fn check_gate(gate: &mut opening::Endpoint) -> Result<(), NotOpened> {
+    gate.send(GATE_PROBE).await?;
+    let reading = async {
+        let mut len = 1;
+        while !gate.peek(len).await?.ends_with(b"\n") {
+            len += 1;
+        }
+        gate.take(len).await
+    };
+    let reply = timeout(PROBE_MAX, reading).await.map_err(io::Error::from)??;
+    if !is_from_gate(&reply) {
+        let why = "a reply has named this address, but it is no listener of fencegate. Only a gate of version 0.4 or \
+                   later keeps clients of a cluster away from the servers";
+        return Err(io::Error::other(why).into());
+    }
+    // The gate has refused the whole connection.
+    match reply.starts_with(b"-FENCED") {
+        true => Err(io::Error::other(reply.trim_ascii_end()[1..].escape_ascii().to_string()).into()),
+        false => Ok(()),
+    }
+}
+
+const NO_PORT: &str = "no local port can be opened";
+const PROBE_MAX: Duration = Duration::from_secs(10);

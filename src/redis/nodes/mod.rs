@@ -1,0 +1,252 @@
+//! Replaces the address of each server in a reply by that of the server's listener, so that no client goes round
+//! the gate.
+//!
+//! Usually a reply names a server as `upstream.url` does, and nothing has to be asked. Otherwise the gate makes a
+//! *survey* (`survey.rs`): it resolves the names of its upstreams, and asks the servers who they are. `routes.rs`
+//! finds a listener by both. A host in a reply is only compared: a script can make up such a reply, so the gate
+//! neither resolves that host nor connects to it.
+
+mod routes;
+mod survey;
+
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use self::routes::Routes;
+use self::survey::{Backend, Survey};
+use super::Gate;
+use crate::config::Listener;
+use crate::observe::paced;
+use crate::wire::resp::addresses::{Listing, Node, Route, Withheld, rewrite};
+use crate::wire::resp::write_error;
+
+/// The Redis listeners of one configuration, and what is known about their servers.
+#[derive(Debug)]
+struct Directory {
+    backends: Vec<Backend>,
+    survey: ArcSwap<Survey>,
+    /// Held during a survey.
+    surveying: tokio::sync::Mutex<()>,
+    /// A survey that nobody waits for is under way.
+    is_renewing: AtomicBool,
+    /// The nodes for which a survey has found no listener. No reply waits for them again.
+    missing: Mutex<HashSet<String>>,
+}
+
+/// The value that a client gets.
+pub(super) enum Translated {
+    Now(Vec<u8>),
+    /// It comes after a survey.
+    Later(BoxFuture<'static, Vec<u8>>),
+}
+
+/// A value from a server, and its way to the client.
+struct Translation {
+    directory: Arc<Directory>,
+    listener: Arc<Listener>,
+    /// The address to which the client has connected.
+    reached: Option<SocketAddr>,
+    listing: Listing,
+    value: Vec<u8>,
+}
+
+/// The result of a translation with what is known now.
+struct Attempt {
+    value: Result<Vec<u8>, Withheld>,
+    missing: Vec<Node>,
+}
+
+/// A survey that is older is made again when it is used.
+const SURVEY_AGE_MAX: Duration = Duration::from_secs(2);
+/// The same for `ROLE` and `INFO`, which monitoring asks for all the time.
+const MONITORED_AGE_MAX: Duration = Duration::from_secs(30);
+/// The time between the starts of two surveys.
+const SURVEY_PAUSE: Duration = Duration::from_millis(100);
+/// Further nodes are not noted, and no reply waits for them.
+const MISSING_MAX: usize = 1024;
+
+/// Translates a whole value for a client of this gate.
+pub(super) fn translate(
+    gate: &Gate,
+    reached: Option<SocketAddr>,
+    listing: Listing,
+    value: Vec<u8>,
+) -> Translated {
+    let translation = Translation {
+        directory: gate.siblings().shared(Directory::new),
+        listener: Arc::clone(&gate.listener),
+        reached,
+        listing,
+        value,
+    };
+    let attempt = translation.attempt();
+    if !translation.directory.has_news_in(&attempt) {
+        return Translated::Now(translation.finish(attempt));
+    }
+    let since = Instant::now();
+    Translated::Later(Box::pin(async move {
+        let survey = Arc::clone(&translation.directory).survey_after(since, listing);
+        // In a task of its own, so that it is finished even if each client gives up before that.
+        let _it_can_only_end = tokio::spawn(survey).await;
+        translation.finish(translation.attempt())
+    }))
+}
+
+impl Translation {
+    fn attempt(&self) -> Attempt {
+        let survey = self.directory.survey.load();
+        let routes = Routes::new(&self.directory.backends, &survey, &self.listener, self.reached);
+        let (mut missing, mut uses_survey) = (Vec::new(), false);
+        // A list of slots can name one node thousands of times.
+        let mut known = HashMap::new();
+        let value = rewrite(self.listing, &self.value, &mut |node| {
+            let route = known.entry(node.clone()).or_insert_with(|| {
+                let route = routes.by_configuration(node).or_else(|| {
+                    uses_survey = true;
+                    routes.by_survey(node)
+                });
+                missing.extend(route.is_none().then(|| node.clone()));
+                route.unwrap_or(Route::Nowhere)
+            });
+            route.clone()
+        });
+        let age_max = match is_monitored(self.listing) {
+            true => MONITORED_AGE_MAX,
+            false => SURVEY_AGE_MAX,
+        };
+        if uses_survey && survey.began.is_some_and(|began| began.elapsed() > age_max) {
+            self.directory.renew(self.listing);
+        }
+        Attempt { value, missing }
+    }
+
+    fn finish(&self, attempt: Attempt) -> Vec<u8> {
+        let listener = &*self.listener.name;
+        let text = match attempt.value {
+            Ok(value) => {
+                for node in attempt
+                    .missing
+                    .iter()
+                    .filter(|node| self.directory.note_missing(node))
+                {
+                    tracing::info!(listener, %node, "a server has no listener, so clients don't get its address");
+                }
+                return value;
+            }
+            Err(Withheld::NoRoute(node)) => {
+                attempt
+                    .missing
+                    .iter()
+                    .for_each(|node| _ = self.directory.note_missing(node));
+                let cure = self.cure(&node);
+                paced!(warn, listener, %node, cure, "a client needs a node that has no listener, and gets an error");
+                let id = node
+                    .id
+                    .as_ref()
+                    .map(|id| format!(" ({id:.40})"))
+                    .unwrap_or_default();
+                format!("FENCED no listener for the node {node}{id}: {cure}")
+            }
+            Err(Withheld::Unreadable) => {
+                let listing = self.listing;
+                paced!(
+                    warn,
+                    listener,
+                    ?listing,
+                    "a list of nodes has an unknown form, and the client gets an error"
+                );
+                "FENCED upstream failed: the list of nodes has a form that the gate doesn't know".into()
+            }
+        };
+        let mut error = Vec::new();
+        write_error(&mut error, &text);
+        error
+    }
+
+    fn cure(&self, node: &Node) -> String {
+        let cure = match node.hosts.is_empty() {
+            true => "add a listener for it, and reload".into(),
+            false => format!("add a listener with upstream.url tcp://{node}, and reload"),
+        };
+        let survey = self.directory.survey.load();
+        let mut findings = self.directory.backends.iter().zip(&survey.findings);
+        let trouble =
+            findings.find_map(|(backend, found)| Some((&backend.listener.name, found.trouble.as_ref()?)));
+        match trouble {
+            Some((name, why)) => {
+                format!("{cure}. It may also be the server of listener {name}, which can't be asked: {why}")
+            }
+            None => cure,
+        }
+    }
+}
+
+impl Directory {
+    fn new(gates: Vec<Arc<Gate>>) -> Directory {
+        let backend = |gate: Arc<Gate>| Backend {
+            listener: Arc::clone(&gate.listener),
+            settings: Arc::clone(&gate.settings),
+            followed: gate.route().filter(|route| route.is_followed()).cloned(),
+        };
+        Directory {
+            backends: gates.into_iter().map(backend).collect(),
+            survey: ArcSwap::default(),
+            surveying: tokio::sync::Mutex::default(),
+            is_renewing: AtomicBool::new(false),
+            missing: Mutex::default(),
+        }
+    }
+
+    /// Whether a node is missing for which no survey has looked.
+    fn has_news_in(&self, attempt: &Attempt) -> bool {
+        let known = self.missing.lock();
+        known.len() < MISSING_MAX && attempt.missing.iter().any(|node| !known.contains(&name_of(node)))
+    }
+
+    /// True the first time.
+    fn note_missing(&self, node: &Node) -> bool {
+        let mut known = self.missing.lock();
+        known.len() < MISSING_MAX && known.insert(name_of(node))
+    }
+
+    /// Ends when there is a survey that has begun after this time. Each step of a survey has a time limit.
+    async fn survey_after(self: Arc<Self>, since: Instant, listing: Listing) {
+        let _only_one = self.surveying.lock().await;
+        let earlier = self.survey.load_full();
+        if let Some(began) = earlier.began {
+            if began >= since {
+                return;
+            }
+            tokio::time::sleep_until((began + SURVEY_PAUSE).into()).await;
+        }
+        let survey = Survey::make(&self.backends, &earlier, is_monitored(listing)).await;
+        self.survey.store(Arc::new(survey));
+    }
+
+    /// Starts a survey, and doesn't wait for it.
+    fn renew(self: &Arc<Self>, listing: Listing) {
+        if !self.is_renewing.swap(true, Ordering::Relaxed) {
+            let directory = Arc::clone(self);
+            tokio::spawn(async move {
+                Arc::clone(&directory).survey_after(Instant::now(), listing).await;
+                directory.is_renewing.store(false, Ordering::Relaxed);
+            });
+        }
+    }
+}
+
+fn is_monitored(listing: Listing) -> bool {
+    matches!(listing, Listing::Role | Listing::Info)
+}
+
+/// Without a host, only the slot tells nodes with the same port apart.
+fn name_of(node: &Node) -> String {
+    format!("{node} {:?}", node.slot.filter(|_| node.hosts.is_empty()))
+}

@@ -1,0 +1,193 @@
+//! Finds the listener of a node, and the address at which one client reaches that listener.
+
+use std::cmp::Reverse;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use super::survey::{Answer, Backend, Member, Survey, is_at};
+use crate::config::Listener;
+use crate::wire::resp::addresses::{Endpoint, Node, Route, Slot};
+
+/// The routes for one client.
+pub(super) struct Routes<'r> {
+    backends: &'r [Backend],
+    survey: &'r Survey,
+    /// The index of the client's listener. `None` if a reload has removed it, or given it another server.
+    own: Option<usize>,
+    /// The address to which the client has connected.
+    reached: Option<SocketAddr>,
+}
+
+impl<'r> Routes<'r> {
+    pub(super) fn new(
+        backends: &'r [Backend],
+        survey: &'r Survey,
+        listener: &Listener,
+        reached: Option<SocketAddr>,
+    ) -> Routes<'r> {
+        let mut listeners = backends.iter().map(|backend| &backend.listener);
+        let own =
+            listeners.position(|one| one.bind == listener.bind && one.upstream.url == listener.upstream.url);
+        Routes {
+            backends,
+            survey,
+            own,
+            reached: reached.map(|reached| SocketAddr::new(reached.ip().to_canonical(), reached.port())),
+        }
+    }
+
+    /// The route, if the node has the address of an upstream or of a listener.
+    pub(super) fn by_configuration(&self, node: &Node) -> Option<Route> {
+        if let Some(at) = self.best(|at| self.backends[at].is_upstream(node)) {
+            return self.endpoint(at).map(Route::To);
+        }
+        let is_listener = |at| {
+            self.endpoint(at)
+                .is_some_and(|endpoint| is_at(node, &endpoint.host, endpoint.port))
+        };
+        if self.best(is_listener).is_some() {
+            return Some(Route::Unchanged);
+        }
+        let is_bound = |at| self.bound(at).is_some_and(|bound| is_at_socket(node, bound));
+        self.endpoint(self.best(is_bound)?).map(Route::To)
+    }
+
+    /// The route by what the servers and the name service have said.
+    pub(super) fn by_survey(&self, node: &Node) -> Option<Route> {
+        self.survey.began?;
+        let (findings, member) = (&self.survey.findings, self.member(node));
+        let mut known = member.map_or(node, |member| &member.node).clone();
+        let resolved = findings.iter().filter_map(|found| found.primary.as_ref());
+        for (_, ips) in resolved.filter(|(name, _)| node.hosts.contains(name)) {
+            known.hosts.extend(ips.iter().map(IpAddr::to_string));
+        }
+        // A node without a host has that of the server which has replied.
+        if node.hosts.is_empty()
+            && let Some(own) = self.own.filter(|own| findings[*own].members.is_empty())
+        {
+            known.hosts.extend(self.backends[own].host().map(str::to_owned));
+        }
+        if let Some(route) = self.by_configuration(&known) {
+            return Some(route);
+        }
+        let has_address = |at: usize| {
+            findings[at]
+                .addresses
+                .iter()
+                .any(|address| is_at_socket(&known, *address))
+        };
+        let has_id = |at: usize| member.is_some_and(|member| findings[at].id() == member.node.id.as_deref());
+        let found = self.best(|at| has_address(at) || has_id(at));
+        let found = found.or(self.own.filter(|_| node.is_myself));
+        let is_advertised = found.is_some_and(|at| self.backends[at].settings.keys.advertise.is_some());
+        if !is_advertised && member.is_some_and(|member| self.announces_a_gate(member)) {
+            return Some(Route::Unchanged);
+        }
+        self.endpoint(found?).map(Route::To)
+    }
+
+    /// What the client's server knows about the node.
+    fn member(&self, node: &Node) -> Option<&'r Member> {
+        let members = &self.survey.findings[self.own?].members;
+        let fits = |Member { node: known, .. }: &&Member| {
+            let has_no_host = node.hosts.is_empty() || known.hosts.is_empty() && node.id.is_some();
+            node.id.as_ref().is_none_or(|id| known.id.as_ref() == Some(id))
+                && known.ports.iter().any(|port| node.ports.contains(port))
+                && (has_no_host || known.hosts.iter().any(|host| is_at(node, host, node.ports[0])))
+                // No server redirects to itself.
+                && !(known.is_myself && node.slot.is_some() && node.hosts.is_empty())
+        };
+        let fitting: Vec<&Member> = members.iter().filter(fits).collect();
+        if let [only] = fitting[..] {
+            return Some(only);
+        }
+        let myself = members.iter().find(|member| member.node.is_myself);
+        fitting.into_iter().find(|member| match node.slot {
+            Some(Slot::Owned(slot)) => member.has(slot),
+            Some(Slot::Coming(slot)) => myself.is_some_and(|myself| myself.gives(slot, member)),
+            None => false,
+        })
+    }
+
+    /// Whether the node tells clients the address of a gate in place of its own (`cluster-announce-port`).
+    fn announces_a_gate(&self, member: &Member) -> bool {
+        let answers = || {
+            member
+                .addresses()
+                .filter_map(|address| self.survey.answers.get(&address))
+        };
+        answers().any(|(answer, _)| *answer == Answer::Gate)
+            && answers().all(|(answer, _)| *answer != Answer::Server)
+    }
+
+    /// Of the listeners that fit, the one that is most like the client's own.
+    fn best(&self, fits: impl Fn(usize) -> bool) -> Option<usize> {
+        let likeness = |at: usize| {
+            let (own, other) = (&self.backends[self.own?], &self.backends[at]);
+            Some((
+                self.own == Some(at),
+                own.listener.tls.is_some() == other.listener.tls.is_some(),
+                own.listener.bind.ip() == other.listener.bind.ip(),
+                own.rule_names().eq(other.rule_names()),
+            ))
+        };
+        (0..self.backends.len())
+            .filter(|at| fits(*at))
+            .min_by_key(|at| Reverse(likeness(*at)))
+    }
+
+    /// The address of a listener for this client.
+    fn endpoint(&self, at: usize) -> Option<Endpoint> {
+        let Backend {
+            listener, settings, ..
+        } = &self.backends[at];
+        let bound = self.bound(at);
+        let (host, port) = match &settings.keys.advertise {
+            Some((host, port)) => (host.clone(), port.or(bound.map(|bound| bound.port()))?),
+            None => (bound?.ip().to_string(), bound?.port()),
+        };
+        let has_tls = listener.tls.is_some();
+        Some(Endpoint { host, port, has_tls })
+    }
+
+    /// The address of a listener's socket for this client.
+    fn bound(&self, at: usize) -> Option<SocketAddr> {
+        match self.own == Some(at) {
+            true => self.reached,
+            false => seen_from(self.reached?.ip(), self.backends[at].listener.bind),
+        }
+    }
+}
+
+/// A socket that takes all addresses has the one that the client has reached. `None` if the system has chosen its port.
+fn seen_from(reached: IpAddr, bind: SocketAddr) -> Option<SocketAddr> {
+    let ip = match (bind.ip(), reached) {
+        (ip, _) if !ip.is_unspecified() => ip,
+        (IpAddr::V4(_), IpAddr::V6(reached)) if reached.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+        (_, reached) => reached,
+    };
+    (bind.port() != 0).then(|| SocketAddr::new(ip, bind.port()))
+}
+
+fn is_at_socket(node: &Node, address: SocketAddr) -> bool {
+    node.ports.contains(&address.port()) && is_at(node, &address.ip().to_string(), address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::seen_from;
+
+    #[test]
+    fn a_listener_on_all_addresses_has_the_one_that_the_client_has_reached() {
+        for (reached, bind, wanted) in [
+            ("10.0.0.5", "0.0.0.0:7", "10.0.0.5:7"),
+            ("10.0.0.5", "[::]:7", "10.0.0.5:7"),
+            ("fd00::5", "[::]:7", "[fd00::5]:7"),
+            ("::1", "0.0.0.0:7", "127.0.0.1:7"),
+            ("10.0.0.5", "10.0.0.6:7", "10.0.0.6:7"),
+            ("10.0.0.5", "10.0.0.6:0", "none"),
+        ] {
+            let seen = seen_from(reached.parse().unwrap(), bind.parse().unwrap());
+            assert_eq!(seen, wanted.parse().ok());
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The lists of a cluster's nodes. A primary with slots must have a route. Other nodes without one are left out.
+
+use super::tree::Tree;
+use super::{Endpoint, Node, Route, Router, Withheld};
+
+/// A line of `CLUSTER NODES`: `ID IP:PORT@BUS[,NAME[,KEY=VALUE]…] FLAGS PRIMARY PING PONG EPOCH LINK SLOTS…`.
+pub(crate) struct NodeLine<'l> {
+    pub(crate) node: Node,
+    words: Vec<&'l str>,
+}
+
+impl<'l> NodeLine<'l> {
+    pub(crate) fn read(line: &'l str) -> Option<NodeLine<'l>> {
+        let words: Vec<&str> = line.split(' ').collect();
+        let [id, address, flags, ..] = words[..] else {
+            return None;
+        };
+        let mut parts = address.split(',');
+        let (ip, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
+        let node = Node {
+            is_myself: flags.split(',').any(|flag| flag == "myself"),
+            ..Node::new(&[ip, parts.next().unwrap_or_default()], &[port]).with_id(id)
+        };
+        Some(NodeLine { node, words })
+    }
+
+    /// Each is `7`, `7-9`, `[7->-ID]` for a slot that leaves, or `[7-<-ID]` for one that comes.
+    pub(crate) fn slots(&self) -> &[&'l str] {
+        self.words.get(8..).unwrap_or_default()
+    }
+
+    fn leading_to(&self, endpoint: &Endpoint) -> String {
+        let mut parts = self.words[1].split(',');
+        let mut address = endpoint.to_string();
+        if let Some((_, bus)) = parts.next().and_then(|first| first.split_once('@')) {
+            address.extend(["@", bus]);
+        }
+        if let Some(name) = parts.next() {
+            address.extend([",", if name.is_empty() { "" } else { &endpoint.host }]);
+        }
+        // The other keys have ports and addresses.
+        for part in parts.filter(|part| part.starts_with("shard-id=") || part.starts_with("nodename=")) {
+            address.extend([",", part]);
+        }
+        [&[self.words[0], &address], &self.words[2..]].concat().join(" ")
+    }
+}
+
+/// A text with a line for each node, or a list of such lines.
+pub(super) fn nodes(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+    if let Some(lines) = reply.items_mut() {
+        return retain(lines, |_, line| {
+            nodes(line, route).map(|()| !line.text().is_empty())
+        });
+    }
+    let text = reply.text();
+    let format_len = if matches!(reply, Tree::Bulk(b'=', _)) {
+        4
+    } else {
+        0
+    };
+    let (format, lines) = text.split_at_checked(format_len).ok_or(Withheld::Unreadable)?;
+    let mut rewritten = format.to_owned();
+    for whole in lines.split_inclusive('\n') {
+        let (line, end) = whole.split_at(whole.trim_end().len());
+        if line.is_empty() {
+            rewritten += whole;
+            continue;
+        }
+        let line = NodeLine::read(line).ok_or(Withheld::Unreadable)?;
+        match route(&line.node) {
+            Route::Unchanged => rewritten += whole,
+            Route::To(endpoint) => rewritten.extend([&line.leading_to(&endpoint), end]),
+            Route::Nowhere if line.slots().is_empty() => {}
+            Route::Nowhere => return Err(Withheld::NoRoute(line.node)),
+        }
+    }
+    reply.set(&rewritten);
+    Ok(())
+}
+
+/// `[[FIRST, LAST, PRIMARY, REPLICA…]…]`, where a node is `[HOST, PORT, ID, {ip, hostname}]`.
+pub(super) fn slots(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+    for range in list(reply)? {
+        retain(list(range)?, |at, entry| {
+            if at < 2 {
+                return Ok(true);
+            }
+            let [host, port, rest @ ..] = &mut list(entry)?[..] else {
+                return Err(Withheld::Unreadable);
+            };
+            let more = |key| rest.get(1).map(|more| more.text_of(key)).unwrap_or_default();
+            let node = Node::new(&[&host.text(), &more("ip"), &more("hostname")], &[&port.text()]);
+            let node = node.with_id(&rest.first().map(Tree::text).unwrap_or_default());
+            match route(&node) {
+                Route::Unchanged => {}
+                Route::To(endpoint) => {
+                    host.set(&endpoint.host);
+                    port.set(&endpoint.port.to_string());
+                    rest.iter_mut().for_each(|more| set_hosts(more, &endpoint));
+                }
+                Route::Nowhere if at > 2 => return Ok(false),
+                Route::Nowhere => return Err(Withheld::NoRoute(node)),
+            }
+            Ok(true)
+        })?;
+    }
+    Ok(())
+}
+
+/// `[{slots, nodes: [{id, port, tls-port, ip, endpoint, hostname, role, health}…]}…]`.
+pub(super) fn shards(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+    let is_primary = |entry: &Tree| matches!(&*entry.text_of("role"), "master" | "primary");
+    let works = |entry: &Tree| is_primary(entry) && !entry.text_of("health").starts_with("fail");
+    retain(list(reply)?, |_, shard| {
+        let has_slots = shard.get("slots").is_some_and(|slots| !slots.items().is_empty());
+        let entries = list(shard.get_mut("nodes").ok_or(Withheld::Unreadable)?)?;
+        // After a failover, the shard still has its failed primary.
+        let (has_working, was_empty) = (entries.iter().any(works), entries.is_empty());
+        retain(entries, |_, entry| {
+            list(entry)?;
+            let of = |key| entry.text_of(key);
+            let hosts: [&str; 3] = [&of("endpoint"), &of("ip"), &of("hostname")];
+            let node = Node::new(&hosts, &[&of("port"), &of("tls-port")]).with_id(&of("id"));
+            let is_needed = has_slots && (works(entry) || is_primary(entry) && !has_working);
+            match route(&node) {
+                Route::Unchanged => {}
+                Route::To(endpoint) => {
+                    set_hosts(entry, &endpoint);
+                    set_port(entry, "port", Some(endpoint.port));
+                    set_port(entry, "tls-port", endpoint.has_tls.then_some(endpoint.port));
+                }
+                Route::Nowhere if is_needed => return Err(Withheld::NoRoute(node)),
+                Route::Nowhere => return Ok(false),
+            }
+            Ok(true)
+        })?;
+        Ok(was_empty || !entries.is_empty())
+    })
+}
+
+fn set_hosts(map: &mut Tree, endpoint: &Endpoint) {
+    for key in ["endpoint", "ip", "hostname"] {
+        if let Some(host) = map.get_mut(key)
+            && (key != "hostname" || !host.text().is_empty())
+        {
+            host.set(&endpoint.host);
+        }
+    }
+}
+
+fn set_port(map: &mut Tree, key: &str, port: Option<u16>) {
+    let (at, len) = (map.place_of(key), map.items().len());
+    let pair = port.map(|port| [Tree::bulk(key), Tree::integer(port)]);
+    if let Some(items) = map.items_mut() {
+        items.splice(at.map_or(len..len, |at| at..at + 2), pair.into_iter().flatten());
+    }
+}
+
+fn list(tree: &mut Tree) -> Result<&mut Vec<Tree>, Withheld> {
+    tree.items_mut().ok_or(Withheld::Unreadable)
+}
+
+/// Changes each element, and keeps it if `change` gives true. `change` also gets the element's index.
+fn retain(
+    items: &mut Vec<Tree>,
+    mut change: impl FnMut(usize, &mut Tree) -> Result<bool, Withheld>,
+) -> Result<(), Withheld> {
+    for (at, mut item) in std::mem::take(items).into_iter().enumerate() {
+        if change(at, &mut item)? {
+            items.push(item);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,218 @@
+//! The addresses of servers in replies, by which a client finds other servers.
+//!
+//! A [`Sieve`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
+//! addresses in one of them. A value counts only if it is an error, or the reply to a command that lists servers.
+//! So stored data is never changed.
+
+mod cluster;
+mod replication;
+mod sieve;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::fmt;
+
+pub(crate) use self::cluster::NodeLine;
+pub(crate) use self::sieve::{Awaited, Piece, Sieve};
+use self::tree::Tree;
+
+/// A kind of value with addresses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Listing {
+    /// The errors `MOVED`, `ASK` and `REDIRECT`.
+    Redirect,
+    /// `CLUSTER SLOTS`.
+    Slots,
+    /// `CLUSTER SHARDS`.
+    Shards,
+    /// `CLUSTER NODES`, `CLUSTER REPLICAS` and `CLUSTER SLAVES`.
+    Nodes,
+    /// `ROLE`.
+    Role,
+    /// `INFO`.
+    Info,
+}
+
+/// A server, as a reply names it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Node {
+    /// Its IP address and its name, as far as the reply has them. The one for clients comes first.
+    pub(crate) hosts: Vec<String>,
+    /// Its port, and perhaps another one for TLS.
+    pub(crate) ports: Vec<u16>,
+    pub(crate) id: Option<String>,
+    /// The slot for which a client is sent to it.
+    pub(crate) slot: Option<Slot>,
+    /// It is the server that has replied.
+    pub(crate) is_myself: bool,
+}
+
+/// A slot in a redirect.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Slot {
+    /// `MOVED`: the node has the slot.
+    Owned(u16),
+    /// `ASK`: the slot is on its way to the node.
+    Coming(u16),
+}
+
+/// Where a client has to connect in place of a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Route {
+    /// To the address that the reply has.
+    Unchanged,
+    To(Endpoint),
+    Nowhere,
+}
+
+/// An address for clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Endpoint {
+    /// A name or an IP address, without brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) has_tls: bool,
+}
+
+/// Why a client must not get a value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Withheld {
+    /// The client needs this node, and there is no route to it.
+    NoRoute(Node),
+    /// The value has an unknown form, so it may have addresses in unknown places.
+    Unreadable,
+}
+
+/// Gives the route to each node.
+type Router<'r> = &'r mut dyn FnMut(&Node) -> Route;
+
+/// A command without an effect. Its reply tells a gate from a server: see [`is_from_gate`].
+pub(crate) const GATE_PROBE: &[u8] = b"*1\r\n$5\r\nFENCE\r\n";
+
+/// Whether a gate has given this reply to [`GATE_PROBE`].
+pub(crate) fn is_from_gate(reply: &[u8]) -> bool {
+    reply.starts_with(b"-ERR wrong number of arguments for 'fence'") || reply.starts_with(b"-FENCED ")
+}
+
+impl Listing {
+    /// What the reply to this command lists, if it is no error.
+    pub(crate) fn of(words: &[&[u8]]) -> Option<Listing> {
+        let is = |at: usize, name: &[u8]| words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name));
+        let (at, names): (usize, &[(&[u8], Listing)]) = match is(0, b"cluster") {
+            true => (
+                1,
+                &[
+                    (b"slots", Listing::Slots),
+                    (b"shards", Listing::Shards),
+                    (b"nodes", Listing::Nodes),
+                    (b"replicas", Listing::Nodes),
+                    (b"slaves", Listing::Nodes),
+                ],
+            ),
+            false => (0, &[(b"role", Listing::Role), (b"info", Listing::Info)]),
+        };
+        let found = names.iter().find(|(name, _)| is(at, name));
+        found.map(|(_, listing)| *listing)
+    }
+}
+
+/// Whether the text of an error begins like a redirect.
+pub(crate) fn is_redirect(text: &[u8]) -> bool {
+    text.starts_with(b"MOVED ") || text.starts_with(b"ASK ") || text.starts_with(b"REDIRECT ")
+}
+
+/// Replaces the addresses in a whole value. A node without a route is left out if clients can do without it.
+pub(crate) fn rewrite(listing: Listing, value: &[u8], route: Router<'_>) -> Result<Vec<u8>, Withheld> {
+    let mut tree = Tree::read(value).ok_or(Withheld::Unreadable)?;
+    // A node that has lost its address has no port.
+    let route: Router<'_> = &mut |node| match node.ports.is_empty() {
+        true => Route::Unchanged,
+        false => route(node),
+    };
+    match listing {
+        Listing::Redirect => redirect(&mut tree, route)?,
+        Listing::Slots => cluster::slots(&mut tree, route)?,
+        Listing::Shards => cluster::shards(&mut tree, route)?,
+        Listing::Nodes => cluster::nodes(&mut tree, route)?,
+        Listing::Role => replication::role(&mut tree, route),
+        Listing::Info => replication::info(&mut tree, route),
+    }
+    let mut rewritten = Vec::with_capacity(value.len());
+    tree.write(&mut rewritten);
+    Ok(rewritten)
+}
+
+/// `MOVED 7 HOST:PORT`, `ASK 7 HOST:PORT` or `REDIRECT HOST:PORT`. In a script's error, more words follow.
+fn redirect(error: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+    let text = error.text().into_owned();
+    let mut words: Vec<&str> = text.split(' ').collect();
+    let number = words.get(1).and_then(|word| word.parse().ok());
+    let (at, slot) = match words[0] {
+        "MOVED" => (2, number.map(Slot::Owned)),
+        "ASK" => (2, number.map(Slot::Coming)),
+        "REDIRECT" => (1, None),
+        _ => return Ok(()),
+    };
+    let Some(node) = words.get(at).and_then(|word| Node::at(word)) else {
+        return Ok(());
+    };
+    let node = Node { slot, ..node };
+    match route(&node) {
+        Route::Unchanged => {}
+        Route::To(endpoint) => {
+            let address = endpoint.to_string();
+            words[at] = &address;
+            error.set(&words.join(" "));
+        }
+        Route::Nowhere => return Err(Withheld::NoRoute(node)),
+    }
+    Ok(())
+}
+
+impl Node {
+    /// Takes the hosts and ports that lead somewhere. A server writes an unknown host as `?` or as nothing.
+    fn new(hosts: &[&str], ports: &[&str]) -> Node {
+        let hosts = hosts.iter().map(|host| host.trim_matches(['[', ']']));
+        let hosts = hosts.filter(|host| !matches!(*host, "" | "?"));
+        let ports = ports.iter().filter_map(|port| port.parse().ok());
+        Node {
+            hosts: hosts.map(str::to_owned).collect(),
+            ports: ports.filter(|port| *port != 0).collect(),
+            ..Node::default()
+        }
+    }
+
+    /// Reads `HOST:PORT`. Servers write an IPv6 address without brackets.
+    fn at(address: &str) -> Option<Node> {
+        let (host, port) = address.rsplit_once(':')?;
+        Some(Node::new(&[host], &[port]))
+    }
+
+    fn with_id(self, id: &str) -> Node {
+        let id = (!id.is_empty()).then(|| id.to_owned());
+        Node { id, ..self }
+    }
+}
+
+/// The address as a URL has it. The host comes from outside, so it is cut and escaped.
+impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let host = self.hosts.first().map_or("?", String::as_str);
+        let host: String = host.escape_default().take(HOST_CHARS_MAX).collect();
+        let port = self.ports.first().copied().unwrap_or_default();
+        match host.contains(':') {
+            true => write!(f, "[{host}]:{port}"),
+            false => write!(f, "{host}:{port}"),
+        }
+    }
+}
+
+/// The address as a server writes it.
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+const HOST_CHARS_MAX: usize = 255;

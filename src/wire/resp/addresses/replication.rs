@@ -1,0 +1,85 @@
+//! `ROLE` and `INFO`, by which some clients find a primary or its replicas. Monitoring reads them too. So they never
+//! fail and keep all entries, and a server without a route gets an address that leads nowhere.
+
+use super::tree::Tree;
+use super::{Node, Route, Router};
+
+/// No name under `.invalid` exists (RFC 6761).
+const NOWHERE: (&str, &str) = ("no-listener.invalid", "0");
+
+/// The new host and port; `None` if they stay.
+fn translate(host: &str, port: &str, route: Router<'_>) -> Option<(String, String)> {
+    match route(&Node::new(&[host], &[port])) {
+        Route::Unchanged => None,
+        Route::To(endpoint) => Some((endpoint.host, endpoint.port.to_string())),
+        Route::Nowhere => Some((NOWHERE.0.into(), NOWHERE.1.into())),
+    }
+}
+
+/// `[master, OFFSET, [[HOST, PORT, OFFSET]…]]` or `[slave, HOST, PORT, …]`.
+pub(super) fn role(reply: &mut Tree, route: Router<'_>) {
+    let Some([role, rest @ ..]) = reply.items_mut().map(Vec::as_mut_slice) else {
+        return;
+    };
+    let mut replace = |items: &mut [Tree]| {
+        if let [host, port, ..] = items
+            && let Some(new) = translate(&host.text(), &port.text(), route)
+        {
+            host.set(&new.0);
+            port.set(&new.1);
+        }
+    };
+    match (&*role.text(), rest) {
+        ("master" | "primary", [_, Tree::List(_, replicas), ..]) => {
+            let replicas = replicas.iter_mut().filter_map(Tree::items_mut);
+            replicas.for_each(|replica| replace(replica));
+        }
+        ("slave" | "replica", primary) => replace(primary),
+        _ => {}
+    }
+}
+
+/// A text with lines of `KEY:VALUE`.
+pub(super) fn info(reply: &mut Tree, route: Router<'_>) {
+    let Tree::Bulk(_, text) = reply else {
+        return;
+    };
+    // Other lines have paths, which need not be UTF-8.
+    let lines = || text.split_inclusive(|byte| *byte == b'\n');
+    let value_of = |key| lines().find_map(|line| field(line).filter(|field| field.0 == key));
+    let primary = value_of("master_host").zip(value_of("master_port"));
+    let primary = primary.and_then(|((_, host), (_, port))| translate(host, port, route));
+    let mut rewritten = Vec::with_capacity(text.len());
+    for line in lines() {
+        let new = field(line).and_then(|(key, value)| {
+            let new = match (key, key.trim_end_matches(|sign: char| sign.is_ascii_digit())) {
+                ("master_host", _) => primary.clone()?.0,
+                ("master_port", _) => primary.clone()?.1,
+                (_, "slave" | "replica" | "master") => entry(value, route)?,
+                _ => return None,
+            };
+            Some(format!("{key}:{new}\r\n"))
+        });
+        rewritten.extend_from_slice(new.as_ref().map_or(line, String::as_bytes));
+    }
+    *text = rewritten;
+}
+
+fn field(line: &[u8]) -> Option<(&str, &str)> {
+    std::str::from_utf8(line).ok()?.trim_end().split_once(':')
+}
+
+/// A replica as `ip=HOST,port=PORT,…`, or a Sentinel's primary as `…,address=HOST:PORT,…`.
+fn entry(text: &str, route: Router<'_>) -> Option<String> {
+    let of = |key: &str| text.split(',').find_map(|part| part.strip_prefix(key));
+    let address = || of("address=")?.rsplit_once(':');
+    let (host, port) = of("ip=").zip(of("port=")).or_else(address)?;
+    let (host, port) = translate(host, port, route)?;
+    let parts = text.split(',').map(|part| match part.split_once('=') {
+        Some(("ip", _)) => format!("ip={host}"),
+        Some(("port", _)) => format!("port={port}"),
+        Some(("address", _)) => format!("address={host}:{port}"),
+        _ => part.to_owned(),
+    });
+    Some(parts.collect::<Vec<_>>().join(","))
+}

@@ -1,0 +1,156 @@
+//! Takes the values that may have addresses out of a stream of replies. All other bytes pass as they come.
+
+use super::{Listing, is_redirect};
+use crate::wire::resp::{ProtocolError, Replies};
+
+/// Follows the replies of one connection. It has to see the replies to `MULTI` and to all queued commands.
+#[derive(Debug, Default)]
+pub(crate) struct Sieve {
+    held: Option<Held>,
+    /// How many commands the server has queued.
+    queued: usize,
+    /// The queued commands that list servers, each with its index in the reply to `EXEC`.
+    queued_listings: Vec<(usize, Listing)>,
+    /// The index of the next element, while the array of `EXEC` is read.
+    element: Option<usize>,
+}
+
+/// A value that has not come whole.
+#[derive(Debug)]
+struct Held {
+    listing: Listing,
+    /// How many values are around it.
+    depth: usize,
+    bytes: Vec<u8>,
+}
+
+/// The command to which a reply belongs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    Listing(Listing),
+    Multi,
+    Exec,
+    /// Any other command, or none.
+    Other,
+}
+
+/// A part of a reply.
+#[derive(Debug)]
+pub(crate) enum Piece<'b> {
+    /// Bytes without an address.
+    Plain(&'b [u8]),
+    /// A whole value that may have addresses.
+    Listing(Listing, Vec<u8>),
+}
+
+/// So many bytes show whether an error is a redirect.
+const ERROR_START_BYTES: usize = 64;
+/// A cluster in which each slot is a range of its own needs about half of this.
+const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+impl Sieve {
+    /// As [`Replies::read`]. `give` gets the pieces in their order.
+    ///
+    /// # Errors
+    /// Also if a value that may have addresses is too large.
+    pub(crate) fn read(
+        &mut self,
+        parser: &mut Replies,
+        bytes: &[u8],
+        awaited: Awaited,
+        mut give: impl FnMut(Piece<'_>),
+    ) -> Result<(usize, bool), ProtocolError> {
+        let mut given = 0;
+        let (taken, ended) = parser.read_values(bytes, |at, depth| {
+            let is_holding = match &self.held {
+                Some(held) if depth > held.depth => return,
+                held => held.is_some(),
+            };
+            let listing = self.listing_of(bytes[at], depth, awaited);
+            if is_holding || listing.is_some() {
+                self.pass(&bytes[given..at], true, &mut give);
+                given = at;
+                self.held = listing.map(|listing| Held {
+                    listing,
+                    depth,
+                    bytes: Vec::new(),
+                });
+            }
+        })?;
+        self.pass(&bytes[given..taken], ended, &mut give);
+        if self
+            .held
+            .as_ref()
+            .is_some_and(|held| held.bytes.len() > HELD_BYTES_MAX)
+        {
+            return Err(ProtocolError::Reply);
+        }
+        if ended {
+            self.follow_transaction(parser, awaited);
+        }
+        Ok((taken, ended))
+    }
+
+    /// What the value may list that begins with this type.
+    #[inline]
+    fn listing_of(&mut self, kind: u8, depth: usize, awaited: Awaited) -> Option<Listing> {
+        let listing = match (depth, awaited, &mut self.element) {
+            (0, Awaited::Listing(listing), element) => {
+                *element = None;
+                Some(listing)
+            }
+            (0, _, element) => {
+                *element = (awaited == Awaited::Exec && kind == b'*').then_some(0);
+                None
+            }
+            // Pushes and attributes are no elements.
+            (1, _, Some(next)) if !matches!(kind, b'>' | b'|') => {
+                let found = self.queued_listings.binary_search_by_key(next, |(at, _)| *at);
+                *next += 1;
+                found.ok().map(|found| self.queued_listings[found].1)
+            }
+            _ => None,
+        };
+        match kind {
+            b'-' | b'!' => Some(Listing::Redirect),
+            b'+' | b'>' | b'|' => None,
+            _ => listing,
+        }
+    }
+
+    /// Passes bytes on, or adds them to the held value. `ends`: that value ends with them.
+    fn pass(&mut self, bytes: &[u8], ends: bool, give: &mut impl FnMut(Piece<'_>)) {
+        let Some(mut held) = self.held.take() else {
+            return give(Piece::Plain(bytes));
+        };
+        held.bytes.extend_from_slice(bytes);
+        let is_known = ends || held.bytes.len() >= ERROR_START_BYTES;
+        if held.listing == Listing::Redirect && is_known && !is_redirect(error_text(&held.bytes)) {
+            give(Piece::Plain(&held.bytes));
+        } else if ends {
+            give(Piece::Listing(held.listing, held.bytes));
+        } else {
+            self.held = Some(held);
+        }
+    }
+
+    /// Notes a reply that has ended.
+    fn follow_transaction(&mut self, parser: &Replies, awaited: Awaited) {
+        if parser.frame().starts_with(b"+QUEUED\r\n") {
+            if let Awaited::Listing(listing) = awaited {
+                self.queued_listings.push((self.queued, listing));
+            }
+            self.queued += 1;
+        } else if awaited == Awaited::Multi && parser.frame().starts_with(b"+OK") {
+            (self.queued, self.queued_listings) = (0, Vec::new());
+        }
+    }
+}
+
+/// The text of an error, or its start.
+fn error_text(error: &[u8]) -> &[u8] {
+    match error {
+        [b'!', ..] => memchr::memchr(b'\n', error).map_or(&[], |end| &error[end + 1..]),
+        _ => error.get(1..).unwrap_or_default(),
+    }
+}
