@@ -4,12 +4,15 @@
 mod harness;
 
 mod changed_keys;
+mod cluster;
 mod credentials;
 mod edges;
 mod failover;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;
+mod pipelines;
 mod plain;
 mod random_holders;
 mod several_rules;
+mod transactions;

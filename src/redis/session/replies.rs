@@ -11,6 +11,7 @@ use crate::base::Reason;
 use crate::observe::paced;
 use crate::redis::command::SubscriptionKind;
 use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::Piece;
 
 impl<'a> Session<'a> {
     /// Takes the server's replies, as long as the client takes them.
@@ -44,7 +45,25 @@ impl<'a> Session<'a> {
 
     /// Takes a piece of a reply. False if more bytes must come first.
     fn take_reply(&mut self) -> Result<bool, End> {
-        let give = |bytes: &[u8]| self.client.reply(bytes);
+        let is_exec = self
+            .pending
+            .first()
+            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
+        let give = |piece: Piece<'_>| match (&mut self.profile.transaction, piece) {
+            (Some(transaction), Piece::Plain(bytes)) if is_exec => {
+                transaction
+                    .own_elements
+                    .pass(bytes, |bytes| self.client.reply(bytes));
+            }
+            (Some(transaction), Piece::Listing(listing, value)) if is_exec => {
+                self.client
+                    .reply_piece(self.gate, Piece::Listing(listing, value.clone()));
+                transaction
+                    .own_elements
+                    .pass_replaced(&value, |bytes| self.client.reply(bytes));
+            }
+            (_, piece) => self.client.reply_piece(self.gate, piece),
+        };
         match self.server.next_reply(self.pending.first(), give) {
             Ok(Reply::None) => return Ok(false),
             Ok(Reply::Part) => {}
@@ -87,6 +106,14 @@ impl<'a> Session<'a> {
         if fine {
             self.server.state.is_authenticated = Some(true);
         }
+        if let (Some(transaction), true) = (&mut self.profile.transaction, reply.in_transaction) {
+            transaction.own_elements.note_reply(fine);
+        }
+        match &reply.kind {
+            ReplyKind::Multi => self.server.state.takes_multi = fine,
+            ReplyKind::Naming(_) => self.server.state.takes_multi = false,
+            _ => {}
+        }
         match &reply.kind {
             ReplyKind::AuthProbe => {
                 // Any other error shows that the client is authenticated.
@@ -94,7 +121,7 @@ impl<'a> Session<'a> {
             }
             ReplyKind::ClientId => self.server.state.client_id = Some(frame.integer()),
             ReplyKind::Exec => {
-                self.profile.transaction = None;
+                self.profile.end_transaction();
                 if !fine && !frame.starts_with(b"-EXECABORT") {
                     // An old server may still have the transaction's commands.
                     self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
@@ -103,7 +130,7 @@ impl<'a> Session<'a> {
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => self.tell_why_unblocked(&reply),
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
-            ReplyKind::Discard if fine => self.profile.transaction = None,
+            ReplyKind::Discard if fine => self.profile.end_transaction(),
             ReplyKind::Reset if fine => {
                 self.profile.reset();
                 self.server.state.reset();
