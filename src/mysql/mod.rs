@@ -6,7 +6,6 @@ mod login;
 mod packets;
 mod password;
 mod role;
-mod rsa;
 mod transaction;
 
 use self::kill::{Killer, ServerSession};

@@ -5,12 +5,16 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use getrandom::SysRng;
+use rsa::pkcs8::{DecodePublicKey, EncodePublicKey, LineEnding};
+use rsa::traits::PublicKeyParts;
+use rsa::{PrivateKey, PublicKey};
+use sha1::Sha1;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::packets::Packets;
-use super::rsa::{PrivateKey, encrypt};
 use crate::base::Reason;
 use crate::database::{ClientLink, End};
 use crate::upstream::Conn;
@@ -46,17 +50,24 @@ pub async fn convert(
 }
 
 async fn send_own_key(packets: &mut Packets, client: &mut ClientLink) -> Result<(), End> {
-    let key = compute(|| OWN_KEY.get_or_init(PrivateKey::new).as_ref()).await;
+    let key = compute(|| {
+        let key = OWN_KEY.get_or_init(|| PrivateKey::new(&mut SysRng, 8 * KEY_BYTES).ok());
+        key.as_ref()?
+            .to_public_key()
+            .to_public_key_pem(LineEnding::LF)
+            .ok()
+    });
+    let key = key.await;
     let key =
         key.ok_or_else(|| End::new(Reason::Overloaded, "the gate can't make a key for the password"))?;
     packets
-        .send_client(client, &[&[MORE_DATA], key.to_pem().as_bytes()].concat())
+        .send_client(client, &[&[MORE_DATA], key.as_bytes()].concat())
         .await
 }
 
 /// If the client has used another key, the server gets an empty password, and refuses it.
 async fn decrypt(encrypted: Vec<u8>, nonce: &[u8]) -> Vec<u8> {
-    let decrypting = compute(move || OWN_KEY.get()?.as_ref()?.decrypt(&encrypted));
+    let decrypting = compute(move || OWN_KEY.get()?.as_ref()?.oaep_decrypt::<Sha1>(&encrypted).ok());
     let (secret, ()) = tokio::join!(decrypting, sleep(DECRYPTION));
     secret.map_or(NO_PASSWORD.to_vec(), |secret| mixed(&secret, nonce))
 }
@@ -87,6 +98,15 @@ async fn encrypt_for_server(
     Err(End::new(Reason::NotAllowed, NEEDS_TLS))
 }
 
+/// `None` if `pem` is no RSA key of a safe size, or the secret is too long for it.
+fn encrypt(pem: &[u8], secret: &[u8]) -> Option<Vec<u8>> {
+    let key =
+        PublicKey::from_public_key_pem(str::from_utf8(pem).ok()?.trim_end_matches(['\0', '\n'])).ok()?;
+    key.oaep_encrypt::<Sha1>(secret)
+        .ok()
+        .filter(|_| key.size() >= KEY_BYTES)
+}
+
 /// A client that has a key already sends random bytes, as many as the key has.
 fn is_encrypted(answer: &[u8]) -> bool {
     answer.len().is_multiple_of(128) && str::from_utf8(answer).is_err()
@@ -98,6 +118,7 @@ fn mixed(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
     pairs.map(|(byte, other)| byte ^ other).collect()
 }
 
+const KEY_BYTES: usize = 256;
 /// Each decryption seems to take this long.
 const DECRYPTION: Duration = Duration::from_millis(50);
 const NO_PASSWORD: [u8; 1] = [0];

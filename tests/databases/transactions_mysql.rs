@@ -17,7 +17,8 @@ fn token_without_autocommit_begins_a_transaction() {
         "SET @fencing_token = '34'; /* a */ SET @other = 1, @'fencing_resource' = 'a' -- b",
     ] {
         client.run(spelling);
-        assert_eq!(client.run("SELECT @@in_transaction"), ["1"]);
+        let status = client.command(0x0E, "").packet().unwrap()[3];
+        assert_eq!(status & 1, 1, "no transaction is open");
         client.run(&insert(34));
         client.run("COMMIT");
         db.refuses(client.ask(&spelling.replace("34", "33")), "stale-token");

@@ -111,7 +111,7 @@ async fn come_to_rest<D: Transactional>(
             }
             is_calm &= timeout(CANCEL_MAX, dialect.cancel(gate, false)).await.is_ok();
         }
-        is_calm
+        is_calm && timeout(CANCEL_MAX, dialect.cancels_ended()).await.is_ok()
     };
     let overdue = async {
         sleep(gate.settings.response_timeout).await;
