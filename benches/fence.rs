@@ -36,7 +36,7 @@ fn fast_way(c: &mut Criterion) {
         group.bench_function(BenchmarkId::from_parameter(resources), |b| {
             b.iter(|| {
                 let key = *next.next().expect("a cycle has no end");
-                let entry = table.get(black_box(key)).expect("every key was loaded");
+                let (entry, _) = table.glance(black_box(key)).expect("every key was loaded");
                 assert!(entry.door.admits(claim) && entry.door.commit(claim));
                 black_box(entry.door.settle())
             });
@@ -52,7 +52,7 @@ fn refusal(c: &mut Criterion) {
     c.bench_function("refusal", |b| {
         b.iter(|| {
             let key = *next.next().expect("a cycle has no end");
-            let entry = table.get(black_box(key)).expect("every key was loaded");
+            let (entry, _) = table.glance(black_box(key)).expect("every key was loaded");
             black_box(entry.door.admits(Claim::Token(Token(33))))
         });
     });

@@ -37,16 +37,18 @@ const SHUT: u64 = 1 << 63;
 const BARE: u64 = 1 << 62;
 /// Set while no known holder has the highest token. The door itself ignores it.
 const VACANT: u64 = 1 << 61;
-/// One step of the generation, a number of 29 bits that changes each time the door opens.
+/// Set by [`Door::doze`], and cleared by the next use.
+const IDLE: u64 = 1 << 60;
+/// One step of the generation, a number of 28 bits that changes each time the door opens.
 const GENERATION: u64 = 1 << 32;
-const GENERATION_MASK: u64 = (VACANT - 1) & !(GENERATION - 1);
+const GENERATION_MASK: u64 = (IDLE - 1) & !(GENERATION - 1);
 /// The number of committed flights: 32 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = GENERATION - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
-/// `word` is `SHUT | BARE | VACANT | generation | count`. `high` and `low` are the open token. They change only while
-/// the door is shut, and the generation changes before it opens again. So one compare-and-swap of `word`
+/// `word` is `SHUT | BARE | VACANT | IDLE | generation | count`. `high` and `low` are the open token. They change
+/// only while the door is shut, and the generation changes before it opens again. So one compare-and-swap of `word`
 /// proves that the token read before it is still open.
 pub struct Door {
     word: AtomicU64,
@@ -190,6 +192,40 @@ impl Door {
     #[must_use]
     pub fn admits_at_once(&self, claim: Claim) -> bool {
         self.admits(claim) && !self.is_vacant()
+    }
+
+    /// Notes a use, and gives the generation if the resource has a mark. Only the first use after a
+    /// [`Door::doze`] writes.
+    #[inline]
+    pub(crate) fn touch(&self) -> Option<Generation> {
+        let mut word = self.word.load(Ordering::Acquire);
+        if word & IDLE != 0 {
+            // Either `retire` sees this use, or this use sees the bare door.
+            word = self.word.fetch_and(!IDLE, Ordering::AcqRel);
+        }
+        (word & BARE == 0).then(|| Generation::of(word))
+    }
+
+    /// Whether the door was not used since the last call.
+    pub(super) fn doze(&self) -> bool {
+        self.word.fetch_or(IDLE, Ordering::AcqRel) & IDLE != 0
+    }
+
+    /// Takes the mark away and shuts the door, unless it is in use or was used since [`Door::doze`]. The caller
+    /// must hold the core's lock.
+    pub(super) fn retire(&self) -> bool {
+        let word = self.word.load(Ordering::Acquire);
+        word & (SHUT | BARE | IDLE | COUNT_MASK) == IDLE
+            && self
+                .word
+                .compare_exchange(word, word | SHUT | BARE, Ordering::AcqRel, Ordering::Acquire)
+                .is_ok()
+    }
+
+    /// Opens a bare door for another resource. The generation goes on, so no earlier request fits it.
+    pub(super) fn renew(&self) {
+        let next = self.word.load(Ordering::Acquire).wrapping_add(GENERATION) & GENERATION_MASK;
+        self.word.store(next | BARE, Ordering::Release);
     }
 
     /// Stops all further commits. The caller must hold the core's lock.

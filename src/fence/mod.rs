@@ -10,7 +10,7 @@
 //!
 //! The model, the tests and the debug checks use these names for the invariants:
 //! - **F1** no write below the mark is forwarded;
-//! - **F2** a mark never falls, except by an audited reset;
+//! - **F2** a mark never falls, except by an audited reset, and leaves only below a floor (`keeper/floors.rs`);
 //! - **F3** no request is admitted while an older flight has not settled;
 //! - **F4** when the ledger holds a mark, all flights with lower tokens have settled;
 //! - **F5** only the owner of the fences forwards writes (`keeper/` checks this at the commit point).
@@ -23,7 +23,7 @@ mod table;
 
 pub use self::core::{Comparison, Core, Effects, Persist, Step};
 pub use self::door::{Claim, Door, Generation};
-pub use self::table::{Entry, Held, Key, Table, TableBuilder};
+pub use self::table::{Entry, Held, Key, Table, TableBuilder, Usage};
 
 use crate::base::{Moment, Token};
 

@@ -17,7 +17,7 @@ use super::flight::Flight;
 use super::lapse_waiters::LapseWaiter;
 use super::raises::{Access, Source};
 use super::{Chores, Fence, Keeper};
-use crate::fence::{self, Arrival, Claim, Effects, Party, Step};
+use crate::fence::{self, Arrival, Effects, Key, Party, Step};
 use crate::observe::events::Actor;
 use crate::observe::statement::{Raiser, Stated, Statement};
 
@@ -77,7 +77,7 @@ impl Keeper {
             return self.quick_read(std::slice::from_ref(ask));
         }
         let fence_ref = match before.and_then(Flight::only_fence_ref) {
-            Some(before) => FenceRef::new(before.fence.clone(), before.claim),
+            Some(before) => before.again(),
             None => self.fence_ref(ask)?,
         };
         fence_ref
@@ -85,25 +85,22 @@ impl Keeper {
             .then(|| Flight::of_one(self, fence_ref))
     }
 
-    /// A reference to the fence of an ask, open or not. `None` if the fence doesn't exist yet, and a token
-    /// has to raise it.
+    /// A reference to the fence of an ask, open or not. `None` if the ask needs the slow path.
     #[inline(always)]
     fn fence_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let key = self.table.key(ask.name);
-        let fence = match ask.claim {
-            Claim::Token(_) => self.table.get(key)?,
-            // A resource without a mark admits writes without a token.
-            Claim::Without { .. } => self.table.get_or_bare(key),
-        };
+        FenceRef::at_a_glance(&self.table, key, ask.claim).or_else(|| self.bare_fence_ref(key, ask))
+    }
+
+    /// A resource without a mark admits writes without a token.
+    fn bare_fence_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
+        let fence = ask.is_bare().then(|| self.table.get_or_bare(key))?;
         Some(FenceRef::new(fence, ask.claim))
     }
 
     /// A read leaves no trace in the fences.
     fn quick_read<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>]) -> Option<Flight<'k>> {
-        let is_open = |ask: &Ask<'_>| {
-            let fence = self.table.get(self.table.key(ask.name));
-            fence.map_or(ask.is_bare(), |fence| fence.door.admits_at_once(ask.claim))
-        };
+        let is_open = |ask: &Ask<'_>| self.fence_ref(ask).is_some_and(|fence| fence.is_open_at_once());
         match asks {
             [] => Some(Flight::unfenced()),
             _ => asks.iter().all(is_open).then(|| Flight::read(self)),
@@ -118,7 +115,11 @@ impl Keeper {
             return Some(Refused::NotOwner);
         }
         asks.iter().enumerate().find_map(|(index, ask)| {
-            let fence = self.table.get(self.table.key(ask.name))?;
+            let key = self.table.key(ask.name);
+            if FenceRef::at_a_glance(&self.table, key, ask.claim).is_some_and(|fence| fence.is_open()) {
+                return None;
+            }
+            let fence = self.table.get(key)?;
             let mut slot = fence.active();
             let highest = match slot.as_deref() {
                 Some(active) => active.core.highest(),
@@ -313,6 +314,7 @@ impl<'k> Admission<'k, '_> {
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
             let ask = &self.asks[wait.index];
+            wait.fence.door.touch();
             let mut slot = wait.fence.active();
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
             locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.sleeper));

@@ -6,7 +6,8 @@ use std::slice;
 use smallvec::SmallVec;
 
 use super::Fence;
-use crate::fence::{Claim, Generation};
+use super::active::ActiveFence;
+use crate::fence::{Claim, Generation, Key, Table};
 
 /// One fence that a request is bound to.
 #[derive(Clone, Debug)]
@@ -14,32 +15,61 @@ pub(super) struct FenceRef<'k> {
     pub fence: Fence<'k>,
     /// What the request has presented for the fence.
     pub claim: Claim,
-    /// For a write without a token, the door's generation at its admission. Any later raise cuts the write.
-    generation: Option<Generation>,
+    /// The door's generation at the admission. Any later raise cuts the request, also one without a token, and
+    /// so does the end of a fence that the request has not pinned.
+    generation: Generation,
+    /// The tag of the fence's key.
+    tag: u32,
 }
 
 impl<'k> FenceRef<'k> {
-    /// For a request that is admitted now.
+    /// For a request that is admitted now, and has pinned its fence.
     #[inline]
     pub fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
-        let generation = matches!(claim, Claim::Without { .. }).then(|| fence.door.generation());
         FenceRef {
+            generation: fence.door.generation(),
+            tag: fence.key().tag(),
+            fence,
+            claim,
+        }
+    }
+
+    /// For a fence with a mark, without a lock. `None` proves nothing.
+    #[inline]
+    pub fn at_a_glance(table: &'k Table<ActiveFence>, key: Key, claim: Claim) -> Option<FenceRef<'k>> {
+        let (fence, generation) = table.glance(key)?;
+        Some(FenceRef {
             fence,
             claim,
             generation,
+            tag: key.tag(),
+        })
+    }
+
+    /// For another request with the same claim.
+    #[inline]
+    pub fn again(&self) -> FenceRef<'k> {
+        FenceRef {
+            fence: self.fence.loosely(),
+            ..*self
         }
+    }
+
+    /// Whether the fence was forgotten. Exact only under its lock.
+    pub fn has_left(&self) -> bool {
+        self.fence.has_left(self.tag)
     }
 
     /// The commit point at this fence. If this returns false, the request must not go on.
     #[inline]
     pub fn commit(&self) -> bool {
-        self.fence.door.commit_in(self.claim, self.generation)
+        self.fence.door.commit_in(self.claim, Some(self.generation))
     }
 
     /// Whether the request could commit at this moment.
     #[inline]
     pub fn is_open(&self) -> bool {
-        self.fence.door.admits_in(self.claim, self.generation)
+        self.fence.door.admits_in(self.claim, Some(self.generation))
     }
 
     /// Whether the request may take the fast path.

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::Keeper;
 use super::active::{self, SleeperId, Sleeps};
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::lapse_waiters::LapseWaiter;
 use super::tally::{Counted, Work};
-use super::{Fence, Keeper};
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
 use crate::fence::Claim;
@@ -60,7 +60,7 @@ pub enum Cut {
         /// Which of the asks.
         index: usize,
     },
-    /// An operator's reset is under way.
+    /// An operator's reset is under way, or the mark was forgotten since the admission.
     Reset,
     /// This instance does not own the fences any more.
     NotOwner,
@@ -323,8 +323,7 @@ impl<'k> Flight<'k> {
     }
 
     fn why_cut(&self, at: usize) -> Cut {
-        let fence_ref = &self.fence_refs[at];
-        why_cut(&fence_ref.fence, fence_ref.claim, at)
+        why_cut(&self.fence_refs[at], at)
     }
 
     /// Removes the flight from the counts of its first `n` fences, and advances a raise that waited for the
@@ -416,7 +415,7 @@ impl<'k> Watch<'k> {
     pub(super) fn cut(&self) -> Cut {
         let at = self.first_shut().unwrap_or(0);
         let (fence_ref, _) = &self.posts[at];
-        why_cut(&fence_ref.fence, fence_ref.claim, at)
+        why_cut(fence_ref, at)
     }
 
     /// The first fence at which the flight could not commit now.
@@ -454,12 +453,15 @@ impl Drop for Watch<'_> {
 }
 
 /// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
-fn why_cut(fence: &Fence<'_>, claim: Claim, at: usize) -> Cut {
-    let mut slot = fence.active();
-    let active = active::open(&mut slot, fence);
+fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> Cut {
+    let mut slot = fence_ref.fence.active();
+    if fence_ref.has_left() {
+        return Cut::Reset;
+    }
+    let active = active::open(&mut slot, &fence_ref.fence);
     active.refused += 1;
     let highest = active.core.highest();
-    match (claim, highest) {
+    match (fence_ref.claim, highest) {
         (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
         (Claim::Token(_), _) => Cut::Reset,
         (Claim::Without { .. }, _) => Cut::Fenced { index: at },

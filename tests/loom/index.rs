@@ -1,4 +1,4 @@
-//! Checks the table's index with loom: a reader searches while a writer adds numbers and the index grows.
+//! Checks the table's index with loom: a reader searches while a writer adds or removes numbers.
 
 #[path = "../../src/fence/table/index.rs"]
 mod index;
@@ -31,4 +31,27 @@ fn a_reader_finds_every_older_number_and_sees_the_entry_of_a_new_one() {
             reader.join().unwrap();
         });
     }
+}
+
+/// Whether a reader has missed a number that a removal moves.
+fn misses(find: fn(&Index) -> Option<()>) -> bool {
+    let missed = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let noted = missed.clone();
+    loom::model(move || {
+        let index = Arc::new(Index::with_room_for(0));
+        (0..2).for_each(|number| index.add(number, |_| 0));
+        let writer = loom::thread::spawn({
+            let index = Arc::clone(&index);
+            move || index.remove(0, |_| 0)
+        });
+        noted.fetch_or(find(&index).is_none(), Ordering::Relaxed);
+        writer.join().unwrap();
+    });
+    missed.load(Ordering::Relaxed)
+}
+
+#[test]
+fn only_the_sure_search_finds_a_number_that_moves() {
+    assert!(misses(|index| index.find(0, |number| (number == 1).then_some(()))));
+    assert!(!misses(|index| index.find_surely(0, |number| (number == 1).then_some(()))));
 }

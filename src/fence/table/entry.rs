@@ -6,13 +6,14 @@
 
 use std::cell::UnsafeCell;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use siphasher::sip128::Hash128;
 
 use crate::base::Token;
+use crate::base::atomic::{AtomicU16, AtomicU32, AtomicU64};
 use crate::fence::Door;
 
 /// One fence: its door, and its active state `S` while there is one.
@@ -20,8 +21,8 @@ use crate::fence::Door;
 pub struct Entry<S> {
     /// Nearly every request needs only this.
     pub door: Door,
-    // The key changes when a free entry is used again. No other thread reads the key then, so all accesses are
-    // relaxed.
+    // The key changes when a free entry is used again. A thread that sees a part of the new key also sees that
+    // the door of the old one has shut.
     key_high: AtomicU64,
     key_middle: AtomicU32,
     key_low: AtomicU16,
@@ -55,9 +56,9 @@ impl<S> Entry<S> {
     #[must_use]
     pub fn key(&self) -> Key {
         Key(
-            self.key_high.load(Relaxed),
-            self.key_middle.load(Relaxed),
-            self.key_low.load(Relaxed),
+            self.key_high.load(Acquire),
+            self.key_middle.load(Acquire),
+            self.key_low.load(Acquire),
         )
     }
 
@@ -79,15 +80,18 @@ impl<S> Entry<S> {
 
     /// Whether the entry holds nothing except its key, so that another resource can have it.
     pub(super) fn is_as_new(&self) -> bool {
-        self.door == Door::new(None) && self.active().is_none()
+        self.door.is_bare() && self.door.committed() == 0 && self.active().is_none()
     }
 
     /// Gives a free entry to another resource.
     pub(super) fn set_key(&self, key: Key) {
         debug_assert!(self.is_as_new());
-        self.key_high.store(key.0, Relaxed);
-        self.key_middle.store(key.1, Relaxed);
-        self.key_low.store(key.2, Relaxed);
+        self.key_high.store(key.0, Release);
+        self.key_middle.store(key.1, Release);
+        self.key_low.store(key.2, Release);
+        self.set_only_read(false);
+        // After the key: a thread that sees the new generation also sees whose it is.
+        self.door.renew();
     }
 }
 
@@ -99,6 +103,12 @@ impl Key {
     /// The bits that find the key in a hash table.
     pub(super) fn bits(self) -> u64 {
         self.0
+    }
+
+    /// A few bits that tell this key from nearly all others.
+    #[inline]
+    pub(crate) fn tag(self) -> u32 {
+        self.1
     }
 
     /// Chooses one of so many shards, by other bits.

@@ -1,11 +1,12 @@
-//! A hash table with the numbers of entries. It uses linear probing, and never removes a number. A reader
-//! takes no lock and writes nothing. `tests/loom/index.rs` checks the orderings.
+//! A hash table with the numbers of entries. It uses linear probing. A reader takes no lock and writes
+//! nothing. A removal moves other numbers back into the gap, so no slot is lost, but a reader can miss a
+//! number that moves. `tests/loom/index.rs` checks the orderings.
 
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 
-use crate::base::atomic::{AtomicU32, Ordering};
+use crate::base::atomic::{AtomicU32, Ordering, yield_now};
 
 /// Finds the number of an entry by the entry's hash.
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub struct Index {
     arrays: [OnceLock<Slots>; NUMBER_BITS as usize],
     /// Which array has all numbers.
     newest: AtomicU32,
+    /// Grows by one before and after each removal.
+    moves: AtomicU32,
     /// How many numbers there are. A writer holds this lock.
     len: Mutex<usize>,
 }
@@ -36,11 +39,13 @@ impl Index {
         Index {
             arrays,
             newest: AtomicU32::new(0),
+            moves: AtomicU32::new(0),
             len: Mutex::new(0),
         }
     }
 
-    /// Calls `check` for each number that may have this hash, and returns the first result.
+    /// Calls `check` for each number that may have this hash, and returns the first result. It can miss a
+    /// number while another one is removed.
     #[inline]
     pub fn find<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         let slots = self.newest();
@@ -58,6 +63,28 @@ impl Index {
             }
             at = slots.next(at);
         }
+    }
+
+    /// Like [`Index::find`], but it misses no number that is in the index all the time.
+    pub fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
+        loop {
+            let before = self.moves.load(Ordering::Acquire);
+            let found = self.find(hash, &check);
+            // A reader that has seen a slot of a removal also sees that the removal has begun.
+            if found.is_some() || before.is_multiple_of(2) && self.moves.load(Ordering::Acquire) == before {
+                return found;
+            }
+            yield_now();
+        }
+    }
+
+    /// Removes a number that is in the index. `hash_of` must know all numbers.
+    pub fn remove(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
+        let mut len = self.len.lock();
+        *len -= 1;
+        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.newest().take(number, hash_of);
+        self.moves.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Adds a number. `hash_of` must know this number and all earlier ones.
@@ -115,6 +142,26 @@ impl Slots {
             at = self.next(at);
         }
         self.0[at].store(tag(hash) | number, Ordering::Release);
+    }
+
+    fn take(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
+        let slot = |at: usize| self.0[at].load(Ordering::Relaxed);
+        let steps = |from: usize, to: usize| (to + self.0.len() - from) % self.0.len();
+        let mut gap = self.first(hash_of(number));
+        while slot(gap) & NUMBER_MASK != number {
+            assert_ne!(slot(gap), EMPTY, "only a number of the index is removed");
+            gap = self.next(gap);
+        }
+        let mut at = self.next(gap);
+        while slot(at) != EMPTY {
+            // A search for this number passes the gap, and would end there.
+            if steps(self.first(hash_of(slot(at) & NUMBER_MASK)), at) >= steps(gap, at) {
+                self.0[gap].store(slot(at), Ordering::Release);
+                gap = at;
+            }
+            at = self.next(at);
+        }
+        self.0[gap].store(EMPTY, Ordering::Release);
     }
 }
 

@@ -1,9 +1,13 @@
 //! The table of all fences: a concurrent map from a resource to its [`Entry`].
 //!
-//! A fence with a mark stays for ever. So a request finds it without a lock and without a count of
-//! references, and writes to no memory except the fence's door. A *bare* fence has no mark yet. It stays only
-//! while it is in use, because writes without a token can name any number of resources. Bare fences are in a
-//! second map, which has locks and counts their users. A fence keeps its address when it gets its mark.
+//! A request with an open token finds its fence in an index, without a lock and without a count of references
+//! ([`Table::glance`]). Everything else *pins* the fence: a second map, which has locks, counts its users. A
+//! *bare* fence has no mark yet. It is only in that map, and stays only while it is in use, because writes
+//! without a token can name any number of resources. A fence keeps its address when it gets its mark.
+//!
+//! A fence with a mark stays until [`Table::remove`]. Entries are never freed, but go to other resources. So
+//! a reference without a pin stays valid memory, and the door's generation shows whether it is still the same
+//! fence.
 //!
 //! The layout is for millions of resources (`cargo bench --bench fence`). The entries lie side by side, and
 //! the index that finds them is small enough for the processor's cache.
@@ -18,20 +22,21 @@ use std::hash::{BuildHasher, BuildHasherDefault, RandomState};
 use std::ops::Deref;
 
 use dashmap::DashMap;
+use dashmap::mapref::entry::Entry as Place;
 use siphasher::sip128::SipHasher13;
 
 use self::entry::KeyIsHash;
 pub use self::entry::{Entry, Key};
 use self::shard::Shard;
-use super::Door;
+use super::{Door, Generation};
 use crate::base::Token;
 
 /// The concurrent map of all fences. `S` is the state of a fence at which something is under way.
 #[derive(Debug)]
 pub struct Table<S> {
     shards: Box<[Shard<S>; SHARDS]>,
-    /// The fences that are in no index yet. A fence enters the index and leaves this map under the map's lock.
-    bare: DashMap<Key, Bare, BuildHasherDefault<KeyIsHash>>,
+    /// The fences that are pinned or bare. A key enters and leaves the index only under this map's lock.
+    pins: DashMap<Key, Pins, BuildHasherDefault<KeyIsHash>>,
     secret: (u64, u64),
 }
 
@@ -39,16 +44,29 @@ pub struct Table<S> {
 const SHARDS: usize = 16;
 
 #[derive(Debug)]
-struct Bare {
+struct Pins {
     /// The number of the entry in its shard.
     number: u32,
     users: usize,
+    is_indexed: bool,
 }
 
-/// A fence in use. The table keeps the fence for as long as this value lives.
+/// What [`Table::doze`] has found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Usage {
+    /// The table has no such fence.
+    Absent,
+    /// The fence is in use, or was used since the last look.
+    Used,
+    /// Nothing has used the fence since the last look. This is its mark.
+    Idle(Token),
+}
+
+/// A fence in use. The table keeps the fence for as long as this value lives, unless it is from
+/// [`Table::glance`].
 pub struct Held<'t, S> {
     entry: &'t Entry<S>,
-    /// The table, if this value counts as a user of a bare fence.
+    /// The table, if this value pins the fence.
     counted_in: Option<&'t Table<S>>,
 }
 
@@ -59,28 +77,79 @@ impl<S> Table<S> {
         Key::from(SipHasher13::new_with_keys(self.secret.0, self.secret.1).hash(name.as_bytes()))
     }
 
-    /// The fence of `key`, if there is one.
+    /// The fence of `key` and its generation, if it has a mark. This counts as a use. It takes no lock, and can
+    /// miss the fence. The result is no pin: only what the door says for this generation is about `key`.
     #[inline]
     #[must_use]
+    pub fn glance(&self, key: Key) -> Option<(Held<'_, S>, Generation)> {
+        let entry = self.shard(key).find(key)?;
+        let generation = entry.door.touch()?;
+        let counted_in = None;
+        // The entry may have gone to another resource before its generation was read.
+        (entry.key() == key).then_some((Held { entry, counted_in }, generation))
+    }
+
+    /// The fence of `key`, if there is one.
+    #[must_use]
     pub fn get(&self, key: Key) -> Option<Held<'_, S>> {
-        self.indexed(key).or_else(|| self.get_unindexed(key))
+        let mut pins = match self.pins.entry(key) {
+            Place::Occupied(place) => place.into_ref(),
+            Place::Vacant(place) => place.insert(self.indexed(key)?),
+        };
+        Some(self.add_user(key, &mut pins))
     }
 
     /// The fence of `key`. If there is none, adds one without a mark.
     #[must_use]
     pub fn get_or_bare(&self, key: Key) -> Held<'_, S> {
-        self.indexed(key).unwrap_or_else(|| {
-            let place = self.bare.entry(key);
-            // Again under the lock, because the fence may have moved to the index meanwhile. A second fence
-            // for the same key would let stale writes through.
-            self.indexed(key).unwrap_or_else(|| {
-                let mut bare = place.or_insert_with(|| Bare {
-                    number: self.shard(key).add_bare(key),
-                    users: 0,
-                });
-                self.add_user(key, &mut bare)
+        // Under the lock, because a second fence for the same key would let stale writes through.
+        let mut pins = self.pins.entry(key).or_insert_with(|| {
+            self.indexed(key).unwrap_or_else(|| Pins {
+                number: self.shard(key).add_bare(key),
+                users: 0,
+                is_indexed: false,
             })
-        })
+        });
+        self.add_user(key, &mut pins)
+    }
+
+    /// Whether the fence was used since the last call. `is_idle` judges its active state.
+    pub fn doze(&self, key: Key, is_idle: impl FnOnce(&S) -> bool) -> Usage {
+        let locked = self.pins.entry(key);
+        if let Place::Occupied(pins) = &locked {
+            return still_used(self.shard(key).entry(pins.get().number));
+        }
+        let Some(number) = self.shard(key).number_of(key) else {
+            return Usage::Absent;
+        };
+        let entry = self.shard(key).entry(number);
+        let active = entry.active();
+        if entry.door.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
+            return still_used(entry);
+        }
+        let mark = entry.door.mark().filter(|_| entry.door.doze());
+        mark.map_or(Usage::Used, Usage::Idle)
+    }
+
+    /// Removes the fence if it is still as [`Table::doze`] has found it: idle, and with this mark.
+    pub fn remove(&self, key: Key, mark: Token, is_idle: impl FnOnce(&S) -> bool) -> bool {
+        let Place::Vacant(_locked) = self.pins.entry(key) else {
+            return false;
+        };
+        let shard = self.shard(key);
+        let Some(number) = shard.number_of(key) else {
+            return false;
+        };
+        let entry = shard.entry(number);
+        let mut active = entry.active();
+        let goes =
+            active.as_deref().is_none_or(is_idle) && entry.door.mark() == Some(mark) && entry.door.retire();
+        if goes {
+            *active = None;
+            drop(active);
+            shard.remove(number);
+        }
+        goes
     }
 
     /// How many fences there are.
@@ -101,54 +170,72 @@ impl<S> Table<S> {
 
     /// The keys of the fences that may have no mark. The time for this doesn't grow with the marks.
     pub(crate) fn bare_keys(&self) -> Vec<Key> {
-        self.bare.iter().map(|bare| *bare.key()).collect()
+        let bare = self.pins.iter().filter(|pins| !pins.is_indexed);
+        bare.map(|pins| *pins.key()).collect()
     }
 
     fn shard(&self, key: Key) -> &Shard<S> {
         &self.shards[key.shard(SHARDS)]
     }
 
-    #[inline]
-    fn indexed(&self, key: Key) -> Option<Held<'_, S>> {
-        Some(Held {
-            entry: self.shard(key).find(key)?,
-            counted_in: None,
+    /// The caller must hold the lock of `key` in `pins`.
+    fn indexed(&self, key: Key) -> Option<Pins> {
+        Some(Pins {
+            number: self.shard(key).number_of(key)?,
+            users: 0,
+            is_indexed: true,
         })
     }
 
-    #[cold]
-    fn get_unindexed(&self, key: Key) -> Option<Held<'_, S>> {
-        match self.bare.get_mut(&key) {
-            Some(mut bare) => Some(self.add_user(key, &mut bare)),
-            // The fence may have moved to the index since the caller looked there.
-            None => self.indexed(key),
-        }
-    }
-
-    fn add_user(&self, key: Key, bare: &mut Bare) -> Held<'_, S> {
-        bare.users += 1;
+    fn add_user(&self, key: Key, pins: &mut Pins) -> Held<'_, S> {
+        pins.users += 1;
         Held {
-            entry: self.shard(key).entry(bare.number),
+            entry: self.shard(key).entry(pins.number),
             counted_in: Some(self),
         }
     }
 
-    /// Moves the fence to the index if it has got a mark, and removes it if it is not needed any more.
+    /// Puts the fence into the index if it has got a mark, and removes it if it is not needed any more.
     #[cold]
     fn remove_user(&self, entry: &Entry<S>) {
         let key = entry.key();
-        // If the key is absent, another user has moved the fence to the index.
-        self.bare.remove_if_mut(&key, |_, bare| {
-            bare.users -= 1;
-            if !entry.door.is_bare() {
-                self.shard(key).keep(bare.number);
-            } else if bare.users == 0 && entry.is_as_new() {
-                self.shard(key).free(bare.number);
-            } else {
-                return false;
+        self.pins.remove_if_mut(&key, |_, pins| {
+            pins.users -= 1;
+            if !pins.is_indexed && !entry.door.is_bare() {
+                self.shard(key).keep(pins.number);
+                pins.is_indexed = true;
             }
-            true
+            let is_free = pins.users == 0 && !pins.is_indexed && entry.is_as_new();
+            if is_free {
+                self.shard(key).free(pins.number);
+            }
+            is_free || pins.users == 0 && pins.is_indexed
         });
+    }
+}
+
+/// The use may end right after this look, so the next look counts it too.
+fn still_used<S>(entry: &Entry<S>) -> Usage {
+    entry.door.touch();
+    Usage::Used
+}
+
+impl<S> Held<'_, S> {
+    /// The same fence, without a pin if it has a mark. The caller must know its generation from before.
+    #[inline]
+    pub(crate) fn loosely(&self) -> Self {
+        match self.door.touch() {
+            Some(_) => Held {
+                entry: self.entry,
+                counted_in: None,
+            },
+            None => self.clone(),
+        }
+    }
+
+    /// Whether the fence has left the table. `tag` is that of its key. Exact only under the entry's lock.
+    pub(crate) fn has_left(&self, tag: u32) -> bool {
+        self.counted_in.is_none() && (self.door.is_bare() || self.key().tag() != tag)
     }
 }
 
@@ -164,9 +251,7 @@ impl<S> Clone for Held<'_, S> {
     #[inline]
     fn clone(&self) -> Self {
         match self.counted_in {
-            Some(table) => table
-                .get_unindexed(self.key())
-                .expect("a fence in use stays in the table"),
+            Some(table) => table.get(self.key()).expect("a fence in use stays in the table"),
             None => Held { ..*self },
         }
     }
@@ -200,7 +285,7 @@ impl<S> Default for TableBuilder<S> {
     fn default() -> Self {
         TableBuilder(Table {
             shards: Box::default(),
-            bare: DashMap::default(),
+            pins: DashMap::default(),
             // The standard library takes its random keys from the system.
             secret: (RandomState::new().hash_one(0u8), RandomState::new().hash_one(1u8)),
         })

@@ -28,11 +28,19 @@ impl<S> Default for Shard<S> {
 }
 
 impl<S> Shard<S> {
-    /// The entry of `key`, if it is in the index.
+    /// The entry of `key`, if it is in the index. While entries leave, it can miss one, and the result can
+    /// belong to another resource at any time.
     #[inline]
     pub fn find(&self, key: Key) -> Option<&Entry<S>> {
         self.index.find(key.bits(), |number| {
             Some(self.entry(number)).filter(|entry| entry.key() == key)
+        })
+    }
+
+    /// The number of the entry of `key`. The caller must keep this key from entering and leaving the index.
+    pub fn number_of(&self, key: Key) -> Option<u32> {
+        self.index.find_surely(key.bits(), |number| {
+            (self.entry(number).key() == key).then_some(number)
         })
     }
 
@@ -60,9 +68,16 @@ impl<S> Shard<S> {
         reused.unwrap_or_else(|| self.entries.push(Entry::new(key, None)) as u32)
     }
 
-    /// Puts an entry into the index, for ever.
+    /// Puts an entry into the index.
     pub fn keep(&self, number: u32) {
         self.index.add(number, |number| self.entry(number).key().bits());
+    }
+
+    /// Takes an entry out of the index, and frees it.
+    pub fn remove(&self, number: u32) {
+        self.index
+            .remove(number, |number| self.entry(number).key().bits());
+        self.free(number);
     }
 
     /// Takes back an entry that has no user and is not in the index.

@@ -1,10 +1,11 @@
-//! Tests of the table: each resource has exactly one fence, and only bare fences leave.
+//! Tests of the table: each resource has exactly one fence, and only bare and idle fences leave.
 
 use std::sync::Barrier;
 
 use super::index::Index;
-use super::{Held, SHARDS, Shard, Table, TableBuilder};
+use super::{Held, SHARDS, Shard, Table, TableBuilder, Usage};
 use crate::base::Token;
+use crate::fence::Claim;
 
 fn empty() -> Table<()> {
     TableBuilder::default().build()
@@ -65,7 +66,7 @@ fn users_from_before_and_after_the_first_mark_share_one_fence() {
     let key = table.key("a");
     let early = table.get_or_bare(key);
     raise(&table.get_or_bare(key));
-    assert!(table.bare.is_empty());
+    assert!(table.bare_keys().is_empty());
     raise(&table.get_or_bare(key));
     raise(&early.clone());
     raise(&early);
@@ -104,4 +105,69 @@ fn equal_hashes_at_the_end_of_the_index_are_all_found() {
         index.add(number, |_| u64::MAX);
         (0..=number).for_each(|number| assert_eq!(find(number), Some(number)));
     }
+}
+
+fn forget(table: &Table<()>, name: &str) -> bool {
+    let key = table.key(name);
+    table.doze(key, |()| false);
+    matches!(table.doze(key, |()| false), Usage::Idle(mark) if table.remove(key, mark, |()| false))
+}
+
+#[test]
+fn a_fence_that_is_pinned_committed_active_or_just_used_stays() {
+    let table = empty();
+    let (key, claim) = (table.key("a"), Claim::Token(Token(1)));
+    let pinned = table.get_or_bare(key);
+    raise(&pinned);
+    assert!(!forget(&table, "a"));
+    drop(pinned);
+    let (fence, _) = table.glance(key).unwrap();
+    assert!(fence.door.commit(claim) && !forget(&table, "a") && !fence.door.settle());
+    *fence.active() = Some(Box::new(()));
+    assert!(!forget(&table, "a"));
+    *fence.active() = None;
+    assert_eq!(table.doze(key, |()| false), Usage::Used);
+    assert_eq!(table.doze(key, |()| false), Usage::Idle(Token(1)));
+    assert!(table.glance(key).is_some() && !table.remove(key, Token(1), |()| false));
+    assert!(forget(&table, "a"));
+    assert_eq!((table.doze(key, |()| false), table.count()), (Usage::Absent, 0));
+}
+
+#[test]
+fn entries_are_used_again_and_an_old_glance_fits_none_of_their_later_fences() {
+    let table = empty();
+    raise(&table.get_or_bare(table.key("first")));
+    let (old, generation) = table.glance(table.key("first")).unwrap();
+    assert!(forget(&table, "first"));
+    for n in 0..20_000 {
+        raise(&table.get_or_bare(table.key(&n.to_string())));
+        assert!(!old.door.commit_in(Claim::Token(Token(1)), Some(generation)));
+        assert!(old.has_left(table.key("first").tag()));
+        assert!(n < 500 || forget(&table, &(n - 500).to_string()));
+    }
+    (19_500..20_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(1)));
+    assert_eq!(table.count(), 500);
+    assert!(table.shards.iter().flat_map(Shard::entries).count() < 1_500);
+}
+
+#[test]
+fn a_fence_is_never_made_twice_while_its_neighbours_leave() {
+    let table = empty();
+    std::thread::scope(|scope| {
+        let churn = scope.spawn(|| {
+            for name in (0..30_000).map(|n| format!("passing {n}")) {
+                raise(&table.get_or_bare(table.key(&name)));
+                assert!(forget(&table, &name));
+            }
+        });
+        for round in 1.. {
+            for name in (0..100).map(|n| n.to_string()) {
+                raise(&table.get_or_bare(table.key(&name)));
+                assert_eq!(mark_of(&table, &name), Some(round));
+            }
+            if churn.is_finished() {
+                break;
+            }
+        }
+    });
 }
