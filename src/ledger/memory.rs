@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{AuditEntry, Change, Done, Ledger, Mark, NamedMarks, StoreError, scan_start};
+use super::{Audit, AuditEntry, Change, Done, FloorChange, Ledger, Mark, NamedMarks, StoreError, scan_start};
 
 /// A ledger that nothing outlives. It calls each `done` from a thread of its own, so that a caller may hold a
 /// lock in `submit` that its `done` takes.
@@ -63,21 +63,48 @@ impl Stored {
         }
         let (name, mark) = (change.name().to_string(), *change.mark());
         if let Some(audit) = change.audit() {
-            self.resets.push(AuditEntry {
-                sequence: self.resets.len() as u64,
-                name: name.clone(),
-                mark,
-                audit: audit.clone(),
-            });
+            self.record(name.clone(), mark, audit);
         }
         if change.sets_mark(self.marks.get(&name).map(|held| held.token)) {
             self.marks.insert(name, mark);
         }
         Ok(())
     }
+
+    /// The floors themselves are not kept: the keeper has them for as long as this ledger lives.
+    fn change_floors(&mut self, change: &FloorChange) -> Result<(), StoreError> {
+        if self.closed {
+            return Err(StoreError::Closed);
+        }
+        for (name, token) in &change.marks {
+            if self.marks.get(&**name).is_some_and(|held| held.token == *token) {
+                self.marks.remove(&**name);
+            }
+        }
+        if let Some((name, mark, audit)) = change.record() {
+            self.record(name, *mark, audit);
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, name: String, mark: Mark, audit: &Audit) {
+        self.resets.push(AuditEntry {
+            sequence: self.resets.len() as u64,
+            name,
+            mark,
+            audit: audit.clone(),
+        });
+    }
 }
 
 impl Ledger for MemoryLedger {
+    fn change_floors(&self, change: FloorChange, done: Done) {
+        self.run(move |stored| {
+            let result = stored.lock().change_floors(&change);
+            done(result);
+        });
+    }
+
     fn submit(&self, change: Change, done: Done) {
         self.run(move |stored| {
             // The lock is released before `done`, which may read the ledger.

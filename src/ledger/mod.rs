@@ -8,9 +8,11 @@
 //!   submit the raise again.
 //! - Changes that are submitted while a commit runs share the next commit.
 //! - A raise never lowers a mark; only a reset does.
+//! - A change of floors takes effect after all changes that were submitted before it, and before all later ones.
 
 pub mod etcd;
 pub mod file;
+mod floor;
 pub mod memory;
 pub mod vacant;
 
@@ -20,6 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub(crate) use self::floor::Floor;
+pub use self::floor::{FloorChange, Floors};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.
 pub use crate::owner::Marker as Found;
@@ -155,7 +159,7 @@ pub enum StoreError {
     Closed,
 }
 
-/// All that a ledger holds, read while no instance used it. The default is that of a ledger that doesn't
+/// All that a ledger holds except its floors, read while no instance used it. The default is that of a ledger that doesn't
 /// exist yet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Contents {
@@ -165,6 +169,13 @@ pub struct Contents {
     pub resets: Vec<AuditEntry>,
     /// How the latest run has ended.
     pub found: Found,
+}
+
+/// [`Contents`] and floors. Whoever moves marks must move the floors too.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Whole {
+    pub(crate) contents: Contents,
+    pub(crate) floors: Floors,
 }
 
 /// The largest `settle_after` of all configurations that this process has had. It never shrinks, because a
@@ -190,6 +201,13 @@ impl SettleAfter {
         let ms = ms_up(settle_after);
         self.0.fetch_max(ms, Ordering::AcqRel) < ms
     }
+}
+
+/// Changes floors, and waits for the answer.
+pub(crate) fn change_floors_now(ledger: &dyn Ledger, change: FloorChange) -> Result<(), StoreError> {
+    let (reply, answer) = std::sync::mpsc::sync_channel(1);
+    ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
+    answer.recv().unwrap_or(Err(StoreError::Closed))
 }
 
 /// Whole milliseconds, rounded up, so that a wait can become longer but never shorter.
@@ -222,6 +240,16 @@ pub trait Ledger: Send + Sync + 'static {
     /// # Errors
     /// [`StoreError`] if the store can't be read now.
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
+
+    /// The floors that the store had when this ledger was opened.
+    fn floors(&self) -> Floors {
+        Floors::default()
+    }
+
+    /// Takes a change of floors. Never blocks on I/O.
+    fn change_floors(&self, _change: FloorChange, done: Done) {
+        done(Err(StoreError::Failed("this store has no floors".to_owned())));
+    }
 
     /// Whether the gate has to ask [`Ledger::owned`]. Never changes.
     fn is_leased(&self) -> bool {

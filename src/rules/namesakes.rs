@@ -20,8 +20,21 @@ impl Namesakes {
         }
     }
 
+    pub(super) fn all(&self) -> &[Fenced] {
+        &self.fences
+    }
+
     /// The first fence that could give one of the names of `other`, and its place in the list.
     pub(crate) fn first_like(&self, other: &Fenced) -> Option<(usize, &Fenced)> {
+        self.first_like_with(other, |_| true)
+    }
+
+    /// The same among the fences for which `counts` is true.
+    pub(crate) fn first_like_with(
+        &self,
+        other: &Fenced,
+        counts: impl Fn(&Fenced) -> bool,
+    ) -> Option<(usize, &Fenced)> {
         if self.fences.is_empty() {
             return None;
         }
@@ -30,6 +43,7 @@ impl Namesakes {
             fence
                 .shape
                 .overlaps(&other.shape, fence.fold_case || other.fold_case)
+                && counts(fence)
         })?;
         Some((at, &self.fences[at]))
     }

@@ -2,6 +2,8 @@
 //! could give the same name share a mark, so their tokens must be comparable. This is for checks of a
 //! configuration, not for requests.
 
+use std::time::Duration;
+
 use super::fold::folded;
 use super::index::Sketch;
 
@@ -11,6 +13,9 @@ pub struct Shape {
     /// As the configuration writes it.
     text: Box<str>,
     parts: Box<[ShapePart]>,
+    /// How long the marks of these names stay unused. It is here because other crates build a `Fenced` field by
+    /// field, so that type can't get another one.
+    pub(crate) forget_after: Option<Duration>,
 }
 
 /// One part of a name.
@@ -31,6 +36,7 @@ impl Shape {
         Shape {
             text: text.into(),
             parts: parts.into_iter().collect(),
+            forget_after: None,
         }
     }
 
@@ -51,6 +57,14 @@ impl Shape {
     pub fn could_name(&self, name: &str, fold_case: bool) -> bool {
         let name: Vec<Atom> = name.chars().map(Atom::one).collect();
         some_text_fits(&self.atoms(fold_case), &name)
+    }
+
+    /// The parts, with the texts as they stand in names.
+    pub(super) fn parts(&self, fold_case: bool) -> impl Iterator<Item = ShapePart> {
+        self.parts.iter().map(move |part| match part {
+            ShapePart::Text(text) if fold_case => ShapePart::Text(folded(text).collect()),
+            other => other.clone(),
+        })
     }
 
     /// The shape for the index. Its separator is the slash.
