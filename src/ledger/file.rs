@@ -10,6 +10,7 @@ mod folder;
 mod offline;
 mod overlay;
 mod record;
+mod slack;
 mod store;
 mod trouble;
 mod writer;
@@ -28,11 +29,14 @@ use self::disk::{Disk, Marker};
 use self::folder::Folder;
 pub use self::offline::Offline;
 use self::record::Head;
+use self::slack::Slack;
 use self::store::{Store, Unfinished};
 pub use self::trouble::OpenError;
 use self::trouble::Trouble;
 use self::writer::{Job, Shared, Writer};
-use super::{AuditEntry, Change, Done, Found, Ledger, Mark, NamedMarks, StoreError, ms_up};
+use super::{
+    AuditEntry, Change, Done, FloorChange, Floors, Found, Ledger, Mark, NamedMarks, StoreError, ms_up,
+};
 use crate::owner::take_over;
 
 /// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
@@ -43,6 +47,8 @@ pub struct FileLedger {
     writer: Option<JoinHandle<()>>,
     /// Whether this run had its marker when it began.
     was_marked: bool,
+    /// The floors at the start.
+    floors: Floors,
 }
 
 impl FileLedger {
@@ -66,7 +72,7 @@ impl FileLedger {
         let folder = Folder::claim(path)?;
         let file = folder.marks();
         make_if_never_made(&folder)?;
-        let (writer, found) =
+        let (writer, found, floors) =
             begin(folder, settle_after, on_commit, on_mark).map_err(|trouble| trouble.at(&file))?;
         writer
             .folder
@@ -82,6 +88,7 @@ impl FileLedger {
             was_marked: shared.marked.load(Ordering::Acquire),
             shared,
             jobs,
+            floors,
             writer: Some(writer),
         };
         Ok((ledger, found))
@@ -98,6 +105,14 @@ impl Ledger for FileLedger {
     fn submit(&self, change: Change, done: Done) {
         // Fails only if the thread has panicked. Then nothing is known of the change, and it gets no answer.
         let _ = self.jobs.send(Job::Change(change, done));
+    }
+
+    fn floors(&self) -> Floors {
+        self.floors.clone()
+    }
+
+    fn change_floors(&self, change: FloorChange, done: Done) {
+        let _ = self.jobs.send(Job::Floors(change, done));
     }
 
     fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError> {
@@ -156,13 +171,13 @@ fn make_if_never_made(folder: &Folder) -> Result<(), OpenError> {
 }
 
 /// Opens and verifies the store, and begins a run. The run's marker is durable before anything else happens.
-/// Also tells how the last run has ended.
+/// Also tells how the last run has ended, and gives the floors.
 fn begin(
     mut folder: Folder,
     settle_after: Duration,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     on_mark: &mut dyn FnMut(&str, Mark),
-) -> Result<(Writer, Found), Trouble> {
+) -> Result<(Writer, Found, Floors), Trouble> {
     let file = folder.marks();
     let (store, head, no_room) = match Store::open(&file, on_mark) {
         Ok((store, head)) => {
@@ -176,7 +191,7 @@ fn begin(
         }
         Err(trouble) => return Err(trouble),
     };
-    let found = store.left(&head)?;
+    let (found, floors) = (store.left(&head)?, store.floors(&head)?);
     let marker = take_over(Some(found), settle_after).marker;
     let begun = match no_room {
         None => write_marker(&store, &head.marked(marker)),
@@ -197,6 +212,7 @@ fn begin(
         marker,
         down: None,
         witness_pending: false,
+        slack: Slack::default(),
         on_commit,
     };
     match begun {
@@ -204,7 +220,7 @@ fn begin(
         Err(full) if matches!(full.trouble, Trouble::Full(_)) => begin_without_room(&mut writer, full)?,
         Err(unfinished) => return Err(unfinished.trouble),
     }
-    Ok((writer, found))
+    Ok((writer, found, floors))
 }
 
 fn write_marker(store: &Store, head: &Head) -> Result<Head, Unfinished> {

@@ -10,6 +10,9 @@
 //! Our page also has a place for the marker of a run that began without room for a commit: see
 //! [`Disk::mark_unclean`].
 //!
+//! The title gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
+//! whether there is a marker.
+//!
 //! After the first failed system call nothing is written to the file any more. It is not known what a failed
 //! write or fsync has left, and the embedded store must not write over it while it cleans up.
 
@@ -38,6 +41,8 @@ struct Opened {
     fault: Mutex<Option<Trouble>>,
     /// Whether the marker in our page counts.
     is_marked: AtomicBool,
+    /// Whether the title has [`VERSION_FLOORS`].
+    has_floors: AtomicBool,
 }
 
 /// What our page says.
@@ -47,6 +52,8 @@ pub(super) struct Title {
     pub(super) witness: u64,
     /// The marker of a run that had no room for a commit.
     pub(super) marker: Option<Marker>,
+    /// Whether the file may have floors.
+    has_floors: bool,
 }
 
 /// Says that a run has begun and is not cleanly ended.
@@ -97,8 +104,9 @@ impl Disk {
     /// The same file without the fault, so that it can be read again. It stays locked all the time.
     pub(super) fn again(&self) -> Result<Disk, Trouble> {
         let file = self.0.file.try_clone();
-        file.map(Disk::new)
-            .map_err(|e| Trouble::from_read("open it again", &e))
+        let disk = Disk::new(file.map_err(|e| Trouble::from_read("open it again", &e))?);
+        disk.0.has_floors.store(self.has_floors(), Ordering::Relaxed);
+        Ok(disk)
     }
 
     fn new(file: File) -> Disk {
@@ -106,6 +114,7 @@ impl Disk {
             file,
             fault: Mutex::new(None),
             is_marked: AtomicBool::new(false),
+            has_floors: AtomicBool::new(false),
         }))
     }
 
@@ -126,7 +135,27 @@ impl Disk {
             .map_err(|e| Trouble::from_read("read it", &e))?;
         let title = read_page(&page)?;
         self.0.is_marked.store(title.marker.is_some(), Ordering::Relaxed);
+        self.0.has_floors.store(title.has_floors, Ordering::Relaxed);
         Ok(title)
+    }
+
+    /// Whether the file has the format with floors.
+    pub(super) fn has_floors(&self) -> bool {
+        self.0.has_floors.load(Ordering::Relaxed)
+    }
+
+    /// Durably gives the file the format that versions without floors refuse.
+    pub(super) fn allow_floors(&self) -> Result<(), Trouble> {
+        if self.has_floors() {
+            return Ok(());
+        }
+        if !self.0.is_marked.load(Ordering::Relaxed) {
+            self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?;
+            self.sync()?;
+        }
+        self.write_page(0, &title_bytes(VERSION_FLOORS))?;
+        self.0.has_floors.store(true, Ordering::Relaxed);
+        self.sync()
     }
 
     /// The metadata of the open file, also if it has another name by now.
@@ -140,7 +169,7 @@ impl Disk {
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.0.is_marked.load(Ordering::Relaxed) {
             // The commit holds the run's marker, so the one in our page doesn't count any more.
-            self.write_title(VERSION)?;
+            self.set_marked(false)?;
         }
         Ok(())
     }
@@ -153,13 +182,13 @@ impl Disk {
         self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
         // The marker must be on the disk before the title says that it is there.
         self.sync()?;
-        self.write_title(VERSION_MARKED)?;
+        self.set_marked(true)?;
         self.sync()
     }
 
     /// Takes the marker in our page back, because its run has ended cleanly without any commit.
     pub(super) fn unmark(&self) -> Result<(), Trouble> {
-        self.write_title(VERSION)?;
+        self.set_marked(false)?;
         self.sync()
     }
 
@@ -179,11 +208,15 @@ impl Disk {
         self.0.fault.lock().get_or_insert_with(|| trouble.clone());
     }
 
-    fn write_title(&self, version: u32) -> Result<(), Trouble> {
-        self.write_page(0, &title_bytes(version))?;
-        self.0
-            .is_marked
-            .store(version == VERSION_MARKED, Ordering::Relaxed);
+    /// Says whether the marker in our page counts. One that begins to count must be on the disk already.
+    fn set_marked(&self, is_marked: bool) -> Result<(), Trouble> {
+        match (self.has_floors(), is_marked) {
+            (false, false) => self.write_page(0, &title_bytes(VERSION))?,
+            (false, true) => self.write_page(0, &title_bytes(VERSION_MARKED))?,
+            (true, false) => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
+            (true, true) => {}
+        }
+        self.0.is_marked.store(is_marked, Ordering::Relaxed);
         Ok(())
     }
 
@@ -277,9 +310,11 @@ fn read_page(page: &[u8]) -> Result<Title, Trouble> {
     let (title, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
         .map_err(|_| Trouble::damaged("its title's checksum does not match"))?;
     let version = title.last_chunk().expect("the title ends with the version");
-    let marker = match u32::from_le_bytes(*version) {
+    let version = u32::from_le_bytes(*version);
+    let marker = match version {
         VERSION => None,
-        VERSION_MARKED => {
+        VERSION_FLOORS if read_numbers(KIND_NO_MARKER, &page[MARKER..]) == Some([0]) => None,
+        VERSION_MARKED | VERSION_FLOORS => {
             let [sequence, settle_ms] = read_numbers(KIND_MARKER, &page[MARKER..])
                 .ok_or_else(|| Trouble::damaged("its marker's checksum does not match"))?;
             Some(Marker { sequence, settle_ms })
@@ -294,7 +329,11 @@ fn read_page(page: &[u8]) -> Result<Title, Trouble> {
         .map(|[sequence]| sequence)
         .max()
         .ok_or_else(|| Trouble::damaged("neither copy of its witness can be read"))?;
-    Ok(Title { witness, marker })
+    Ok(Title {
+        witness,
+        marker,
+        has_floors: version == VERSION_FLOORS,
+    })
 }
 
 fn title_bytes(version: u32) -> Vec<u8> {
@@ -320,6 +359,8 @@ const MAGIC: &[u8] = b"fencegate marks\n";
 pub const VERSION: u32 = 1;
 /// The same format, while the marker in our page counts.
 const VERSION_MARKED: u32 = 2;
+/// The format of a file that may have floors. A version that ignored them would admit stale tokens.
+pub(super) const VERSION_FLOORS: u32 = 3;
 /// The length of the title: magic, version, checksum.
 const TITLE: usize = MAGIC.len() + 4 + 8;
 /// The two copies of the witness, each in a sector of its own.
@@ -329,6 +370,7 @@ const MARKER: usize = 1536;
 const KIND_TITLE: u8 = 11;
 const KIND_WITNESS: u8 = 12;
 const KIND_MARKER: u8 = 13;
+const KIND_NO_MARKER: u8 = 14;
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
@@ -398,6 +440,30 @@ mod tests {
             "older versions read it again"
         );
         assert_eq!(Disk::open(&path).unwrap().title().unwrap().marker, None);
+    }
+
+    #[test]
+    fn the_format_with_floors_stays_while_markers_come_and_go() {
+        let (_folder, path) = made();
+        let disk = Disk::open(&path).unwrap();
+        let marker = Marker {
+            sequence: 8,
+            settle_ms: 60_000,
+        };
+        let found = || {
+            let title = disk.again().unwrap().title().unwrap();
+            assert!(title.has_floors);
+            title.marker
+        };
+        disk.mark_unclean(marker).unwrap();
+        disk.allow_floors().unwrap();
+        assert_eq!(found(), Some(marker));
+        disk.witness(9).unwrap();
+        assert_eq!(found(), None);
+        disk.again().unwrap().mark_unclean(marker).unwrap();
+        assert_eq!(found(), Some(marker));
+        disk.again().unwrap().unmark().unwrap();
+        assert_eq!(found(), None);
     }
 
     #[test]

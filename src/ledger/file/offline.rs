@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::disk::Disk;
+use super::disk::{Disk, VERSION, VERSION_FLOORS};
 use super::folder::Folder;
 use super::make_if_never_made;
 use super::record::Head;
 use super::store::Store;
 use super::trouble::{OpenError, Trouble};
-use crate::ledger::{Change, Contents, Found, Mark};
+use crate::ledger::{Change, Contents, FloorChange, Floors, Found, Mark, Whole};
 use crate::observe::Progress;
 
 /// A store that is open for one change.
@@ -27,10 +27,24 @@ impl Offline {
     /// # Errors
     /// [`OpenError`]: there is no store, an instance uses it, or it can't be trusted.
     pub fn look(path: &Path) -> Result<Contents, OpenError> {
+        Offline::look_at_all(path).map(|(whole, _)| whole.contents)
+    }
+
+    /// The same with the floors, and with the number of the file's format.
+    pub(crate) fn look_at_all(path: &Path) -> Result<(Whole, u32), OpenError> {
         let (file, _lock) = Folder::visit(path)?;
         Disk::open_to_look(&file)
             .and_then(|disk| contents(|on_mark| Store::look(disk, on_mark)))
-            .map(|(contents, ..)| contents)
+            .map(|(whole, store, _)| {
+                (
+                    whole,
+                    if store.disk().has_floors() {
+                        VERSION_FLOORS
+                    } else {
+                        VERSION
+                    },
+                )
+            })
             .map_err(|trouble| trouble.at(&file))
     }
 
@@ -40,6 +54,11 @@ impl Offline {
     /// # Errors
     /// [`OpenError`]: an instance uses the store, or it can't be trusted.
     pub fn open(path: &Path) -> Result<(Offline, Contents), OpenError> {
+        Offline::open_all(path).map(|(store, whole)| (store, whole.contents))
+    }
+
+    /// The same with the floors.
+    pub(crate) fn open_all(path: &Path) -> Result<(Offline, Whole), OpenError> {
         let mut folder = Folder::claim(path)?;
         let file = folder.marks();
         make_if_never_made(&folder)?;
@@ -58,10 +77,21 @@ impl Offline {
     /// # Errors
     /// [`OpenError`]: it is not known whether the changes are durable.
     pub fn change(self, changes: &[Change], marker: Found) -> Result<(), OpenError> {
+        self.change_all(changes, &Floors::default(), marker)
+    }
+
+    /// The same, and the floors rise to these.
+    pub(crate) fn change_all(
+        self,
+        changes: &[Change],
+        floors: &Floors,
+        marker: Found,
+    ) -> Result<(), OpenError> {
+        let of_floors = (!floors.is_empty()).then(|| FloorChange::raising(floors.clone()));
         let Offline { folder, store, head } = self;
         let progress = Progress::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
-        let result = match store.commit(&head.marked(marker), changes) {
+        let result = match store.commit_with(&head.marked(marker), changes, of_floors.as_ref()) {
             Ok(_) => folder.stands(&store.disk()).and(store.close()),
             Err(unfinished) => {
                 store.abandon(&unfinished.trouble);
@@ -75,7 +105,7 @@ impl Offline {
 /// Reads all of the store that `open` opens.
 fn contents(
     open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble>,
-) -> Result<(Contents, Store, Head), Trouble> {
+) -> Result<(Whole, Store, Head), Trouble> {
     let progress = Progress::start("checking and reading the marks", None);
     let mut marks = BTreeMap::new();
     let (store, head) = open(&mut |name, mark| {
@@ -86,5 +116,6 @@ fn contents(
     resets.reverse();
     let found = store.left(&head)?;
     let contents = Contents { marks, resets, found };
-    Ok((contents, store, head))
+    let floors = store.floors(&head)?;
+    Ok((Whole { contents, floors }, store, head))
 }

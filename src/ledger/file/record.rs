@@ -1,5 +1,5 @@
-//! The bytes of the store's records: marks, audit entries and the head. Each has a checksum over its name and
-//! its value. Nothing here touches a disk.
+//! The bytes of the store's records: marks, floors, audit entries and the head. Each has a checksum over its
+//! name and its value. Nothing here touches a disk.
 
 use std::hash::Hasher as _;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use super::trouble::Trouble;
 use crate::base::{Token, TokenFormat};
-use crate::ledger::{Audit, AuditEntry, Found, Mark, ms_up};
+use crate::ledger::{Audit, AuditEntry, Floor, Floors, Found, Mark, ms_up};
+use crate::rules::NamePattern;
 
 /// The number of records in one table, and the wrapping sum of their hashes. The order of the records doesn't
 /// matter, so a commit can update the digest without reading the other records. It shows a record that is
@@ -39,6 +40,8 @@ pub(super) struct Head {
     pub(super) sequence: u64,
     pub(super) marks: Digest,
     pub(super) audits: Digest,
+    /// The hash of the record with all floors, if there is one.
+    pub(super) floors: Option<u128>,
     /// True if the run that wrote this head left nothing in flight.
     pub(super) clean: bool,
     pub(super) settle_ms: u64,
@@ -80,8 +83,7 @@ pub(super) fn open_mark(name: &[u8], value: &[u8]) -> Result<(Mark, u128), Troub
 pub(super) fn seal_audit(sequence: u64, name: &str, mark: &Mark, audit: &Audit) -> Sealed {
     let mut body = mark_body(mark);
     for text in [name, &audit.from, &audit.reason, &audit.by] {
-        body.extend_from_slice(&(text.len() as u64).to_le_bytes());
-        body.extend_from_slice(text.as_bytes());
+        put_text(&mut body, text);
     }
     seal(KIND_AUDIT, &sequence.to_be_bytes(), body)
 }
@@ -102,6 +104,27 @@ pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u12
     Ok((entry, hash))
 }
 
+pub(super) fn seal_floors(floors: &Floors) -> Sealed {
+    let mut body = Vec::new();
+    for floor in floors.all() {
+        body.extend(mark_body(&floor.mark));
+        put_text(&mut body, floor.pattern.as_str());
+    }
+    seal(KIND_FLOORS, b"", body)
+}
+
+pub(super) fn open_floors(value: &[u8]) -> Result<(Floors, u128), Trouble> {
+    let (mut body, hash) = unseal(KIND_FLOORS, b"", value)?;
+    let mut floors = Floors::default();
+    while !body.is_empty() {
+        let mark = take_mark(&mut body)?;
+        let pattern = NamePattern::parse(&take_text(&mut body)?);
+        let pattern = pattern.ok_or_else(|| Trouble::damaged("a floor has no valid pattern"))?;
+        floors.raise(&Floor { pattern, mark });
+    }
+    Ok((floors, hash))
+}
+
 pub(super) fn seal_head(head: &Head) -> Vec<u8> {
     let mut body = head.sequence.to_le_bytes().to_vec();
     for digest in [head.marks, head.audits] {
@@ -110,6 +133,7 @@ pub(super) fn seal_head(head: &Head) -> Vec<u8> {
     }
     body.push(u8::from(head.clean));
     body.extend_from_slice(&head.settle_ms.to_le_bytes());
+    body.extend(head.floors.into_iter().flat_map(u128::to_le_bytes));
     seal(KIND_HEAD, b"", body).bytes
 }
 
@@ -122,6 +146,7 @@ pub(super) fn open_head(value: &[u8]) -> Result<Head, Trouble> {
         audits: take_digest(body)?,
         clean: take(body)? == [1],
         settle_ms: take_number(body)?,
+        floors: take(body).ok().map(u128::from_le_bytes),
     })
 }
 
@@ -171,13 +196,18 @@ fn take_mark(body: &mut &[u8]) -> Result<Mark, Trouble> {
     })
 }
 
+fn put_text(body: &mut Vec<u8>, text: &str) {
+    body.extend_from_slice(&(text.len() as u64).to_le_bytes());
+    body.extend_from_slice(text.as_bytes());
+}
+
 fn take_text(body: &mut &[u8]) -> Result<String, Trouble> {
     let len = usize::try_from(take_number(body)?).ok();
     let (text, rest) = len
         .and_then(|len| body.split_at_checked(len))
-        .ok_or_else(|| Trouble::damaged("an audit entry is cut short"))?;
+        .ok_or_else(|| Trouble::damaged("a text is cut short"))?;
     *body = rest;
-    String::from_utf8(text.to_vec()).map_err(|_| Trouble::damaged("an audit entry is not text"))
+    String::from_utf8(text.to_vec()).map_err(|_| Trouble::damaged("a text is not UTF-8"))
 }
 
 fn take_digest(body: &mut &[u8]) -> Result<Digest, Trouble> {
@@ -218,6 +248,7 @@ fn checksum(hash: u128) -> [u8; 8] {
 const KIND_MARK: u8 = 1;
 const KIND_AUDIT: u8 = 2;
 const KIND_HEAD: u8 = 3;
+const KIND_FLOORS: u8 = 4;
 
 #[cfg(test)]
 mod tests {

@@ -13,9 +13,10 @@ use redb::{Table, TableDefinition, WriteTransaction};
 
 use super::disk::Disk;
 use super::overlay::Overlay;
-use super::record::{Digest, Head, open_audit, open_head, open_mark, seal_audit, seal_head, seal_mark};
+use super::record::{Digest, Head, open_audit, open_floors, open_head, open_mark};
+use super::record::{seal_audit, seal_floors, seal_head, seal_mark};
 use super::trouble::Trouble;
-use crate::ledger::{AuditEntry, Change, Found, Mark, NamedMarks, scan_start};
+use crate::ledger::{Audit, AuditEntry, Change, FloorChange, Floors, Found, Mark, NamedMarks, scan_start};
 use crate::owner::take_over;
 
 /// An open store.
@@ -35,7 +36,7 @@ pub(super) struct Unfinished {
 impl Store {
     /// Makes an empty store in a new file. Everything but the file's name is durable.
     pub(super) fn create(path: &Path, head: &Head) -> Result<Store, Trouble> {
-        Store::filled(path, head, |_, _| Ok(()))
+        Store::filled(path, head, &Floors::default(), |_, _| Ok(()))
     }
 
     /// Opens the store in the file `path`, as [`Store::read`] does.
@@ -96,12 +97,26 @@ impl Store {
         head: &Head,
         changes: impl Iterator<Item = &'c Change>,
     ) -> Result<Head, Unfinished> {
+        self.commit_with(head, changes, None)
+    }
+
+    /// The same with a change of floors, which comes last.
+    pub(super) fn commit_with<'c>(
+        &self,
+        head: &Head,
+        changes: impl Iterator<Item = &'c Change>,
+        of_floors: Option<&FloorChange>,
+    ) -> Result<Head, Unfinished> {
         let mut attempted = None;
         let result = entered(&self.disk, || {
             let txn = self.database.begin_write()?;
             let mut next = *head;
             next.sequence += 1;
             apply(&txn, &mut next, changes)?;
+            if let Some(change) = of_floors {
+                self.disk.allow_floors()?;
+                apply_floors(&txn, &mut next, &self.floors(head)?, change)?;
+            }
             put_head(&txn, &next)?;
             attempted = Some(Box::new(next));
             txn.commit()?;
@@ -116,9 +131,14 @@ impl Store {
         }
     }
 
+    /// The floors. `head` is that of the latest commit.
+    pub(super) fn floors(&self, head: &Head) -> Result<Floors, Trouble> {
+        entered(&self.disk, || floors(&self.database.begin_read()?, head))
+    }
+
     /// Copies all records, one by one, to a new file. Everything but the file's name is durable.
     pub(super) fn copy_to(&self, path: &Path, head: &Head) -> Result<Store, Trouble> {
-        Store::filled(path, head, |marks, audits| {
+        Store::filled(path, head, &self.floors(head)?, |marks, audits| {
             let copy_mark = |name: &[u8], value: &[u8], _| {
                 marks.insert(name, value)?;
                 Ok(())
@@ -187,6 +207,7 @@ impl Store {
     fn filled(
         path: &Path,
         head: &Head,
+        floors: &Floors,
         fill: impl FnOnce(&mut Table<&[u8], &[u8]>, &mut Table<u64, &[u8]>) -> Result<(), Trouble>,
     ) -> Result<Store, Trouble> {
         let disk = Disk::create(path)?;
@@ -195,6 +216,10 @@ impl Store {
         entered(&store.disk, || {
             let txn = store.database.begin_write()?;
             fill(&mut txn.open_table(MARKS)?, &mut txn.open_table(AUDITS)?)?;
+            if head.floors.is_some() {
+                store.disk.allow_floors()?;
+                put_floors(&txn, floors)?;
+            }
             put_head(&txn, head)?;
             Ok(txn.commit()?)
         })?;
@@ -228,14 +253,68 @@ fn apply<'c>(
             marks.insert(key, sealed.bytes.as_slice())?;
         }
         if let Some(audit) = change.audit() {
-            // Audit entries are never removed, so their count is the next one's number.
-            let at = next.audits.count;
-            let sealed = seal_audit(at, name, mark, audit);
-            next.audits.add(sealed.hash);
-            audits.insert(at, sealed.bytes.as_slice())?;
+            put_audit(&mut audits, next, (name, mark, audit))?;
         }
     }
     Ok(())
+}
+
+/// Writes the floors and deletes the marks. `held` are the floors so far.
+fn apply_floors(
+    txn: &WriteTransaction,
+    next: &mut Head,
+    held: &Floors,
+    change: &FloorChange,
+) -> Result<(), Trouble> {
+    next.floors = Some(put_floors(txn, &held.after(change))?);
+    let mut marks = txn.open_table(MARKS)?;
+    for (name, token) in &change.marks {
+        let key = name.as_bytes();
+        let found = marks.get(key)?.map(|value| open_mark(key, value.value()));
+        if let Some((_, hash)) = found.transpose()?.filter(|(mark, _)| mark.token == *token) {
+            next.marks.remove(hash);
+            marks.remove(key)?;
+        }
+    }
+    match change.record() {
+        Some((name, mark, audit)) => put_audit(&mut txn.open_table(AUDITS)?, next, (&name, mark, audit)),
+        None => Ok(()),
+    }
+}
+
+fn put_audit(
+    audits: &mut Table<u64, &[u8]>,
+    next: &mut Head,
+    (name, mark, audit): (&str, &Mark, &Audit),
+) -> Result<(), Trouble> {
+    // Audit entries are never removed, so their count is the next one's number.
+    let at = next.audits.count;
+    let sealed = seal_audit(at, name, mark, audit);
+    next.audits.add(sealed.hash);
+    audits.insert(at, sealed.bytes.as_slice())?;
+    Ok(())
+}
+
+/// Returns the hash for the head.
+fn put_floors(txn: &WriteTransaction, floors: &Floors) -> Result<u128, Trouble> {
+    let sealed = seal_floors(floors);
+    txn.open_table(FLOORS)?.insert((), sealed.bytes.as_slice())?;
+    Ok(sealed.hash)
+}
+
+/// Reads the floors, and checks that they are those of the head.
+fn floors(txn: &ReadTransaction, head: &Head) -> Result<Floors, Trouble> {
+    let Some(noted) = head.floors else {
+        return Ok(Floors::default());
+    };
+    let found = txn
+        .open_table(FLOORS)?
+        .get(())?
+        .map(|value| open_floors(value.value()));
+    match found.transpose()? {
+        Some((floors, hash)) if hash == noted => Ok(floors),
+        Some(_) | None => Err(Trouble::damaged("its floors are gone or replaced")),
+    }
 }
 
 fn put_head(txn: &WriteTransaction, head: &Head) -> Result<(), Trouble> {
@@ -255,6 +334,7 @@ fn trusted(database: &Database, witness: u64, on_mark: &mut dyn FnMut(&str, Mark
         Ok(())
     };
     read_all(&txn, &head, on_mark, |_, _| Ok(()))?;
+    floors(&txn, &head)?;
     if head.sequence < witness {
         return Err(Trouble::Damaged(format!(
             "commit {witness} was acknowledged, but the latest that can be read is {}",
@@ -335,6 +415,8 @@ fn text(name: &[u8]) -> Result<&str, Trouble> {
 
 const MARKS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("marks");
 const AUDITS: TableDefinition<u64, &[u8]> = TableDefinition::new("audits");
+/// Only a store that has floors has this table.
+const FLOORS: TableDefinition<(), &[u8]> = TableDefinition::new("floors");
 const HEAD: TableDefinition<(), &[u8]> = TableDefinition::new("head");
 const CACHE_BYTES: usize = 32 << 20;
 

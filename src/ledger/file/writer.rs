@@ -19,9 +19,10 @@ use parking_lot::RwLock;
 use super::disk::{Disk, forget_cache};
 use super::folder::Folder;
 use super::record::Head;
+use super::slack::Slack;
 use super::store::{Store, Unfinished};
 use super::trouble::{Trouble, WAY_OUT};
-use crate::ledger::{Change, Done, Found, StoreError};
+use crate::ledger::{Change, Done, FloorChange, Found, StoreError};
 
 /// What the ledger's thread shares with the threads that use the ledger.
 pub(super) struct Shared {
@@ -52,6 +53,7 @@ impl Shared {
 /// queue.
 pub(super) enum Job {
     Change(Change, Done),
+    Floors(FloorChange, Done),
     Settle(Duration, SyncSender<Result<(), StoreError>>),
     Close(bool, SyncSender<Result<(), StoreError>>),
     Stop,
@@ -71,6 +73,7 @@ pub(super) struct Writer {
     pub(super) down: Option<Down>,
     /// Whether the latest commit's witness is written and not yet synced.
     pub(super) witness_pending: bool,
+    pub(super) slack: Slack,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
@@ -104,6 +107,14 @@ impl Writer {
                         }
                     }
                     self.batch(batch);
+                }
+                Some(Job::Floors(change, done)) => {
+                    let result = self.commit_with(self.marker, &[], Some(&change));
+                    self.answer([done], &result);
+                    // Only after a commit is the head sure to have the marker of this run.
+                    if result.is_ok() {
+                        self.shrink();
+                    }
                 }
                 Some(Job::Settle(wait, reply)) => {
                     let _ = reply.send(self.set_settle(wait));
@@ -146,7 +157,11 @@ impl Writer {
 
     fn batch(&mut self, batch: Vec<(Change, Done)>) {
         let result = self.commit(self.marker, &batch);
-        for (_, done) in batch {
+        self.answer(batch.into_iter().map(|(_, done)| done), &result);
+    }
+
+    fn answer(&mut self, callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
+        for done in callers {
             let result = result.clone();
             if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
                 tracing::error!("a callback of the ledger panicked; this is a bug");
@@ -157,6 +172,41 @@ impl Writer {
         if self.down.as_ref().is_some_and(|down| !down.remake) {
             let _ = self.come_back(false);
         }
+    }
+
+    /// Goes on in a new file if most of this one is unused.
+    fn shrink(&mut self) {
+        let size = |disk: &Disk| disk.metadata().map_or(0, |metadata| metadata.len());
+        let marks = self.head.marks.count;
+        if !self.slack.is_large(size(&self.disk), marks) {
+            return;
+        }
+        let made = match &*self.shared.store.read() {
+            Ok(store) => remade(&self.folder, &mut self.disk, store, &self.head).map_err(|trouble| {
+                let is_in_place = self.folder.stands(&store.disk()).is_ok();
+                (trouble, is_in_place)
+            }),
+            Err(_) => return,
+        };
+        match made {
+            Ok(made) => {
+                let old = std::mem::replace(&mut *self.shared.store.write(), Ok(made));
+                if let Ok(old) = old {
+                    old.abandon(&Trouble::Broken("replaced by a new file".into()));
+                }
+            }
+            Err((trouble, true)) => {
+                tracing::warn!(%trouble, "the store's file could not be made smaller, and stays as it is");
+                let _the_next_start_does_it = self.folder.discard_unfinished();
+            }
+            Err((trouble, false)) => {
+                // The name of the new file may not be durable.
+                let trouble = Trouble::Broken(trouble.to_string());
+                let attempted = None;
+                self.go_down(Unfinished { trouble, attempted });
+            }
+        }
+        self.slack.learn(size(&self.disk), marks);
     }
 
     fn set_settle(&mut self, settle_after: Duration) -> Result<(), StoreError> {
@@ -192,6 +242,16 @@ impl Writer {
 
     /// Makes the changes and the marker durable in one transaction.
     fn commit(&mut self, marker: Found, batch: &[(Change, Done)]) -> Result<(), StoreError> {
+        self.commit_with(marker, batch, None)
+    }
+
+    fn commit_with(
+        &mut self,
+        marker: Found,
+        batch: &[(Change, Done)],
+        of_floors: Option<&FloorChange>,
+    ) -> Result<(), StoreError> {
+        let changes = batch.iter().map(|(change, _)| change);
         self.come_back(false)?;
         if let Err(trouble) = self.folder.stands(&self.disk) {
             let attempted = None;
@@ -199,7 +259,7 @@ impl Writer {
         }
         let started = Instant::now();
         let result = match &*self.shared.store.read() {
-            Ok(store) => store.commit(&self.head.marked(marker), batch.iter().map(|(change, _)| change)),
+            Ok(store) => store.commit_with(&self.head.marked(marker), changes, of_floors),
             Err(error) => return Err(error.clone()),
         };
         // Checked again after the fsync: if the files were moved meanwhile, the next start won't find this
