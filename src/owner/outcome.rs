@@ -63,7 +63,7 @@ pub fn judge(
         return Verdict::Again(revision);
     }
     let Some(held) = held else {
-        return Verdict::Foreign; // The mark is gone, and fencegate never deletes marks.
+        return Verdict::Foreign; // The mark is gone, and this owner has not deleted it.
     };
     if held.revision < attempt.known {
         return Verdict::Foreign; // This is an older copy of the store.

@@ -4,13 +4,14 @@ use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use tokio::runtime::Runtime;
 
 use super::cluster::{Answer as _, Cluster, keys_read};
+use super::floors::HeldFloors;
 use super::pages::{Unread, audit_trail, next_audit, scan};
 use super::settings::Settings;
 use super::standby::{look_once, unchanged};
 use super::values::{self, IdentityValue, MarkerValue, shown_cluster};
 use super::{OpenError, new_runtime};
 use crate::base::clock::wall_ms;
-use crate::ledger::{AuditEntry, Found, NamedMarks};
+use crate::ledger::{AuditEntry, Floors, Found, NamedMarks};
 use crate::owner::settled_in;
 
 /// A prefix at one revision, read without owning it.
@@ -87,6 +88,14 @@ impl Reader {
             .map_err(OpenError::from)
     }
 
+    /// The floors.
+    pub(crate) fn floors(&self) -> Result<Floors, OpenError> {
+        let held = self
+            .runtime
+            .block_on(HeldFloors::read(&self.cluster, self.view.revision))?;
+        Ok(held.floors)
+    }
+
     /// The latest `limit` resets, the newest first.
     ///
     /// # Errors
@@ -160,7 +169,7 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
         // A transaction without an answer was sent again. If the first one has taken effect, the identity is
         // this adoption's own.
         let identity = keys_read(&answer).next().flatten();
-        let identity = identity.and_then(|kv| values::read::<IdentityValue>(kv.value()).ok());
+        let identity = identity.and_then(|kv| values::read_identity(kv.value()).ok());
         if !answer.succeeded() && identity.as_ref() != Some(&adopted) {
             let what = "the prefix has changed meanwhile: look at it again".to_owned();
             return Err(OpenError::Failed(what));

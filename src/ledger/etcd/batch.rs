@@ -13,19 +13,40 @@ use super::values::{self, Keys};
 use crate::ledger::{Change, Done, StoreError};
 use crate::owner::{Attempt, Revision, StoredMark};
 
-/// A change whose caller waits for an answer. If it is dropped without one, the answer is that this instance
-/// is not the owner any more; the change may be durable or not.
+/// A caller that waits for an answer. If it is dropped without one, the answer is that this instance is not
+/// the owner any more; its change may be durable or not.
+pub(super) struct Caller(Option<Done>);
+
+impl Caller {
+    pub(super) fn new(done: Done) -> Caller {
+        Caller(Some(done))
+    }
+
+    pub(super) fn tell(&mut self, result: Result<(), StoreError>) {
+        if let Some(done) = self.0.take()
+            && catch_unwind(AssertUnwindSafe(|| done(result))).is_err()
+        {
+            tracing::error!("a callback of the ledger panicked; this is a bug");
+        }
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.tell(Err(StoreError::NotOwner));
+    }
+}
+
+/// A change with its caller.
 pub(super) struct Pending {
     pub(super) change: Change,
-    done: Option<Done>,
+    caller: Caller,
 }
 
 impl Pending {
     pub(super) fn new(change: Change, done: Done) -> Pending {
-        Pending {
-            change,
-            done: Some(done),
-        }
+        let caller = Caller::new(done);
+        Pending { change, caller }
     }
 
     /// The value that this change adds to the audit trail, if any.
@@ -35,15 +56,7 @@ impl Pending {
     }
 
     pub(super) fn answer(mut self, result: Result<(), StoreError>) {
-        self.tell(result);
-    }
-
-    fn tell(&mut self, result: Result<(), StoreError>) {
-        if let Some(done) = self.done.take()
-            && catch_unwind(AssertUnwindSafe(|| done(result))).is_err()
-        {
-            tracing::error!("a callback of the ledger panicked; this is a bug");
-        }
+        self.caller.tell(result);
     }
 
     /// About how many bytes this change adds to a request. The name is in the comparison, in the write and in
@@ -55,12 +68,6 @@ impl Pending {
     }
 }
 
-impl Drop for Pending {
-    fn drop(&mut self) {
-        self.tell(Err(StoreError::NotOwner));
-    }
-}
-
 /// The largest transaction that the server takes. If it refuses one, the bounds shrink, and stay so.
 #[derive(Debug)]
 pub(super) struct Bounds {
@@ -69,11 +76,21 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// By default, etcd takes 128 operations and 1.5 MiB. One of the comparisons is that of the owner's key.
+    /// By default, etcd takes 128 operations and 1.5 MiB. Two comparisons are for the owner and the floors.
     pub(super) const USUAL: Bounds = Bounds {
-        count: 127,
+        count: 126,
         bytes: 1024 * 1024,
     };
+
+    /// How many of these names fit into one transaction: at least one.
+    pub(super) fn fit<'n>(&self, names: impl Iterator<Item = &'n str>) -> usize {
+        let mut bytes = 0;
+        let fits = |name: &&str| {
+            bytes += 3 * name.len() + OVERHEAD_BYTES;
+            bytes <= self.bytes
+        };
+        names.take(self.count).take_while(fits).count().max(1)
+    }
 
     /// Takes the next changes that fit into one transaction. It can change each mark only once, and a change
     /// that adds to the audit trail has a transaction of its own.
@@ -120,7 +137,7 @@ impl Marks {
         self.known.remove(&self.place(name));
     }
 
-    fn get(&self, name: &str) -> Option<StoredMark> {
+    pub(super) fn get(&self, name: &str) -> Option<StoredMark> {
         self.known.get(&self.place(name)).copied()
     }
 
@@ -147,12 +164,17 @@ impl Marks {
         change.sets_mark(self.get(change.name()).map(|known| known.token))
     }
 
-    /// One transaction. It takes effect only if the owner's key and each mark are as this owner knows them;
-    /// otherwise it reads them.
-    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, batch: &[Pending], audit: u64) -> Txn {
-        let mut when = vec![Compare::create_revision(keys.owner(), CompareOp::Equal, tenure.0)];
+    /// One transaction. It takes effect only if the keys of `guards` and each mark are as this owner knows
+    /// them; otherwise it reads them.
+    pub(super) fn transaction(
+        &self,
+        keys: &Keys,
+        guards: (Vec<Compare>, Vec<TxnOp>),
+        batch: &[Pending],
+        audit: u64,
+    ) -> Txn {
+        let (mut when, mut otherwise) = guards;
         let mut then = Vec::new();
-        let mut otherwise = vec![TxnOp::get(keys.owner(), None)];
         for pending in batch {
             let change = &pending.change;
             if !change.is_note() {
@@ -239,7 +261,7 @@ mod tests {
     #[test]
     fn a_transaction_takes_what_fits_each_mark_once_and_a_reset_alone() {
         let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
-        assert_eq!(sizes(&Bounds::USUAL, many), [127, 127, 46]);
+        assert_eq!(sizes(&Bounds::USUAL, many), [126, 126, 48]);
         assert_eq!(
             sizes(&Bounds::USUAL, vec![raise("a", 1), raise("b", 1), raise("a", 2)]),
             [2, 1]

@@ -195,6 +195,7 @@ impl Life {
                 let _gone = self.events.send(Event::Elected {
                     ledger: Arc::new(EtcdLedger {
                         tenure: tenure.clone(),
+                        floors: writer.floors(),
                         jobs,
                     }),
                     marks,

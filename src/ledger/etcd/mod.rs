@@ -11,6 +11,7 @@ mod adopt;
 mod batch;
 mod cluster;
 mod failure;
+mod floors;
 mod history;
 mod leases;
 mod life;
@@ -36,7 +37,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
-use self::batch::Pending;
+use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
 use self::leases::Leases;
@@ -44,8 +45,9 @@ use self::life::Life;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
+pub(crate) use self::values::{FORMAT, FORMAT_FLOORS};
 use self::writer::Job;
-use super::{AuditEntry, Change, Done, Found, Ledger, NamedMarks, StoreError};
+use super::{AuditEntry, Change, Done, FloorChange, Floors, Found, Ledger, NamedMarks, StoreError};
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -88,7 +90,9 @@ pub enum OpenError {
         what: String,
     },
     /// Another version of this program has written the value.
-    #[error("etcd: the key {key:?} has format {found}, this version reads 1; run the version that wrote it")]
+    #[error(
+        "etcd: the key {key:?} has format {found}, which this version does not know; run the version that wrote it"
+    )]
     Version {
         /// The key.
         key: String,
@@ -245,6 +249,8 @@ fn new_runtime() -> Result<Runtime, OpenError> {
 /// The marks in etcd, for one tenure.
 pub struct EtcdLedger {
     tenure: Arc<Tenure>,
+    /// The floors at the beginning of the tenure.
+    floors: Floors,
     jobs: UnboundedSender<Job>,
 }
 
@@ -276,6 +282,14 @@ impl Ledger for EtcdLedger {
     fn submit(&self, change: Change, done: Done) {
         // If the thread has ended, the change is dropped here, which answers it.
         let _refused = self.jobs.send(Job::Change(Pending::new(change, done)));
+    }
+
+    fn floors(&self) -> Floors {
+        self.floors.clone()
+    }
+
+    fn change_floors(&self, change: FloorChange, done: Done) {
+        let _refused = self.jobs.send(Job::Floors(change, Caller::new(done)));
     }
 
     fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError> {

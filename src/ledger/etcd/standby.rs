@@ -7,7 +7,6 @@
 use std::time::{Duration, Instant};
 
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnResponse};
-use serde::de::DeserializeOwned;
 
 use super::OpenError;
 use super::cluster::{Answer, Cluster, keys_read};
@@ -17,12 +16,12 @@ use super::leases::{Leases, revoke};
 use super::pause::Pause;
 use super::settings::DEADLINE;
 use super::tenure::{Lease, Tenure};
-use super::values::{self, IdentityValue, Keys, MarkerValue, OwnerValue, random_id};
+use super::values::{self, Flaw, IdentityValue, Keys, MarkerValue, OwnerValue, random_id};
 use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
 use crate::owner::{Marker, Overlap, Revision, Validity, take_over};
 
-/// Everything below the prefix except the marks and the audit trail.
+/// Everything below the prefix except the marks, the floors and the audit trail.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) origin: Origin,
@@ -82,8 +81,8 @@ pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
         origin: answer.origin()?,
         lease: owner.as_ref().map(KeyValue::lease),
         owner: owner.map(|kv| who(&kv)),
-        marker: value_of(next())?,
-        identity: value_of(next())?,
+        marker: value_of(next(), values::read)?,
+        identity: value_of(next(), values::read_identity)?,
     })
 }
 
@@ -134,7 +133,7 @@ fn judge(
     let allowed = History::allows(before, origin);
     let found: Vec<Option<KeyValue>> = keys_read(answer).collect();
     let [owner, marker, identity] = found.try_into().map_err(|_| Unseen::Away)?;
-    let identity: Option<AtRevision<IdentityValue>> = match value_of(identity) {
+    let identity: Option<AtRevision<IdentityValue>> = match value_of(identity, values::read_identity) {
         Err(_) if allowed.is_err() => {
             return Err(Unseen::Doubtful("the prefix's identity can't be read".to_owned()));
         }
@@ -162,15 +161,18 @@ fn judge(
         origin,
         lease: owner.as_ref().map(KeyValue::lease),
         owner: owner.map(|kv| who(&kv)),
-        marker: value_of(marker)?,
+        marker: value_of(marker, values::read)?,
         identity,
     })
 }
 
-fn value_of<T: DeserializeOwned>(kv: Option<KeyValue>) -> Result<Option<AtRevision<T>>, OpenError> {
+fn value_of<T>(
+    kv: Option<KeyValue>,
+    read: fn(&[u8]) -> Result<T, Flaw>,
+) -> Result<Option<AtRevision<T>>, OpenError> {
     let value = kv.map(|kv| {
         Ok(AtRevision {
-            value: values::read_key(&kv, values::read)?,
+            value: values::read_key(&kv, read)?,
             revision: kv.mod_revision(),
         })
     });

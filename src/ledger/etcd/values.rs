@@ -9,13 +9,17 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenError;
 use crate::base::{Token, TokenFormat};
-use crate::ledger::{Audit, AuditEntry, Mark, ms_up};
+use crate::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
 use crate::owner::Marker;
+use crate::rules::NamePattern;
 
 /// The format of the values: the oldest version of the format whose readers understand all of it. A new field
 /// that older readers may ignore keeps the number, so that an older and a newer instance can hand over to
 /// each other.
 pub const FORMAT: u32 = 1;
+/// The format of `floors`, and of `identity` once there are floors. Every version reads `identity` first, so
+/// one that would ignore the floors stops there.
+pub const FORMAT_FLOORS: u32 = 2;
 /// The longest name of a resource, in bytes. The request that raises a mark holds the name three times, and
 /// etcd takes requests of 1.5 MiB.
 pub const NAME_BYTES_MAX: usize = 128 * 1024;
@@ -47,6 +51,11 @@ impl Keys {
     /// The cluster that the prefix was made in.
     pub fn identity(&self) -> String {
         format!("{}identity", self.prefix)
+    }
+
+    /// All floors.
+    pub fn floors(&self) -> String {
+        format!("{}floors", self.prefix)
     }
 
     /// The mark of the resource `name`. With the beginning of a name, this is where the keys of such names
@@ -174,6 +183,7 @@ impl IdentityValue {
         let mut earlier = self.earlier;
         earlier.push(self.adoption);
         IdentityValue {
+            format: self.format,
             earlier,
             ..IdentityValue::new(cluster, at_ms)
         }
@@ -184,6 +194,21 @@ impl IdentityValue {
 #[derive(Serialize, Deserialize)]
 struct MarkValue {
     format: u32,
+    token: String,
+    token_format: String,
+    raised_at_ms: u64,
+}
+
+/// The value of `floors`.
+#[derive(Serialize, Deserialize)]
+struct FloorsValue {
+    format: u32,
+    floors: Vec<FloorValue>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FloorValue {
+    pattern: String,
     token: String,
     token_format: String,
     raised_at_ms: u64,
@@ -220,6 +245,34 @@ pub fn write_mark(mark: &Mark) -> Vec<u8> {
 pub fn read_mark(value: &[u8]) -> Result<Mark, Flaw> {
     let value: MarkValue = read(value)?;
     mark_of(&value.token, &value.token_format, value.raised_at_ms)
+}
+
+pub fn write_floors(floors: &Floors) -> Vec<u8> {
+    let value = |Floor { pattern, mark }: &Floor| FloorValue {
+        pattern: pattern.to_string(),
+        token: mark.format.show(mark.token).to_string(),
+        token_format: mark.format.as_str().to_owned(),
+        raised_at_ms: mark.raised_at_ms,
+    };
+    json(&FloorsValue {
+        format: FORMAT_FLOORS,
+        floors: floors.all().iter().map(value).collect(),
+    })
+}
+
+pub fn read_floors(value: &[u8]) -> Result<Floors, Flaw> {
+    let mut floors = Floors::default();
+    for value in read_up_to::<FloorsValue>(FORMAT_FLOORS, value)?.floors {
+        let pattern = NamePattern::parse(&value.pattern)
+            .ok_or_else(|| Flaw::Unreadable(format!("{:?} is not a valid pattern", value.pattern)))?;
+        let mark = mark_of(&value.token, &value.token_format, value.raised_at_ms)?;
+        floors.raise(&Floor { pattern, mark });
+    }
+    Ok(floors)
+}
+
+pub fn read_identity(value: &[u8]) -> Result<IdentityValue, Flaw> {
+    read_up_to(FORMAT_FLOORS, value)
 }
 
 pub fn write_reset(name: &str, mark: &Mark, audit: &Audit) -> Vec<u8> {
@@ -297,9 +350,13 @@ struct Versioned {
 /// Reads a value of this format, or of an older one. The number is read first, because everything else may
 /// look different in a newer format.
 pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
+    read_up_to(FORMAT, value)
+}
+
+fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, Flaw> {
     let unreadable = |error: serde_json::Error| Flaw::Unreadable(error.to_string());
     let versioned: Versioned = serde_json::from_slice(value).map_err(unreadable)?;
-    if !(1..=u64::from(FORMAT)).contains(&versioned.format) {
+    if !(1..=u64::from(newest)).contains(&versioned.format) {
         return Err(Flaw::Format(versioned.format));
     }
     serde_json::from_slice(value).map_err(unreadable)

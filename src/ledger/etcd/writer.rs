@@ -1,4 +1,4 @@
-//! What an owner writes: the raises that wait at the same time in one transaction, and resets.
+//! What an owner writes: the raises that wait at the same time in one transaction, resets, and floors.
 //!
 //! A transaction without an answer is sent again, also to the next member. That is safe, because it compares
 //! what its own success changes: if the first one has taken effect, the second one is refused, and reads what
@@ -13,21 +13,23 @@ use etcd_client::{KeyValue, TxnResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::OpenError;
-use super::batch::{Bounds, Marks, Pending, held};
+use super::batch::{Bounds, Caller, Marks, Pending, held};
 use super::cluster::{Answer, Cluster, keys_read};
 use super::failure::Failure;
+use super::floors::{HeldFloors, Step};
 use super::marker::MarkerWriter;
 use super::pages::{Unread, all_marks, audit_trail, next_audit, scan};
 use super::pause::Pause;
 use super::tenure::Tenure;
-use super::values::NAME_BYTES_MAX;
-use crate::ledger::{AuditEntry, NamedMarks, StoreError};
+use super::values::{self, NAME_BYTES_MAX};
+use crate::ledger::{AuditEntry, FloorChange, Floors, NamedMarks, StoreError};
 use crate::owner::{Revision, StoredMark, Verdict, judge};
 
 /// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
 pub(super) enum Job {
     Change(Pending),
+    Floors(FloorChange, Caller),
     Scan {
         prefix: String,
         after: Option<String>,
@@ -51,6 +53,7 @@ pub(super) struct Writer {
     cluster: Arc<Cluster>,
     tenure: Arc<Tenure>,
     marks: Marks,
+    floors: HeldFloors,
     bounds: Bounds,
     next_audit: u64,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
@@ -66,6 +69,7 @@ impl Writer {
             cluster,
             tenure,
             marks: Marks::new(),
+            floors: HeldFloors::default(),
             bounds: Bounds::USUAL,
             next_audit: 0,
             on_commit,
@@ -89,6 +93,13 @@ impl Writer {
                 Err(_) => tokio::time::sleep(pause.next()).await,
             }
         };
+        self.floors = loop {
+            match HeldFloors::read(&self.cluster, 0).await {
+                Ok(floors) => break floors,
+                Err(Unread::Fatal(error)) => return Err(error),
+                Err(Unread::Failure(_)) => tokio::time::sleep(pause.next()).await,
+            }
+        };
         let mut marks = Vec::with_capacity(stored.len());
         for stored in stored {
             let known = StoredMark {
@@ -99,6 +110,11 @@ impl Writer {
             marks.push((stored.name, stored.mark));
         }
         Ok(marks)
+    }
+
+    /// The floors, after [`Writer::load`].
+    pub(super) fn floors(&self) -> Floors {
+        self.floors.floors.clone()
     }
 
     /// Does the jobs until the tenure is over or the ledger is closed.
@@ -129,6 +145,10 @@ impl Writer {
                         return written;
                     }
                 }
+                Some(Job::Floors(change, mut caller)) => match self.change_floors(&change).await {
+                    Ok(result) => caller.tell(result),
+                    Err(written) => return written,
+                },
                 Some(Job::Close(clean, reply)) => {
                     let result = marker.resign(clean).await;
                     return Written::Closed(reply, result);
@@ -182,10 +202,10 @@ impl Writer {
         let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
         for _ in 0..ROUNDS_MAX {
             let started = Instant::now();
-            let tenure = self.tenure.revision;
+            let guards = self.floors.guards(&self.cluster.keys, self.tenure.revision);
             let transaction = self
                 .marks
-                .transaction(&self.cluster.keys, tenure, &batch, self.next_audit);
+                .transaction(&self.cluster.keys, guards, &batch, self.next_audit);
             match self.cluster.transact(&transaction).await {
                 Ok(answer) if answer.succeeded() => {
                     (self.on_commit)(started.elapsed());
@@ -211,9 +231,7 @@ impl Writer {
 
     /// The transaction has taken effect.
     fn landed(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<(), Written> {
-        let origin = answer
-            .origin()
-            .map_err(|failure| Written::Over(failure.to_string()))?;
+        let origin = answer.origin().map_err(over)?;
         for pending in batch {
             let change = &pending.change;
             // A mark that was not written still has the revision that was compared.
@@ -236,6 +254,9 @@ impl Writer {
         let mut reads = keys_read(answer);
         let mut read = || reads.next().flatten();
         let owner = read().map(|kv| Revision(kv.create_revision()));
+        self.floors
+            .learn_again(&self.cluster.keys, read())
+            .map_err(over)?;
         let mut again = Vec::new();
         for pending in batch {
             if pending.change.is_note() {
@@ -244,7 +265,13 @@ impl Writer {
             }
             let name = pending.change.name().clone();
             let held = read().as_ref().map(held).transpose();
-            let held = held.map_err(|error| Written::Over(error.to_string()))?;
+            let held = held.map_err(over)?;
+            let format = pending.change.mark().format;
+            let is_covered = |known: StoredMark| self.floors.cover(&name, known.token, format);
+            if held.is_none() && self.marks.get(&name).is_some_and(is_covered) {
+                // A deletion without an answer has taken effect.
+                self.marks.forget(&name);
+            }
             let recorded = if pending.change.is_reset() { read() } else { None };
             let attempt = self.marks.attempt(&pending.change);
             match judge(self.tenure.revision, owner, attempt, held) {
@@ -302,6 +329,75 @@ impl Writer {
         Ok(Some(note))
     }
 
+    /// Writes the floors and deletes the marks, in as many transactions as that needs. Each has all floors.
+    async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), StoreError>, Written> {
+        let record = change
+            .record()
+            .map(|(name, mark, audit)| values::write_reset(&name, mark, audit));
+        let (mut left, mut rounds) = (&change.marks[..], 0);
+        let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
+        while rounds < ROUNDS_MAX {
+            rounds += 1;
+            let count = self
+                .bounds
+                .fit(left.iter().map(|(name, _)| &**name))
+                .min(left.len());
+            let unchanged = left[..count].iter().filter_map(|(name, token)| {
+                let known = self.marks.get(name).filter(|known| known.token == *token)?;
+                Some((Arc::clone(name), known.revision))
+            });
+            let (floors, marks) = (self.floors.floors.after(change), unchanged.collect::<Vec<_>>());
+            let step = Step {
+                floors: &floors,
+                marks: &marks,
+                record: record.as_deref().map(|record| (self.next_audit, record)),
+            };
+            let transaction = self
+                .floors
+                .transaction(&self.cluster.keys, self.tenure.revision, &step);
+            match self.cluster.transact(&transaction).await {
+                Ok(answer) if answer.succeeded() => {
+                    self.floors.revision = Revision(answer.origin().map_err(over)?.revision);
+                    self.floors.floors = floors;
+                    marks.iter().for_each(|(name, _)| self.marks.forget(name));
+                    self.next_audit += u64::from(record.is_some());
+                    (left, rounds) = (&left[count..], 0);
+                    if left.is_empty() {
+                        return Ok(Ok(()));
+                    }
+                }
+                Ok(answer) if self.step_refused(&step, &answer)? => return Ok(Ok(())),
+                Ok(_) => {}
+                Err(Failure::Busy) => tokio::time::sleep(pause.next()).await,
+                Err(Failure::TooManyOperations) if count > 1 => self.bounds.count = count / 2,
+                Err(Failure::RequestTooLarge) if count > 1 => self.bounds.bytes /= 2,
+                Err(failure) => return Ok(Err(failure.told())),
+            }
+        }
+        Ok(Err(Failure::Busy.told()))
+    }
+
+    /// Learns what a refused step has read. True if it is a reset that has taken effect without an answer.
+    fn step_refused(&mut self, step: &Step<'_>, answer: &TxnResponse) -> Result<bool, Written> {
+        let mut reads = keys_read(answer);
+        let mut read = || reads.next().flatten();
+        if read().map(|kv| Revision(kv.create_revision())) != Some(self.tenure.revision) {
+            return Err(over(NOT_THE_OWNER));
+        }
+        self.floors
+            .learn_again(&self.cluster.keys, read())
+            .map_err(over)?;
+        for (name, _) in step.marks {
+            match read().as_ref().map(held).transpose().map_err(over)? {
+                Some(held) => self.marks.learn(name, held),
+                None => self.marks.forget(name),
+            }
+        }
+        let recorded = step.record.zip(read());
+        self.next_audit += u64::from(recorded.is_some());
+        Ok(recorded.is_some_and(|((_, record), entry)| record == entry.value()))
+    }
+
     /// Halves the batch if it was too large for the server, and puts the rest back into the queue. False if
     /// that can't help.
     fn shrink(&mut self, failure: &Failure, batch: &mut Vec<Pending>, queue: &mut VecDeque<Pending>) -> bool {
@@ -328,6 +424,10 @@ impl Unread {
             Unread::Fatal(error) => StoreError::Failed(error.to_string()),
         }
     }
+}
+
+fn over(why: impl std::fmt::Display) -> Written {
+    Written::Over(why.to_string())
 }
 
 /// Tells the callers that the changes are not known to be durable. The keeper submits a raise again, and then
