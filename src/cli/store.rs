@@ -17,7 +17,7 @@ use self::plan::Plan;
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
 use crate::base::clock::wall_ms;
-use crate::ledger::{Contents, Found};
+use crate::ledger::{Found, Whole};
 
 /// The arguments of `fencegate store`.
 #[derive(clap::Args)]
@@ -52,7 +52,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Write all marks and resets to a file, as lines of JSON.
+    /// Write all marks, floors and resets to a file, as lines of JSON.
     Export {
         #[command(flatten)]
         configured: Configured,
@@ -93,7 +93,7 @@ fn not_blank(text: &str) -> Result<String, &'static str> {
 
 /// What a store holds.
 struct Snapshot {
-    contents: Contents,
+    whole: Whole,
     /// The version of the format that the store is written in.
     format: u32,
     /// The instance that owns the store now, and can still change it.
@@ -144,8 +144,9 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Fail
 }
 
 fn export(location: &Location, to: &Path) -> Result<(), Failed> {
-    let Snapshot { contents, owner, .. } = location.read_existing()?;
-    let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &contents);
+    let Snapshot { whole, owner, .. } = location.read_existing()?;
+    let Whole { contents, floors } = whole;
+    let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &contents, &floors);
     if to == Path::new("-") {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out).and_then(|()| out.flush());
@@ -204,15 +205,19 @@ fn import(location: &Location, from: &Path, dry_run: bool) -> Result<(), Failed>
     };
     let export =
         export::read(input).map_err(|(line, wrong)| Failed::now(format!("{name}:{line}: {wrong}")))?;
+    let offered = Whole {
+        contents: export.contents,
+        floors: export.floors,
+    };
     let (plan, done) = if dry_run {
         let snapshot = location.read()?;
         if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
             eprintln!("{} owns the store; stop it before the import", plain(owner));
         }
-        let held = snapshot.map(|snapshot| snapshot.contents).unwrap_or_default();
-        (Plan::new(&held, &export.contents)?, "would be imported")
+        let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
+        (Plan::new(&held, &offered)?, "would be imported")
     } else {
-        (location.import(&export.contents)?, "imported")
+        (location.import(&offered)?, "imported")
     };
     print(&format!(
         "{done} into {location}, from an export of kind {}, written at {}:\n{}",

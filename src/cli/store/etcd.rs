@@ -10,9 +10,11 @@ use super::Snapshot;
 use super::plan::Plan;
 use crate::cli::failed::Failed;
 use crate::ledger::etcd::{
-    self, Agent, EtcdLedger, Event, NAME_BYTES_MAX, OpenError, Reader, Settings, View,
+    self, Agent, EtcdLedger, Event, FORMAT, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader, Settings, View,
 };
-use crate::ledger::{Change, Contents, Ledger, SettleAfter, StoreError};
+use crate::ledger::{
+    Change, Contents, FloorChange, Ledger, SettleAfter, StoreError, Whole, change_floors_now,
+};
 use crate::observe::Progress;
 
 /// Reads everything at one revision. `None` if the prefix was never used.
@@ -42,9 +44,10 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
     if let Some(made_in) = made_in.filter(|made_in| *made_in != cluster) {
         details.push(("made_in", made_in));
     }
+    let floors = reader.floors()?;
     Ok(Some(Snapshot {
-        contents,
-        format: FORMAT,
+        format: if floors.is_empty() { FORMAT } else { FORMAT_FLOORS },
+        whole: Whole { contents, floors },
         owner,
         details,
     }))
@@ -52,14 +55,14 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
 
 /// Becomes the owner of the prefix like an instance, so that no gate runs meanwhile, and gives the ownership
 /// up at the end.
-pub(super) fn import(settings: &Settings, offered: &Contents) -> Result<Plan, Failed> {
-    check_names(offered)?;
+pub(super) fn import(settings: &Settings, offered: &Whole) -> Result<Plan, Failed> {
+    check_names(&offered.contents)?;
     let snapshot = read(settings)?;
     if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
         return Err(owned(owner));
     }
     // A store that can't take the export is refused before it is owned, so its marker stays as it is.
-    let held = snapshot.map(|snapshot| snapshot.contents).unwrap_or_default();
+    let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
     let marker = Plan::new(&held, offered)?.marker;
     let settings = Settings {
         // If this process is killed, the next owner has to wait as long as after the import.
@@ -71,7 +74,12 @@ pub(super) fn import(settings: &Settings, offered: &Contents) -> Result<Plan, Fa
     let agent = Agent::start(settings, Arc::new(|_| ()), sender)?;
     let (ledger, held) = wait_for_ownership(&agent, events)?;
     let plan = Plan::new(&held, offered)?;
-    if let Err(error) = write(&ledger, &plan.changes) {
+    // The floors come last. A repeated import would otherwise lift the missing marks to them.
+    let written = write(&ledger, &plan.changes).and_then(|()| match plan.floors.is_empty() {
+        true => Ok(()),
+        false => change_floors_now(&*ledger, FloorChange::raising(plan.floors.clone())),
+    });
+    if let Err(error) = written {
         let _unclean_anyway = ledger.close(false);
         return Err(Failed::now(format!(
             "not everything was imported: {error}; start no gate before a new import has succeeded"
@@ -113,7 +121,7 @@ fn check_names(offered: &Contents) -> Result<(), Failed> {
 fn wait_for_ownership(
     agent: &Agent,
     mut events: UnboundedReceiver<Event>,
-) -> Result<(Arc<EtcdLedger>, Contents), Failed> {
+) -> Result<(Arc<EtcdLedger>, Whole), Failed> {
     let _progress = Progress::start("taking over the store in etcd", None);
     let event = async { tokio::time::timeout(ELECTION_TIMEOUT, events.recv()).await };
     let why = match crate::cli::runtime()?.block_on(event) {
@@ -128,7 +136,8 @@ fn wait_for_ownership(
                 resets,
                 found,
             };
-            return Ok((ledger, contents));
+            let floors = ledger.floors();
+            return Ok((ledger, Whole { contents, floors }));
         }
         Ok(Some(Event::Fatal(error))) => return Err(error.into()),
         Ok(Some(Event::Ended(why))) => why,
@@ -194,8 +203,6 @@ impl From<OpenError> for Failed {
     }
 }
 
-/// The version of the format of the keys and values.
-const FORMAT: u32 = 1;
 /// Without another owner this usually takes less than a second. Many marks take longer to read.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long raises are sent again, for all of them together.

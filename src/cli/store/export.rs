@@ -17,8 +17,9 @@ use serde_json::Value;
 use self::lines::Lines;
 use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
-use crate::ledger::{Audit, AuditEntry, Contents, Found, Mark};
+use crate::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark};
 use crate::observe::Progress;
+use crate::rules::NamePattern;
 
 /// A complete export.
 #[derive(Debug)]
@@ -28,12 +29,14 @@ pub(super) struct Export {
     /// The time of the export, for people.
     pub(super) at: String,
     pub(super) contents: Contents,
+    pub(super) floors: Floors,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "lowercase")]
 enum Line {
     Export(First),
+    Floor(FloorLine),
     Mark(MarkLine),
     Reset(ResetLine),
     End(Last),
@@ -48,6 +51,15 @@ struct First {
     clean: bool,
     settle_after_ms: u64,
     at: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FloorLine {
+    pattern: String,
+    token: String,
+    format: String,
+    raised_at_ms: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -77,14 +89,23 @@ struct ResetLine {
 struct Last {
     marks: usize,
     resets: usize,
+    /// Only format 2 has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    floors: Option<usize>,
     sha256: String,
 }
 
 /// Writes an export.
-pub(super) fn write(out: &mut dyn Write, kind: &str, at_ms: u64, contents: &Contents) -> io::Result<()> {
+pub(super) fn write(
+    out: &mut dyn Write,
+    kind: &str,
+    at_ms: u64,
+    contents: &Contents,
+    floors: &Floors,
+) -> io::Result<()> {
     let Contents { marks, resets, found } = contents;
     let first = Line::Export(First {
-        format: FORMAT,
+        format: if floors.is_empty() { FORMAT } else { FORMAT_FLOORS },
         version: env!("CARGO_PKG_VERSION").into(),
         kind: kind.into(),
         clean: found.clean,
@@ -94,7 +115,8 @@ pub(super) fn write(out: &mut dyn Write, kind: &str, at_ms: u64, contents: &Cont
     let marks_and_resets = marks.iter().map(Line::mark).chain(resets.iter().map(Line::reset));
     let mut sum = Context::new(&SHA256);
     let progress = Progress::start("writing the export", Some(marks.len() + resets.len()));
-    for line in std::iter::once(first).chain(marks_and_resets.inspect(|_| progress.advance())) {
+    let head = std::iter::once(first).chain(floors.all().iter().map(Line::floor));
+    for line in head.chain(marks_and_resets.inspect(|_| progress.advance())) {
         let text = line.text()?;
         sum.update(&text);
         out.write_all(&text)?;
@@ -102,12 +124,27 @@ pub(super) fn write(out: &mut dyn Write, kind: &str, at_ms: u64, contents: &Cont
     let last = Line::End(Last {
         marks: marks.len(),
         resets: resets.len(),
+        floors: count(floors),
         sha256: hex(sum),
     });
     out.write_all(&last.text()?)
 }
 
+/// The number of floors, as the last line has it.
+fn count(floors: &Floors) -> Option<usize> {
+    (!floors.is_empty()).then_some(floors.all().len())
+}
+
 impl Line {
+    fn floor(Floor { pattern, mark }: &Floor) -> Line {
+        Line::Floor(FloorLine {
+            pattern: pattern.to_string(),
+            token: mark.format.show(mark.token).to_string(),
+            format: mark.format.as_str().into(),
+            raised_at_ms: mark.raised_at_ms,
+        })
+    }
+
     fn mark((name, mark): (&String, &Mark)) -> Line {
         Line::Mark(MarkLine {
             resource: name.clone(),
@@ -148,12 +185,14 @@ pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, String)> {
 }
 
 fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
-    let mut export = read_first(lines.next()?)?;
+    let (mut export, format) = read_first(lines.next()?)?;
     let contents = &mut export.contents;
     let progress = Progress::start("reading the export", None);
     loop {
         progress.advance();
         match parse(lines.next()?)? {
+            Line::Floor(line) if format == FORMAT_FLOORS => add_floor(&mut export.floors, &line)?,
+            Line::Floor(_) => return Err("an export of format 1 has no floors".into()),
             Line::Mark(line) => add_mark(contents, line)?,
             Line::Reset(line) => add_reset(contents, line)?,
             Line::Export(_) => {
@@ -161,6 +200,7 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
             }
             Line::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
+                    || last.floors != count(&export.floors)
                     || !lines.sums().any(|sum| hex(sum) == last.sha256)
                 {
                     return Err("the checksum or the number of lines is wrong, so the export was changed; export again, and name the file instead of redirecting the output".into());
@@ -172,14 +212,15 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
     }
 }
 
-fn read_first(text: &[u8]) -> Result<Export, String> {
+/// The export so far, and its format.
+fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
     // Another version may have other members, so the version is compared before they are read.
     let value: Value = parse(text)?;
     if let Some(format) = value["format"].as_u64()
-        && format != FORMAT
+        && ![FORMAT, FORMAT_FLOORS].contains(&format)
     {
         return Err(format!(
-            "the export has format {format}, and this version of fencegate reads {FORMAT}; use the version that wrote it"
+            "the export has format {format}, and this version of fencegate reads {FORMAT} and {FORMAT_FLOORS}; use the version that wrote it"
         ));
     }
     let Line::Export(first) = parse(text)? else {
@@ -189,20 +230,39 @@ fn read_first(text: &[u8]) -> Result<Export, String> {
         clean: first.clean,
         settle_after: Duration::from_millis(first.settle_after_ms),
     };
-    Ok(Export {
+    let export = Export {
+        floors: Floors::default(),
         kind: first.kind,
         at: first.at,
         contents: Contents {
             found,
             ..Contents::default()
         },
-    })
+    };
+    Ok((export, first.format))
 }
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
     // The parser sees one line only, so it would always name the first one.
     let wrong = |error: serde_json::Error| error.to_string().replace("at line 1 column", "at column");
     serde_json::from_slice(text).map_err(|error| format!("not a line of an export: {}", wrong(error)))
+}
+
+fn add_floor(floors: &mut Floors, line: &FloorLine) -> Result<(), String> {
+    let floor = Floor {
+        pattern: NamePattern::parse(&line.pattern)
+            .ok_or_else(|| format!("{:?} is not a pattern of a floor", line.pattern))?,
+        mark: mark(&line.token, &line.format, line.raised_at_ms)?,
+    };
+    if floors
+        .all()
+        .last()
+        .is_some_and(|last| last.place() >= floor.place())
+    {
+        return Err("the floors are not sorted by pattern and format, or one appears twice".into());
+    }
+    floors.raise(&floor);
+    Ok(())
 }
 
 fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), String> {
@@ -260,6 +320,8 @@ fn hex(sum: Context) -> String {
 
 /// The version of the export's format.
 const FORMAT: u64 = 1;
+/// The format of an export with floors.
+const FORMAT_FLOORS: u64 = 2;
 
 #[cfg(test)]
 mod tests;

@@ -10,8 +10,8 @@ use crate::cli::text::plain;
 use crate::config::Store;
 use crate::gate::Config;
 use crate::ledger::etcd::Settings;
-use crate::ledger::file::{FORMAT, Offline, OpenError};
-use crate::ledger::{Contents, SettleAfter};
+use crate::ledger::file::{Offline, OpenError};
+use crate::ledger::{SettleAfter, Whole};
 use crate::server;
 
 /// Where the marks are.
@@ -59,11 +59,12 @@ impl Location {
             Location::File(path) => path,
             Location::Etcd(settings) => return etcd::read(settings),
         };
-        match Offline::look(path) {
+        match Offline::look_at_all(path) {
             Err(OpenError::Absent { .. }) => Ok(None),
-            read => Ok(Some(Snapshot {
-                contents: read?,
-                format: FORMAT,
+            Err(error) => Err(error.into()),
+            Ok((whole, format)) => Ok(Some(Snapshot {
+                whole,
+                format,
                 owner: None,
                 details: Vec::new(),
             })),
@@ -79,19 +80,21 @@ impl Location {
         })
     }
 
-    /// Imports the marks and resets, while no gate can use the store.
-    pub(super) fn import(&self, offered: &Contents) -> Result<Plan, Failed> {
+    /// Imports the marks, floors and resets, while no gate can use the store.
+    pub(super) fn import(&self, offered: &Whole) -> Result<Plan, Failed> {
         let path = match self {
             Location::File(path) => path,
             Location::Etcd(settings) => return etcd::import(settings, offered),
         };
-        let (store, held) = Offline::open(path)?;
+        let (store, held) = Offline::open_all(path)?;
         let plan = Plan::new(&held, offered)?;
-        store.change(&plan.changes, plan.marker).map_err(|error| {
-            Failed::now(format!(
-                "it is not known whether the marks were imported: {error}; import them again"
-            ))
-        })?;
+        store
+            .change_all(&plan.changes, &plan.floors, plan.marker)
+            .map_err(|error| {
+                Failed::now(format!(
+                    "it is not known whether the marks were imported: {error}; import them again"
+                ))
+            })?;
         Ok(plan)
     }
 

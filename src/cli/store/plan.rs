@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::marker_text;
 use crate::cli::failed::Failed;
 use crate::cli::text::plain;
-use crate::ledger::{AuditEntry, Change, Contents, Found, Mark};
+use crate::ledger::{AuditEntry, Change, Contents, Floors, Found, Mark, Whole};
 use crate::observe::Progress;
 
 /// The changes of an import, and what it leaves as it is.
@@ -13,6 +13,8 @@ use crate::observe::Progress;
 pub(super) struct Plan {
     /// All changes, in their order.
     pub(super) changes: Vec<Change>,
+    /// The floors that are new or go up.
+    pub(super) floors: Floors,
     /// The marker after the import.
     pub(super) marker: Found,
     /// A line for each mark that goes up.
@@ -30,7 +32,9 @@ impl Plan {
     ///
     /// # Errors
     /// A resource has tokens of another kind in the store. They can't be compared with those of the export.
-    pub(super) fn new(held: &Contents, offered: &Contents) -> Result<Plan, Failed> {
+    pub(super) fn new(held: &Whole, offered: &Whole) -> Result<Plan, Failed> {
+        let (held_floors, offered_floors) = (&held.floors, &offered.floors);
+        let (held, offered) = (&held.contents, &offered.contents);
         let progress = Progress::start("comparing the marks", Some(offered.marks.len()));
         check_formats(held, offered)?;
         let mut plan = Plan {
@@ -39,7 +43,20 @@ impl Plan {
         };
         for (name, mark) in &offered.marks {
             progress.advance();
-            plan.add_mark(name, *mark, held.marks.get(name));
+            match held.marks.get(name) {
+                None => plan.add_mark(name, lifted(name, mark, held_floors).unwrap_or(*mark), None),
+                held => plan.add_mark(name, *mark, held),
+            }
+        }
+        for (name, mark) in &held.marks {
+            let lifted = lifted(name, mark, offered_floors);
+            if let Some(lifted) = lifted.filter(|_| !offered.marks.contains_key(name)) {
+                plan.add_mark(name, lifted, Some(mark));
+            }
+        }
+        let mut floors = held_floors.clone();
+        for floor in offered_floors.all().iter().filter(|floor| floors.raise(floor)) {
+            plan.floors.raise(floor);
         }
         plan.add_resets(&held.resets, &offered.resets);
         Ok(plan)
@@ -104,9 +121,20 @@ impl Plan {
             "resets   {} added, {} there already",
             self.resets_added, self.resets_there
         ));
+        for floor in self.floors.all() {
+            let token = floor.mark.format.show(floor.mark.token);
+            lines.push(format!("floor    {}: {token}", plain(floor.pattern.as_str())));
+        }
         lines.push(format!("marker   {}", marker_text(self.marker)));
         lines.join("\n")
     }
+}
+
+/// A mark that only one side has, if the other side's floor is higher. That side may have forgotten a higher
+/// mark of the resource, and a floor doesn't count where there is a mark.
+fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
+    let token = floors.over(name, mark.format)?.mark.token;
+    (token > mark.token).then_some(Mark { token, ..*mark })
 }
 
 fn check_formats(held: &Contents, offered: &Contents) -> Result<(), Failed> {

@@ -8,11 +8,11 @@ use super::location::Location;
 use super::{Snapshot, marker_text};
 use crate::base::time::rfc3339;
 use crate::cli::text::{plain, table};
-use crate::ledger::{AuditEntry, Mark};
+use crate::ledger::{AuditEntry, Floor, Mark};
 
 /// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
 pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit: usize) -> Value {
-    let contents = &snapshot.contents;
+    let contents = &snapshot.whole.contents;
     let mut matching = contents.marks.iter().filter(|(name, _)| name.starts_with(prefix));
     let marks: Vec<Value> = matching.by_ref().take(limit).map(mark).collect();
     let resets: Vec<Value> = contents.resets.iter().rev().take(limit).map(reset).collect();
@@ -27,6 +27,7 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
         "marks": marks,
         "more": matching.next().is_some(),
         "resets": resets,
+        "floors": snapshot.whole.floors.all().iter().map(floor).collect::<Value>(),
     });
     for (name, text) in &snapshot.details {
         value[name] = text.as_str().into();
@@ -37,6 +38,15 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
 fn mark((name, mark): (&String, &Mark)) -> Value {
     json!({
         "resource": name,
+        "token": mark.format.show(mark.token).to_string(),
+        "format": mark.format.as_str(),
+        "raised_at": rfc3339(mark.raised_at_ms),
+    })
+}
+
+fn floor(Floor { pattern, mark }: &Floor) -> Value {
+    json!({
+        "pattern": pattern.as_str(),
         "token": mark.format.show(mark.token).to_string(),
         "format": mark.format.as_str(),
         "raised_at": rfc3339(mark.raised_at_ms),
@@ -64,7 +74,7 @@ fn reset(entry: &AuditEntry) -> Value {
 
 /// The same for people. `shown` is the JSON.
 pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> String {
-    let Snapshot { contents, format, .. } = snapshot;
+    let (contents, format) = (&snapshot.whole.contents, snapshot.format);
     let mut text = format!(
         "store    {location}\nformat   {format}\nmarker   {}\n",
         marker_text(contents.found)
@@ -77,7 +87,8 @@ pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> S
         contents.marks.len(),
         contents.resets.len()
     );
-    let tables: [(&str, &[&str]); 2] = [
+    let tables: [(&str, &[&str]); 3] = [
+        ("floors", &["pattern", "token", "format", "raised_at"]),
         ("marks", &["resource", "token", "format", "raised_at"]),
         (
             "resets",

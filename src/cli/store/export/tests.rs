@@ -42,7 +42,7 @@ fn contents() -> Contents {
 
 fn written(contents: &Contents) -> Vec<u8> {
     let mut out = Vec::new();
-    write(&mut out, "file", 1_700_000_000_000, contents).unwrap();
+    write(&mut out, "file", 1_700_000_000_000, contents, &Floors::default()).unwrap();
     out
 }
 
