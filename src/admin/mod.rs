@@ -9,6 +9,7 @@ mod body;
 mod effective;
 mod events;
 mod fences;
+mod floors;
 mod guard;
 mod listeners;
 mod older;
@@ -93,6 +94,8 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/fences", get(fences::list))
         .route("/api/v1/fences/raise", post(operate::raise))
         .route("/api/v1/fences/reset", post(operate::reset))
+        .route("/api/v1/floors", get(floors::list))
+        .route("/api/v1/floors/reset", post(floors::reset))
         .route("/api/v1/audit", get(fences::audit))
         .route("/api/v1/config", get(config))
         .route("/api/v1/config/reload", post(reload::reload))
@@ -193,6 +196,8 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
         owner: keeper.is_owner(),
         dropped_lines: admin.log.dropped(),
     };
+    let floors = i64::try_from(keeper.floors().all().len()).unwrap_or(i64::MAX);
+    admin.metrics.forgetting.floors.set(floors);
     let format = wanted(&headers);
     let kind = [(header::CONTENT_TYPE, format.content_type())];
     blocking(move || (kind, admin.metrics.text(levels, format)).into_response()).await

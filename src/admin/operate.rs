@@ -39,7 +39,10 @@ pub(super) async fn raise(State(admin): State<Admin>, request: Request) -> Resul
     let raising = keeper.raise(&resource, token, format);
     match tokio::time::timeout(patience, raising).await {
         Ok(Ok(())) => Ok(Json(after(&admin, resource, token, format).await)),
-        Ok(Err(error)) => Err(refused(&error, &resource, format).with_token(format.show(token).to_string())),
+        Ok(Err(error)) => {
+            let is_floor = keeper.floor_of(&resource, format).is_some();
+            Err(refused(&error, &resource, format, is_floor).with_token(format.show(token).to_string()))
+        }
         Err(_late) => Err(still_waits(&admin, &resource)),
     }
 }
@@ -88,7 +91,7 @@ pub(super) async fn reset(
             fence: after(&admin, resource.clone(), token, format).await,
             resource,
         })),
-        Ok(Err(error)) => Err(refused(&error, &resource, format)),
+        Ok(Err(error)) => Err(refused(&error, &resource, format, false)),
         Err(_late) => Err(still_waits(&admin, &resource)),
     }
 }
@@ -144,13 +147,19 @@ async fn after(admin: &Admin, resource: String, token: Token, format: TokenForma
     }
 }
 
-fn refused(error: &OperatorError, resource: &str, format: TokenFormat) -> Problem {
+/// `is_floor` says that the resource has no mark, and falls under a floor.
+fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor: bool) -> Problem {
     let problem = match error {
         OperatorError::Stale { highest } => {
             let highest = format.show(*highest).to_string();
-            let detail = format!(
-                "the token is lower than {highest}, the highest one seen; only a reset can lower the mark"
-            );
+            let detail = match is_floor {
+                true => format!(
+                    "the token is lower than {highest}, the floor of forgotten marks; only a reset can set a lower mark"
+                ),
+                false => format!(
+                    "the token is lower than {highest}, the highest one seen; only a reset can lower the mark"
+                ),
+            };
             Problem::new(
                 StatusCode::PRECONDITION_FAILED,
                 Reason::StaleToken.as_str(),

@@ -169,7 +169,7 @@ pub(crate) fn observe(
 fn observe_asks(keeper: &Keeper, asks: &[Ask<'_>], decisions: &Decisions) -> Option<Refusal> {
     let seen = keeper.observe(asks);
     Ask::count_observed(asks, seen, decisions);
-    seen.err().map(|refused| Refusal::refused(refused, asks, keeper))
+    seen.err().map(|refused| Refusal::of_marks(refused, asks, keeper))
 }
 
 /// Admits a request of a protocol that makes its asks itself. It compares the tokens, and waits for older

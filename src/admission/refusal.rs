@@ -10,6 +10,9 @@ use crate::observe::{Metrics, events};
 use crate::rules::Unfit;
 use crate::rules::verdict::{Claims, Objection};
 
+/// The end of the text of each refusal by a floor.
+const FORGOTTEN: &str = "has no mark, but may have had one that was forgotten (forget_after)";
+
 /// A refusal, and what is known of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
@@ -73,6 +76,17 @@ impl Refusal {
     /// For a request that was not admitted.
     #[must_use]
     pub fn refused(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let refusal = Refusal::of_marks(refused, asks, keeper);
+        match refusal.reason {
+            Reason::StaleToken | Reason::MissingToken | Reason::StepTooLarge => {
+                refusal.or_by_floor(asks, keeper)
+            }
+            _ => refusal,
+        }
+    }
+
+    /// The same where no floor counts, as under a rule that only observes.
+    pub(super) fn of_marks(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
         match refused {
             Refused::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
             Refused::Missing { index } => Refusal::missing(asks, index),
@@ -173,6 +187,32 @@ impl Refusal {
     pub(crate) fn is_of_a_write(&self, claims: &Claims) -> bool {
         let claim = self.index.and_then(|index| claims.get(index));
         claim.is_some_and(|claim| claim.write)
+    }
+
+    /// Whether `highest` is a floor, and not a mark.
+    pub(crate) fn is_by_floor(&self) -> bool {
+        self.detail.ends_with(FORGOTTEN)
+    }
+
+    /// Names the floor, if the refusal comes from a floor and not from a mark.
+    fn or_by_floor(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let Some(ask) = self.index.and_then(|index| asks.get(index)) else {
+            return self;
+        };
+        let Some(floor) = keeper.floor_of(ask.name, ask.format) else {
+            return self;
+        };
+        let (resource, pattern) = (ask.name, floor.pattern);
+        let [token, highest] = [&self.token, &self.highest].map(|text| text.as_deref().unwrap_or_default());
+        let what = match self.reason {
+            Reason::StaleToken => format!("token {token} is lower than {highest}, the floor of {pattern}"),
+            Reason::StepTooLarge => {
+                format!("token {token} is more than max_step above {highest}, the floor of {pattern}")
+            }
+            _ => format!("the client sent no token, and {pattern} has a floor"),
+        };
+        self.detail = format!("{what}: {resource} {FORGOTTEN}");
+        self
     }
 
     fn missing(asks: &[Ask<'_>], index: usize) -> Refusal {

@@ -2,6 +2,7 @@
 //! asks before it lowers a mark, and before a change that looks like a typing error.
 
 mod change;
+mod floors;
 mod history;
 mod list;
 
@@ -46,6 +47,10 @@ enum Verb {
         #[arg(long)]
         reason: String,
     },
+    /// List the floors that stand for forgotten marks.
+    Floors,
+    /// Set a floor, also to a lower token.
+    ResetFloor(floors::Reset),
     /// List the latest resets. The newest is the first.
     Audit {
         /// At most this many.
@@ -65,6 +70,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         Verb::Show { name } => session()?.show(name),
         Verb::Raise(change) => session()?.raise(change),
         Verb::Reset { change, reason } => session()?.reset(change, reason),
+        Verb::Floors => floors::list(&session()?),
+        Verb::ResetFloor(order) => floors::reset(order, &session()?),
         Verb::Audit { limit } => session()?.audit(*limit),
         Verb::History(history) => history::run(history, json),
     }
@@ -79,7 +86,10 @@ impl Session {
     fn show(&self, name: &str) -> Result<(), Failed> {
         let reply = self.look(name)?;
         match array(&reply, "fences")? {
-            [] => Err(Failed::now(format!("no token was seen for {}", plain(name)))),
+            [] => Err(Failed::now(format!(
+                "no token was seen for {}, or its mark was forgotten",
+                plain(name)
+            ))),
             [fence, ..] => self.print(&reply, details(fence)),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::problem::At;
 use super::reader::Reader;
-use crate::rules::{Fenced, Namesakes};
+use crate::rules::{Fenced, NamePattern, Namesakes};
 
 /// A fence, and its place in the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +16,7 @@ pub(super) struct Origin<'f> {
 
 /// Compares each fence with the first one of each other sort that can name the same resource.
 pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
+    check_floors(reader, origins);
     let sort = |origin: &Origin<'_>| (origin.fence.format, origin.fence.mode, origin.fence.fold_case);
     let mut sorts: HashMap<_, Vec<usize>> = HashMap::new();
     for (at, origin) in origins.iter().enumerate() {
@@ -33,6 +34,38 @@ pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
                 report(reader, origins[first], *second);
             }
         }
+    }
+}
+
+/// Warns of a fence whose resources fall under the floor of another rule, unless both forget the same names.
+fn check_floors(reader: &mut Reader, origins: &[Origin<'_>]) {
+    let forgets = |fence: &&Fenced| fence.shape.forget_after.is_some();
+    let passing: Vec<&Fenced> = origins
+        .iter()
+        .map(|origin| origin.fence)
+        .filter(forgets)
+        .collect();
+    let namesakes = Namesakes::of(passing.iter().copied().cloned());
+    for Origin { at, fence } in origins {
+        let is_other = |other: &Fenced| {
+            let is_twin = forgets(fence) && NamePattern::of_fence(other) == NamePattern::of_fence(fence);
+            other.rule != fence.rule && !is_twin || !forgets(fence)
+        };
+        let Some((_, other)) = namesakes.first_like_with(fence, is_other) else {
+            continue;
+        };
+        let kept = match forgets(fence) {
+            true => "",
+            false => ", and marks that both rules could name are never forgotten",
+        };
+        let message = format!(
+            "rule {:?} has forget_after, and its floor {:?} also covers the resource {:?} of rule {:?}: there a first token below the floor is refused{kept}; give the rules names that differ, for example by a prefix",
+            other.rule,
+            NamePattern::of_fence(other).as_str(),
+            fence.shape.as_str(),
+            fence.rule,
+        );
+        reader.warn(*at, message);
     }
 }
 

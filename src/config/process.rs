@@ -13,7 +13,7 @@ use super::secret;
 use super::shape::Form;
 use super::store::StoreKeys;
 use super::tls::ServerTlsKeys;
-use super::values::{Bind, File, Flag, Span, show_duration};
+use super::values::{Bind, Count, File, Flag, Span, show_duration};
 use crate::base::Secret;
 use crate::net::ServerTls;
 use crate::{scalars, section, words};
@@ -79,6 +79,9 @@ section! {
         format: Choice<LogFormat> = "text",
         /// The lowest level that is written: with warn, the log has warnings and errors.
         level: Choice<LevelFilter> = "info",
+        /// At most this many new holders a second get a line of their own. The log gives the number of the
+        /// others, and `fencegate fences history` shows a gap there.
+        max_raises_per_second: Count = "1000",
         /// The log file. fencegate opens it again on SIGUSR1, and after the file was moved away. If left out,
         /// the log goes to standard error.
         file: Optional<File> => "/var/log/fencegate.log",

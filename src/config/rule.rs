@@ -11,7 +11,7 @@ use super::listener::ListenerKeys;
 use super::problem::At;
 use super::reader::{Places, Reader};
 use super::shape::Form;
-use super::values::{Name, Span, show_duration, whole};
+use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::rules::{
     Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
@@ -37,6 +37,10 @@ section! {
         /// How long a request with a higher token may wait until older writes have ended. If left out,
         /// settle_after plus 5s.
         drain_timeout: Optional<Span> => "65s",
+        /// A mark that nobody has used for this long is deleted, and a floor rises to it: on resources
+        /// without a mark, lower tokens are stale. Only for tokens that grow across all locks. It must be longer
+        /// than a lock is ever waited for and held. If left out, marks stay for ever.
+        forget_after: Optional<Positive> => "1h",
     }
 }
 
@@ -169,6 +173,16 @@ impl TermKeys {
         drain_timeout
     }
 
+    fn check_forgetting(&self, reader: &mut Reader) {
+        if self.forget_after.is_some() && self.missing == Missing::PassUntilFenced {
+            let message = format!(
+                "{} ends missing: pass_until_fenced: once a mark is forgotten, writes without a token are refused on all resources of this rule, also on new ones; add forget_after when all clients send tokens",
+                self.places.path("forget_after")
+            );
+            reader.warn(self.places.value("forget_after"), message);
+        }
+    }
+
     /// Reports a `client_cert` where the listener verifies no certificates.
     fn check_certificates(&self, reader: &mut Reader, listener: &ListenerKeys) {
         let asks = self.allow.iter().any(|allow| allow.client_cert.is_some());
@@ -224,7 +238,11 @@ pub fn build_rules<K, F: Clone, R: AnyRule>(
         }
         let values = one.fences.iter().map(|fence| fence.value.clone()).collect();
         let rule = build(&one.keys, values, terms.build(reader, index, settle_after));
-        fences.extend(one.fences.iter().map(|fence| fence.at).zip(rule.fences()));
+        terms.check_forgetting(reader);
+        for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {
+            fence.shape.forget_after = terms.forget_after;
+            fences.push((placed.at, fence));
+        }
         rules.push(rule);
     }
     for (rule, first) in covered(&rules) {
@@ -286,6 +304,7 @@ fn check_denial(reader: &mut Reader, places: &Places) {
         "reads",
         "drain_timeout",
         "scope",
+        "forget_after",
     ];
     if let Some(key) = places.first_of(&useless) {
         let path = places.path(key);

@@ -90,6 +90,11 @@ impl ActiveFence {
         }
     }
 
+    /// Whether nothing is under way here, and no request or session is registered.
+    pub(super) fn is_idle(&self) -> bool {
+        self.core.is_at_rest() && self.sleepers.is_empty() && self.reset.is_none()
+    }
+
     /// Notes the resource's name and format, if they are not known yet.
     pub fn is_named(&mut self, name: &str, format: TokenFormat) {
         if self.name.is_none() {
@@ -165,10 +170,7 @@ pub fn forget(fence: &Fence<'_>, id: SleeperId) {
 
 /// Drops the active state if no information is lost with it.
 pub fn rest(slot: &mut Option<Box<ActiveFence>>) {
-    if slot
-        .as_ref()
-        .is_some_and(|s| s.core.is_at_rest() && s.sleepers.is_empty() && s.refused == 0 && s.reset.is_none())
-    {
+    if slot.as_ref().is_some_and(|s| s.is_idle() && s.refused == 0) {
         *slot = None;
     }
 }

@@ -95,7 +95,7 @@ impl Keeper {
     /// A resource without a mark admits writes without a token.
     fn bare_fence_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let fence = ask.is_bare().then(|| self.table.get_or_bare(key))?;
-        Some(FenceRef::new(fence, ask.claim))
+        (!self.is_below_floor(&fence, ask)).then(|| FenceRef::new(fence, ask.claim))
     }
 
     /// A read leaves no trace in the fences.
@@ -119,12 +119,17 @@ impl Keeper {
             if FenceRef::at_a_glance(&self.table, key, ask.claim).is_some_and(|fence| fence.is_open()) {
                 return None;
             }
-            let fence = self.table.get(key)?;
+            let Some(fence) = self.table.get(key) else {
+                return self.floor_refusal(ask, index);
+            };
             let mut slot = fence.active();
             let highest = match slot.as_deref() {
                 Some(active) => active.core.highest(),
                 None => fence.door.mark(),
-            }?;
+            };
+            let Some(highest) = highest else {
+                return self.floor_refusal(ask, index);
+            };
             let refused = ask.refusal(index, highest)?;
             if let Refused::Stale { .. } = refused {
                 active::open(&mut slot, &fence).refused += 1;
@@ -200,6 +205,14 @@ struct Wait<'k> {
     sleeper: Option<SleeperId>,
 }
 
+/// Why a request has not arrived at its fences. Nothing has changed there.
+enum Early {
+    /// A resource has no mark, and its floor refuses the request.
+    Floor(Refused),
+    /// These asks must be confirmed first.
+    Unconfirmed(Vec<usize>),
+}
+
 impl<'k> Admission<'k, '_> {
     /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
     /// does with its resource.
@@ -229,8 +242,9 @@ impl<'k> Admission<'k, '_> {
             ready!(self.confirmation.poll(cx))?;
             match self.arrive(cx.waker()) {
                 Ok(arrived) => break arrived,
+                Err(Early::Floor(refused)) => return Poll::Ready(Err(refused)),
                 Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
-                Err(unconfirmed) => self.confirmation.ask(self.asks, &unconfirmed),
+                Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
             }
         };
         for (wait, mut chores) in self.waits.iter().zip(chores) {
@@ -308,8 +322,7 @@ impl<'k> Admission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
-    /// The error has the asks that must be confirmed first: then nothing has changed.
-    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Vec<usize>> {
+    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Early> {
         let now = self.keeper.clock.now();
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
@@ -330,11 +343,19 @@ impl<'k> Admission<'k, '_> {
                 effects: Effects::default(),
             })
             .collect();
-        let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
-        if !unconfirmed.is_empty() {
+        let mut unmarked = parties
+            .iter()
+            .zip(&indexes)
+            .filter(|(party, _)| party.core.highest().is_none());
+        let below = unmarked.find_map(|(_, index)| self.keeper.floor_refusal(&self.asks[*index], *index));
+        let early = below.map(Early::Floor).or_else(|| {
+            let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
+            (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
+        });
+        if let Some(early) = early {
             drop(parties);
             locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
-            return Err(unconfirmed);
+            return Err(early);
         }
         let arrival = fence::arrive(&mut parties, self.permit.is_some(), now, self.keeper.hold);
         let is_accepted = matches!(

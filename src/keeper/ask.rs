@@ -74,6 +74,11 @@ impl<'a> Ask<'a> {
         matches!(self.claim, Claim::Without { .. })
     }
 
+    /// Whether a floor can refuse this ask.
+    pub(super) fn minds_floors(&self) -> bool {
+        self.claim != Claim::Without { until_fenced: false }
+    }
+
     /// Why this ask, which is number `index` of its request, is refused if `highest` is the highest token
     /// seen.
     pub(super) fn refusal(&self, index: usize, highest: Token) -> Option<Refused> {

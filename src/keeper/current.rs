@@ -5,13 +5,15 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use super::{Issuers, Keeper};
 use crate::base::per_thread::{Apart, PerThread};
+use crate::rules::Forgetting;
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
-pub struct CurrentKeeper(ArcSwap<PerThread<LocalKeeper>>);
+pub struct CurrentKeeper(ArcSwap<PerThread<LocalKeeper>>, Mutex<Arc<Forgetting>>);
 
 /// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
 pub type LocalKeeper = Arc<Apart<Arc<Keeper>>>;
@@ -20,7 +22,10 @@ impl CurrentKeeper {
     /// Starts with this keeper.
     #[must_use]
     pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
-        Arc::new(CurrentKeeper(ArcSwap::new(for_each_thread(&keeper))))
+        Arc::new(CurrentKeeper(
+            ArcSwap::new(for_each_thread(&keeper)),
+            Mutex::default(),
+        ))
     }
 
     /// The present keeper. Its flights stay with it when another keeper replaces it.
@@ -41,9 +46,18 @@ impl CurrentKeeper {
         *self.get().issuers.lock() = issuers;
     }
 
+    /// Says which marks go, for this keeper and all later ones.
+    pub(crate) fn forget_by(&self, rules: Forgetting) {
+        let mut present = self.1.lock();
+        *present = Arc::new(rules);
+        self.get().forget_by(&present);
+    }
+
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
         *keeper.issuers.lock() = self.get().issuers();
+        let rules = self.1.lock();
+        keeper.forget_by(&rules);
         self.0.swap(for_each_thread(&keeper)).mine().0.retire();
     }
 }

@@ -28,6 +28,9 @@ pub trait Issuers: Debug + Send + Sync {
 
     /// The resource has seen a higher token, perhaps its first.
     fn note_raise(&self, resource: &str);
+
+    /// The resource has no mark any more.
+    fn note_forgotten(&self, _resource: &str) {}
 }
 
 /// What a lock service has said about the lock of a resource.
@@ -65,6 +68,15 @@ impl Keeper {
 
     pub(super) fn note_raise(&self, resource: &str) {
         if let Some(issuers) = self.issuers() {
+            issuers.note_raise(resource);
+        }
+    }
+
+    pub(super) fn note_forgotten(&self, resource: &str) {
+        let Some(issuers) = self.issuers() else { return };
+        issuers.note_forgotten(resource);
+        // The resource may have come back meanwhile.
+        if self.table.get(self.table.key(resource)).is_some() {
             issuers.note_raise(resource);
         }
     }

@@ -13,6 +13,7 @@ mod confirmation;
 mod current;
 mod fence_ref;
 mod flight;
+mod floors;
 mod issuers;
 mod lapse_waiters;
 mod observed;
@@ -21,6 +22,7 @@ mod raises;
 mod recent;
 mod session_watch;
 mod stopping;
+mod sweeper;
 mod tally;
 mod timer;
 
@@ -37,6 +39,7 @@ pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
 pub use self::current::CurrentKeeper;
 pub use self::flight::{Cut, Flight, Lost, Watch};
+use self::floors::KeptFloors;
 pub use self::issuers::{Issuers, LockNews};
 pub use self::lapse_waiters::LapseWaiter;
 // The name that the first release had for it.
@@ -49,6 +52,7 @@ use self::raises::{LAST_RAISES_MAX, Source};
 use self::recent::Recent;
 pub use self::session_watch::SessionWatch;
 pub(crate) use self::stopping::Busy;
+use self::sweeper::Sweeper;
 use self::tally::Tally;
 pub(crate) use self::tally::Work;
 use self::timer::Timer;
@@ -68,6 +72,8 @@ type Fence<'k> = Held<'k, ActiveFence>;
 /// The state of all fences of this process.
 pub struct Keeper {
     table: Table<ActiveFence>,
+    floors: KeptFloors,
+    sweeper: Arc<Sweeper>,
     ledger: Arc<dyn Ledger>,
     /// Whether ownership may lapse. If it can't, the keeper never checks it.
     leased: bool,
@@ -122,6 +128,8 @@ impl Keeper {
         };
         let keeper = Arc::new(Keeper {
             table,
+            floors: KeptFloors::new(ledger.floors()),
+            sweeper: Arc::default(),
             leased: ledger.is_leased(),
             lapse_waiters: LapseWaiters::default(),
             ledger,
@@ -188,6 +196,7 @@ impl Keeper {
     fn retire(&self) {
         self.lapse();
         self.timer.stop();
+        self.sweeper.stop();
     }
 
     /// How often ownership has lapsed; 0 if it can't.
@@ -267,6 +276,7 @@ impl Keeper {
     /// The ledger failed. The next start then treats this stop as unclean.
     pub fn close(&self, clean: bool) -> Result<(), StoreError> {
         self.timer.stop();
+        self.sweeper.stop();
         self.ledger.close(clean)
     }
 
@@ -300,14 +310,14 @@ impl Keeper {
         let was_unstored = std::mem::replace(&mut active.unstored, answer.is_err());
         let before = active.core.mark();
         let effects = active.core.durable(&fence.door, answer.is_ok(), now, self.hold);
-        let name = active.named();
+        let (name, format) = (active.named(), active.format);
         let source = active.storing_for.clone().unwrap_or(Actor::Operator.into());
         let raise = (answer.is_ok() && !persist.reset).then(|| events::Raise {
             resource: &name,
             token: persist.token,
             before,
             highest: active.core.highest(),
-            format: active.format,
+            format,
             drained: active.since.map_or(Duration::ZERO, |since| now.since(since)),
             by: source.by,
         });
@@ -318,15 +328,17 @@ impl Keeper {
         }
         let reset = (persist.reset && answer.is_ok())
             .then(|| active.reset_is_durable())
-            .flatten()
-            .map(|audit| (audit, active.format));
+            .flatten();
         let chores = active.chores(effects);
         active::rest(&mut slot);
         drop(slot);
+        if answer.is_ok() && (before.is_none() || persist.reset) {
+            self.sweeper.note(&name, format);
+        }
         if let Some(raise) = raise {
             self.metrics.raise_by(raise, &source.raiser);
         }
-        if let Some((audit, format)) = reset {
+        if let Some(audit) = reset {
             fence.set_only_read(false);
             self.tell_reset(&name, persist.token, format, &audit);
         }
@@ -384,6 +396,7 @@ impl Keeper {
         }
         if let Some((persist, change)) = chores.persist {
             let (keeper, key) = (Arc::clone(self), fence.key());
+            self.floors.let_deletions_pass();
             self.ledger.submit(
                 change,
                 Box::new(move |answer| keeper.durable(key, persist, &answer)),

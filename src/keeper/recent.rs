@@ -37,6 +37,11 @@ impl<V: Clone> Recent<V> {
         }
     }
 
+    pub(super) fn remove(&mut self, key: Key) {
+        self.young.remove(&key);
+        self.old.remove(&key);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.young.len() + self.old.len()
     }

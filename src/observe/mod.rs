@@ -5,6 +5,7 @@
 
 mod counter;
 pub mod events;
+mod forgetting;
 mod histogram;
 mod lock_services;
 pub mod log;
@@ -28,6 +29,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::counter::RequestCounter;
 pub use self::events::Events;
+use self::forgetting::ForgettingMetrics;
 pub use self::histogram::Histogram;
 pub use self::lock_services::LockHealth;
 pub use self::owner::{OwnerMetrics, Turn};
@@ -35,7 +37,7 @@ pub use self::pace::Pace;
 pub(crate) use self::pace::paced;
 pub use self::progress::Progress;
 use self::recent::RecentActivity;
-use self::refusals::Refusals;
+use self::refusals::{Raises, Refusals};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use crate::base::Reason;
 
@@ -183,7 +185,9 @@ pub struct Metrics {
     pub events: Events,
     /// The latest refusals and hand-overs.
     pub recent: RecentActivity,
+    pub(crate) forgetting: ForgettingMetrics,
     refusals: Mutex<Refusals>,
+    raises: Mutex<Raises>,
     /// Log lines that could not be written.
     dropped_lines: Counter,
     last_reload_successful: Gauge,
@@ -265,6 +269,8 @@ impl Metrics {
             tls: TlsMetrics::register(&mut registry),
             owner: OwnerMetrics::register(&mut registry),
             locks: LockHealth::register(&mut registry),
+            forgetting: ForgettingMetrics::register(&mut registry),
+            raises: Mutex::default(),
             events: Events::default(),
             recent: RecentActivity::default(),
             refusals: Mutex::default(),

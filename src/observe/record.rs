@@ -5,6 +5,9 @@
 pub const RAISED: &str = "raised: a new holder has taken over";
 /// The same, because a lock service said that the holder is gone.
 pub const SHUT_OUT: &str = "raised: the holder has lost its lock";
+/// The number of raises that have no line of their own.
+pub(crate) const RAISED_AGAIN: &str =
+    "raised again and again: log.max_raises_per_second leaves these raises out";
 /// A reset is durable.
 pub const RESET: &str = "an operator has reset a fence";
 /// One refusal.

@@ -1,6 +1,6 @@
 //! Refusals and raises in the log. The first refusals of a client are written in full. The others are
 //! counted, and every [`WINDOW`] the log gives their number for each resource. So a client can't fill the log
-//! with its refusals. Raises are never summed up.
+//! with its refusals. Raises are only summed up above a rate that the configuration sets.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -36,6 +36,13 @@ pub struct Refusals {
     second: Second,
     /// How many resources all groups count by name.
     names: usize,
+}
+
+/// The raises of the present second, and those that the log has left out.
+#[derive(Debug, Default)]
+pub(super) struct Raises {
+    second: Second,
+    per_second_max: Option<u32>,
 }
 
 /// Refusals that count as repetitions of one another.
@@ -158,20 +165,32 @@ impl Metrics {
         self.raise_by(raise, &Raiser::default());
     }
 
+    /// From now on the log writes at most so many raises in a second, and counts the others.
+    pub(crate) fn limit_raises(&self, per_second_max: usize) {
+        self.raises.lock().per_second_max = Some(u32::try_from(per_second_max).unwrap_or(u32::MAX));
+    }
+
     pub(crate) fn raise_by(&self, raise: Raise<'_>, raiser: &Raiser) {
         let remarks = Remarks::of(raiser);
         let shown = |token| tracing::field::display(raise.format.show(token));
-        tracing::info!(
-            resource = raise.resource,
-            token = shown(raise.token),
-            before = raise.before.map(shown),
-            client = %raise.by,
-            drained_ms = u64::try_from(raise.drained.as_millis()).unwrap_or(u64::MAX),
-            by_read = remarks.by_read.then_some(true),
-            client_says = remarks.client_says(),
-            client_says_lock = remarks.client_says_lock(),
-            "{}", if raise.by == Actor::Watch { record::SHUT_OUT } else { record::RAISED }
-        );
+        let mut raises = self.raises.lock();
+        let is_whole = raises
+            .per_second_max
+            .is_none_or(|max| raises.second.has_room(Instant::now(), max));
+        drop(raises);
+        if is_whole {
+            tracing::info!(
+                resource = raise.resource,
+                token = shown(raise.token),
+                before = raise.before.map(shown),
+                client = %raise.by,
+                drained_ms = u64::try_from(raise.drained.as_millis()).unwrap_or(u64::MAX),
+                by_read = remarks.by_read.then_some(true),
+                client_says = remarks.client_says(),
+                client_says_lock = remarks.client_says_lock(),
+                "{}", if raise.by == Actor::Watch { record::SHUT_OUT } else { record::RAISED }
+            );
+        }
         self.recent.note_raise(&raise, raiser);
         let text = |token| Text::of(raise.format.show(token));
         self.events.tell_with(&remarks, || Happening::Raised {
@@ -183,9 +202,13 @@ impl Metrics {
         });
     }
 
-    /// Logs how many refusals were only counted, for each group whose window is over. To be called about once
-    /// a second, and with `all` at the end of the process.
+    /// Logs how many raises were only counted, and how many refusals for each group whose window is over. To be
+    /// called about once a second, and with `all` at the end of the process.
     pub fn log_repeated_refusals(&self, all: bool) {
+        let times = std::mem::take(&mut self.raises.lock().second.left_out);
+        if times > 0 {
+            tracing::info!(times, "{}", record::RAISED_AGAIN);
+        }
         let now = Instant::now();
         let groups = self.refusals.lock().take(now, all);
         for (group, count) in groups {

@@ -82,8 +82,8 @@ impl ErrorReply {
         if let Some(rule) = rule {
             let _ = write!(text, " rule={rule}");
         }
-        // For a stale token, the two numbers are enough.
-        if !refusal.detail.is_empty() && refusal.reason != Reason::StaleToken {
+        // For a stale token, the two numbers are enough, unless one is a floor.
+        if !refusal.detail.is_empty() && (refusal.reason != Reason::StaleToken || refusal.is_by_floor()) {
             let _ = write!(text, ": {}", refusal.detail);
         }
         let mut line = Vec::new();

@@ -29,6 +29,7 @@ use crate::ledger::SettleAfter;
 use crate::net::limit_splice_pipes;
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
+use crate::rules::Forgetting;
 use crate::upstream::limit_connections;
 use crate::watcher::Watcher;
 
@@ -107,6 +108,8 @@ impl Running {
             shares.clients,
         );
         listeners.replace(&config.listeners, config.shutdown_timeout, false)?;
+        current_keeper.forget_by(Forgetting::of(config.fences()));
+        metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
         let tenures = shared.map(|(_, events)| {
             let tenures = Tenures {
@@ -266,6 +269,8 @@ impl Running {
             self.watcher = watcher;
             self.metrics.locks.clear();
         }
+        self.current_keeper.forget_by(Forgetting::of(config.fences()));
+        self.metrics.limit_raises(config.log.max_raises_per_second);
         self.log.set_level(config.log.level);
         self.certificates.abort();
         self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
@@ -388,7 +393,7 @@ impl Running {
     }
 }
 
-/// Once a second, logs a summary of the refusals that were only counted.
+/// Once a second, logs a summary of the refusals and raises that were only counted.
 async fn sum_up_refusals(metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;

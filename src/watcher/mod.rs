@@ -6,6 +6,7 @@
 mod confirm;
 mod watch;
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
@@ -175,6 +176,19 @@ impl Issuers for Services {
     fn note_raise(&self, resource: &str) {
         if let Some((service, _)) = self.of(resource).filter(|(service, _)| service.config.watch) {
             service.remember(resource);
+        }
+    }
+
+    fn note_forgotten(&self, resource: &str) {
+        let Some((service, _)) = self.of(resource) else {
+            return;
+        };
+        if let Some(lock) = service.config.names.lock_of(resource)
+            && let Entry::Occupied(mut resources) = service.guarded.lock().entry(lock)
+            && resources.get_mut().remove(resource)
+            && resources.get().is_empty()
+        {
+            resources.remove();
         }
     }
 }

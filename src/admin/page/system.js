@@ -25,6 +25,7 @@ export function systemScreen() {
       if (checked) checked.at ??= status.now;
       const isReadable = status.role === "active" && status.store === "ok";
       const resets = isReadable && (await get("audit", { limit: RESETS_MAX }).then(resetTable, failure));
+      const floors = isReadable && (await get("floors").then(floorTable, failure));
       return [
         el("div", { class: "columns" },
           section("Instances", card(instances(status, config))),
@@ -32,6 +33,7 @@ export function systemScreen() {
         section("Upstreams", upstreams(config.listeners, checked), checked?.error && failure(checked.error),
           hint(button("Check again", check), checked?.at && [" Checked at ", time(checked.at), "."])),
         section("Lock services", lockServices(config.locks ?? [], status.locks)),
+        floors && section("Floors of forgotten marks", floors),
         resets && section("Latest resets by operators", resets),
       ];
     },
@@ -102,10 +104,18 @@ function health(found) {
   return found.trouble ? [badge("bad", "failing"), small(found.trouble)] : badge("good", "reachable");
 }
 
+function floorTable({ floors }) {
+  return floors.length > 0 && table("Floors", floors, (one) => `${one.format} ${one.pattern}`, [
+    ["Resources without a mark", (one) => code(one.pattern)],
+    ["Lowest token", (one) => [code(one.token), small(one.format)]],
+    ["Raised", (one) => time(one.raised_at)],
+  ]);
+}
+
 function resetTable({ audit }) {
   return audit.length > 0 && table("Resets", audit, (one) => one.sequence, [
     ["When", (one) => time(one.at)],
-    ["Resource", (one) => fenceLink(one.resource)],
+    ["Resource", (one) => (one.resource.startsWith("floor ") ? code(one.resource) : fenceLink(one.resource))],
     ["Mark", (one) => ["from ", code(one.from ?? "none"), " to ", code(one.to)]],
     ["Reason", (one) => [one.reason, small("by ", code(one.by))]],
   ]);

@@ -82,22 +82,7 @@ impl Change {
 
     /// Succeeds with `--yes`, or if a person at the terminal agrees.
     pub(super) fn confirm(&self) -> Result<(), Failed> {
-        if self.yes {
-            return Ok(());
-        }
-        let input = std::io::stdin();
-        let mut answer = String::new();
-        if input.is_terminal() {
-            eprint!("Do it? Type yes: ");
-            let read = input.read_line(&mut answer);
-            read.map_err(|error| Failed::now(format!("the terminal can't be read: {error}")))?;
-        }
-        match answer.trim() {
-            "yes" => Ok(()),
-            _ => Err(Failed::wrong(
-                "nothing was changed; add --yes to confirm the change",
-            )),
-        }
+        if self.yes { Ok(()) } else { confirm() }
     }
 
     /// The body of the request to the gate.
@@ -108,6 +93,23 @@ impl Change {
             "format": self.format.map(TokenFormat::as_str),
             "timeout": format!("{}ms", self.timeout.as_millis()),
         })
+    }
+}
+
+/// Succeeds if a person at the terminal agrees.
+pub(super) fn confirm() -> Result<(), Failed> {
+    let input = std::io::stdin();
+    let mut answer = String::new();
+    if input.is_terminal() {
+        eprint!("Do it? Type yes: ");
+        let read = input.read_line(&mut answer);
+        read.map_err(|error| Failed::now(format!("the terminal can't be read: {error}")))?;
+    }
+    match answer.trim() {
+        "yes" => Ok(()),
+        _ => Err(Failed::wrong(
+            "nothing was changed; add --yes to confirm the change",
+        )),
     }
 }
 
@@ -132,7 +134,7 @@ fn step(old: Token, new: Token) -> u64 {
     epochs.max(counters)
 }
 
-fn format_named(name: &str) -> Result<TokenFormat, &'static str> {
+pub(super) fn format_named(name: &str) -> Result<TokenFormat, &'static str> {
     TokenFormat::named(name).ok_or("use integer, hex or pair")
 }
 

@@ -161,7 +161,7 @@ use fencegate::config::LockService as _;
 const _: fn(&fencegate::config::LockService) = |fencegate::config::LockService { name: _, url: _, names: _, format: _, watch: _, confirm: _ }| ();
 const _: fn() = || { use fencegate::config::LockService as T; let _ = (T::describe_lock); };
 use fencegate::config::Log as _;
-const _: fn(&fencegate::config::Log) = |fencegate::config::Log { places: _, format: _, level: _, file: _ }| ();
+const _: fn(&fencegate::config::Log) = |fencegate::config::Log { places: _, format: _, level: _, file: _, .. }| ();
 use fencegate::config::LogFormat as _;
 const _: fn(&fencegate::config::LogFormat) = |it| match it { fencegate::config::LogFormat::Text {  } | fencegate::config::LogFormat::Json {  } => () };
 use fencegate::config::Map as _;
@@ -205,7 +205,7 @@ const _: fn(&fencegate::config::Target) = |it| match it { fencegate::config::Tar
 use fencegate::config::TcpUrl as _;
 const _: fn(&fencegate::config::TcpUrl) = |fencegate::config::TcpUrl {  }| ();
 use fencegate::config::TermKeys as _;
-const _: fn(&fencegate::config::TermKeys) = |fencegate::config::TermKeys { places: _, name: _, allow: _, missing: _, mode: _, drain_timeout: _ }| ();
+const _: fn(&fencegate::config::TermKeys) = |fencegate::config::TermKeys { places: _, name: _, allow: _, missing: _, mode: _, drain_timeout: _, .. }| ();
 use fencegate::config::Text as _;
 const _: fn(&fencegate::config::Text) = |fencegate::config::Text {  }| ();
 use fencegate::config::Tlv as _;

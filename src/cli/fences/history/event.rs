@@ -114,10 +114,16 @@ impl Event {
             ),
             record::NEW_STORE => (Kind::Gap, "the store is new: it has no earlier marks"),
             record::DROPPED => (Kind::Gap, "the gate has dropped lines"),
+            record::RAISED_AGAIN => return Some(Event::new(line.time, Kind::Gap, SUMMED_UP.to_owned())),
             record::QUIET => (Kind::Gap, "log.level hides raises and refusals from here on"),
             _ => return None,
         };
         Some(Event::new(line.time, kind, with_details(text, line)))
+    }
+
+    /// Whether this gap stands for raises of any resource that the log has only counted.
+    pub(super) fn is_sum_of_raises(&self) -> bool {
+        self.kind == Kind::Gap && self.detail == SUMMED_UP
     }
 
     pub(super) fn changes_mark(&self) -> bool {
@@ -148,6 +154,9 @@ impl Event {
         })
     }
 }
+
+const SUMMED_UP: &str =
+    "from here on, log.max_raises_per_second has left raises out, maybe of other resources";
 
 /// The text, and then the fields that have no column of their own.
 fn with_details(text: &str, line: &Line) -> String {

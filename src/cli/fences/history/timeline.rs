@@ -32,12 +32,15 @@ impl Timeline {
         found.sort();
         // Two files can have the same lines.
         found.dedup();
+        found.dedup_by(|later, earlier| later.is_sum_of_raises() && earlier.is_sum_of_raises());
         let (mut events, mut mark) = (Vec::new(), None);
         for event in found {
             if event.changes_mark() {
                 if event.before != mark {
-                    let before = event.before.as_deref().unwrap_or("none");
-                    let why = format!("the mark was {before} by now, but these files don't have that change");
+                    let why = match &event.before {
+                        Some(before) => format!("the mark was {before} by now, but these files don't have that change"),
+                        None => "the mark was none by now: it was forgotten (forget_after), or these files don't have that change".to_owned(),
+                    };
                     events.push(Event::new(event.time, Kind::Gap, why));
                 }
                 mark.clone_from(&event.token);

@@ -61,6 +61,7 @@ fn sealed(lines: &[&str]) -> Vec<u8> {
 }
 
 const FIRST: &str = r#"{"is":"export","format":1,"version":"9.9.9","kind":"file","clean":true,"settle_after_ms":1,"at":"now"}"#;
+const FLOOR: &str = r#"{"is":"floor","pattern":"a/*","token":"7","format":"integer","raised_at_ms":0}"#;
 const A: &str = r#"{"is":"mark","resource":"a","token":"7","format":"integer","raised_at_ms":1}"#;
 const B: &str = r#"{"is":"mark","resource":"b","token":"ff","format":"hex","raised_at_ms":1}"#;
 const RESET: &str = r#"{"is":"reset","sequence":0,"resource":"a","token":"1","format":"integer","at_ms":1,"from":"","reason":"r","by":"b"}"#;
@@ -122,13 +123,22 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
     assert!(read(&*sealed(&[FIRST, A, B, RESET])).is_ok());
     let of = |lines: &[&str]| read(&*sealed(lines)).unwrap_err();
     let second = |line: &str| of(&[FIRST, line]);
+    let with_floors = FIRST.replace("\"format\":1", "\"format\":2");
     let cases = [
         (of(&[A]), 1, "first line of the export is missing"),
         (
-            of(&[&FIRST.replace("\"format\":1", "\"format\":2")]),
+            of(&[&FIRST.replace("\"format\":1", "\"format\":3")]),
             1,
-            "has format 2",
+            "has format 3",
         ),
+        (second(FLOOR), 2, "format 1 has no floors"),
+        (of(&[&with_floors, FLOOR, FLOOR]), 3, "appears twice"),
+        (
+            of(&[&with_floors, &FLOOR.replace('*', "***")]),
+            2,
+            "is not a pattern",
+        ),
+        (of(&[&with_floors, FLOOR]), 3, "number of lines is wrong"),
         (
             of(&[&FIRST.replace("\"format\":1,", "")]),
             1,

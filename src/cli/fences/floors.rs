@@ -1,0 +1,65 @@
+//! `fencegate fences floors` and `reset-floor`.
+
+use serde_json::{Value, json};
+
+use super::change::{confirm, format_named};
+use super::{Session, TIME_LIMIT, array};
+use crate::base::TokenFormat;
+use crate::cli::failed::Failed;
+use crate::cli::text::{cell, plain, table};
+
+/// The arguments of `fencegate fences reset-floor`.
+#[derive(clap::Args)]
+pub(super) struct Reset {
+    /// The floor's pattern, as `fences floors` shows it. Put it in quotes.
+    pattern: String,
+    /// The new floor.
+    token: String,
+    /// The floor's format, if the pattern has several floors: integer, hex or pair.
+    #[arg(long, value_parser = format_named)]
+    format: Option<TokenFormat>,
+    /// The reason, for the audit trail.
+    #[arg(long)]
+    reason: String,
+    /// Don't ask for a confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) fn list(session: &Session) -> Result<(), Failed> {
+    let reply = session.get(FLOORS)?;
+    session.print(&reply, table(&COLUMNS, array(&reply, "floors")?))
+}
+
+pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
+    let format = order.format.map(TokenFormat::as_str);
+    let (pattern, token) = (plain(&order.pattern), plain(&order.token));
+    let is_named = |floor: &&Value| {
+        floor["pattern"] == *order.pattern && format.is_none_or(|format| floor["format"] == format)
+    };
+    let floors = session.get(FLOORS)?;
+    let Some(floor) = array(&floors, "floors")?.iter().find(is_named) else {
+        return Err(Failed::wrong(format!(
+            "{pattern}: there is no such floor, and nothing was changed; `fencegate fences floors` lists them"
+        )));
+    };
+    if !order.yes {
+        eprintln!(
+            "{pattern}: {} -> {token}\nAfter the reset, each of these resources that has no mark accepts all tokens from {token} on, \
+             also those that were stale before its mark was forgotten. So first stop every client that should not write.",
+            cell(&floor["token"])
+        );
+        confirm()?;
+    }
+    let body =
+        json!({ "pattern": order.pattern, "token": order.token, "format": format, "reason": order.reason });
+    let reply = session
+        .client
+        .call("POST", &format!("{FLOORS}/reset"), Some(body), TIME_LIMIT)?;
+    let reply = reply.error_for_status()?;
+    let [before, after, format] = ["before", "after", "format"].map(|member| cell(&reply.value[member]));
+    session.print(&reply, format!("{pattern}: {before} -> {after} ({format})"))
+}
+
+const FLOORS: &str = "/api/v1/floors";
+const COLUMNS: [&str; 4] = ["pattern", "token", "format", "raised_at"];
