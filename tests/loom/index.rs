@@ -1,5 +1,9 @@
-//! Checks the table's index with loom: a reader searches while a writer adds or removes numbers.
+//! Checks the table's index with loom: a reader searches while a writer adds or removes numbers. And
+//! checks the door of an entry that leaves the table.
 
+#[allow(dead_code)]
+#[path = "../../src/fence/door.rs"]
+mod door;
 #[path = "../../src/fence/table/index.rs"]
 mod index;
 
@@ -7,6 +11,7 @@ use fencegate_loom::base;
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 
+use self::door::{Claim, Door};
 use self::index::Index;
 
 #[test]
@@ -54,4 +59,43 @@ fn misses(find: fn(&Index) -> Option<()>) -> bool {
 fn only_the_sure_search_finds_a_number_that_moves() {
     assert!(misses(|index| index.find(0, |number| (number == 1).then_some(()))));
     assert!(!misses(|index| index.find_surely(0, |number| (number == 1).then_some(()))));
+}
+
+/// A write that has found its fence without a pin, while the fence leaves and its door opens for another
+/// resource with the same token.
+#[test]
+fn a_write_never_commits_at_a_door_that_has_retired() {
+    const TOKEN: base::Token = base::Token(7);
+    loom::model(|| {
+        let door = Arc::new(Door::new(Some(TOKEN)));
+        let generation = door.touch();
+        let sweeper = loom::thread::spawn({
+            let door = Arc::clone(&door);
+            move || {
+                door.doze();
+                let has_left = door.retire();
+                if has_left {
+                    door.renew();
+                    door.shut();
+                    door.open(TOKEN);
+                }
+                has_left
+            }
+        });
+        let has_committed = door.commit_in(Claim::Token(TOKEN), generation);
+        assert_ne!(has_committed, sweeper.join().unwrap());
+    });
+}
+
+#[test]
+fn a_door_that_was_touched_in_time_does_not_retire() {
+    loom::model(|| {
+        let door = Arc::new(Door::new(Some(base::Token(7))));
+        door.doze();
+        let sweeper = loom::thread::spawn({
+            let door = Arc::clone(&door);
+            move || door.retire()
+        });
+        assert_ne!(door.touch().is_some(), sweeper.join().unwrap());
+    });
 }

@@ -2,4 +2,5 @@
 //! fences and for ownership.
 
 mod fence;
+mod forgetting;
 mod ownership;

@@ -6,6 +6,7 @@ mod harness;
 mod changed_keys;
 mod credentials;
 mod edges;
+mod forgetting;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;

@@ -18,6 +18,7 @@ mod file_damaged;
 mod file_disk_fails;
 mod file_displaced;
 mod file_killed;
+mod forgetting;
 mod home_folder;
 mod keeper;
 mod ledger;
