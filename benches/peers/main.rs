@@ -17,6 +17,7 @@
 mod configs;
 mod cores;
 mod databases;
+mod forgetting;
 mod http;
 mod http1;
 mod listing;
@@ -42,5 +43,6 @@ fn main() {
     s3::measure(&mut table);
     store::measure(&mut table);
     listing::measure(&mut table);
+    forgetting::measure(&mut table);
     table.print();
 }
