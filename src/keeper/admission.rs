@@ -76,13 +76,12 @@ impl Keeper {
         if !write {
             return self.quick_read(std::slice::from_ref(ask));
         }
-        let fence_ref = match before.and_then(Flight::only_fence_ref) {
+        let before = before.and_then(Flight::only_fence_ref);
+        let fence_ref = match before.filter(|before| before.is_open_at_once()) {
             Some(before) => before.again(),
-            None => self.fence_ref(ask)?,
+            None => self.fence_ref(ask).filter(FenceRef::is_open_at_once)?,
         };
-        fence_ref
-            .is_open_at_once()
-            .then(|| Flight::of_one(self, fence_ref))
+        Some(Flight::of_one(self, fence_ref))
     }
 
     /// A reference to the fence of an ask, open or not. `None` if the ask needs the slow path.

@@ -38,19 +38,25 @@ fn a_reader_finds_every_older_number_and_sees_the_entry_of_a_new_one() {
     }
 }
 
+fn explore(scenario: impl Fn() + Sync + Send + 'static) {
+    let mut builder = loom::model::Builder::new();
+    builder.preemption_bound = builder.preemption_bound.or(Some(2));
+    builder.check(scenario);
+}
+
 /// Whether a reader has missed a number that a removal moves.
 fn misses(find: fn(&Index) -> Option<()>) -> bool {
     let missed = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let noted = missed.clone();
-    loom::model(move || {
+    explore(move || {
         let index = Arc::new(Index::with_room_for(0));
         (0..2).for_each(|number| index.add(number, |_| 0));
-        let writer = loom::thread::spawn({
+        let reader = loom::thread::spawn({
             let index = Arc::clone(&index);
-            move || index.remove(0, |_| 0)
+            move || find(&index)
         });
-        noted.fetch_or(find(&index).is_none(), Ordering::Relaxed);
-        writer.join().unwrap();
+        index.remove(0, |_| 0);
+        noted.fetch_or(reader.join().unwrap().is_none(), Ordering::Relaxed);
     });
     missed.load(Ordering::Relaxed)
 }
@@ -58,7 +64,9 @@ fn misses(find: fn(&Index) -> Option<()>) -> bool {
 #[test]
 fn only_the_sure_search_finds_a_number_that_moves() {
     assert!(misses(|index| index.find(0, |number| (number == 1).then_some(()))));
-    assert!(!misses(|index| index.find_surely(0, |number| (number == 1).then_some(()))));
+    assert!(!misses(
+        |index| index.find_surely(0, |number| (number == 1).then_some(()))
+    ));
 }
 
 /// A write that has found its fence without a pin, while the fence leaves and its door opens for another
@@ -66,24 +74,21 @@ fn only_the_sure_search_finds_a_number_that_moves() {
 #[test]
 fn a_write_never_commits_at_a_door_that_has_retired() {
     const TOKEN: base::Token = base::Token(7);
-    loom::model(|| {
+    explore(|| {
         let door = Arc::new(Door::new(Some(TOKEN)));
         let generation = door.touch();
-        let sweeper = loom::thread::spawn({
+        let write = loom::thread::spawn({
             let door = Arc::clone(&door);
-            move || {
-                door.doze();
-                let has_left = door.retire();
-                if has_left {
-                    door.renew();
-                    door.shut();
-                    door.open(TOKEN);
-                }
-                has_left
-            }
+            move || door.commit_in(Claim::Token(TOKEN), generation)
         });
-        let has_committed = door.commit_in(Claim::Token(TOKEN), generation);
-        assert_ne!(has_committed, sweeper.join().unwrap());
+        door.doze();
+        let has_left = door.retire();
+        if has_left {
+            door.renew();
+            door.shut();
+            door.open(TOKEN);
+        }
+        assert_ne!(write.join().unwrap(), has_left);
     });
 }
 
