@@ -17,7 +17,7 @@ use super::flight::Flight;
 use super::lapse_waiters::LapseWaiter;
 use super::raises::{Access, Source};
 use super::{Chores, Fence, Keeper};
-use crate::fence::{self, Arrival, Claim, Effects, Party, Step};
+use crate::fence::{self, Arrival, Effects, Key, Party, Step};
 use crate::observe::events::Actor;
 use crate::observe::statement::{Raiser, Stated, Statement};
 
@@ -81,34 +81,30 @@ impl Keeper {
         if !write {
             return self.quick_read(std::slice::from_ref(ask));
         }
-        let fence_ref = match before.and_then(Flight::only_fence_ref) {
-            Some(before) => FenceRef::new(before.fence.clone(), before.claim),
-            None => self.fence_ref(ask)?,
+        let before = before.and_then(Flight::only_fence_ref);
+        let fence_ref = match before.filter(|before| before.is_open_at_once()) {
+            Some(before) => before.again(),
+            None => self.fence_ref(ask).filter(FenceRef::is_open_at_once)?,
         };
-        fence_ref
-            .is_open_at_once()
-            .then(|| Flight::of_one(self, fence_ref))
+        Some(Flight::of_one(self, fence_ref))
     }
 
-    /// A reference to the fence of an ask, open or not. `None` if the fence doesn't exist yet, and a token
-    /// has to raise it.
+    /// A reference to the fence of an ask, open or not. `None` if the ask needs the slow path.
     #[inline(always)]
     fn fence_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let key = self.table.key(ask.name);
-        let fence = match ask.claim {
-            Claim::Token(_) => self.table.get(key)?,
-            // A resource without a mark admits writes without a token.
-            Claim::Without { .. } => self.table.get_or_bare(key),
-        };
-        Some(FenceRef::new(fence, ask.claim))
+        FenceRef::at_a_glance(&self.table, key, ask.claim).or_else(|| self.bare_fence_ref(key, ask))
+    }
+
+    /// A resource without a mark admits writes without a token.
+    fn bare_fence_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
+        let fence = ask.is_bare().then(|| self.table.get_or_bare(key))?;
+        (!self.is_below_floor(&fence, ask)).then(|| FenceRef::new(fence, ask.claim))
     }
 
     /// A read leaves no trace in the fences.
     fn quick_read<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>]) -> Option<Flight<'k>> {
-        let is_open = |ask: &Ask<'_>| {
-            let fence = self.table.get(self.table.key(ask.name));
-            fence.map_or(ask.is_bare(), |fence| fence.door.admits_at_once(ask.claim))
-        };
+        let is_open = |ask: &Ask<'_>| self.fence_ref(ask).is_some_and(|fence| fence.is_open_at_once());
         match asks {
             [] => Some(Flight::unfenced()),
             _ => asks.iter().all(is_open).then(|| Flight::read(self)),
@@ -123,12 +119,21 @@ impl Keeper {
             return Some(Refused::NotOwner);
         }
         asks.iter().enumerate().find_map(|(index, ask)| {
-            let fence = self.table.get(self.table.key(ask.name))?;
+            let key = self.table.key(ask.name);
+            if FenceRef::at_a_glance(&self.table, key, ask.claim).is_some_and(|fence| fence.is_open()) {
+                return None;
+            }
+            let Some(fence) = self.table.get(key) else {
+                return self.floor_refusal(ask, index);
+            };
             let mut slot = fence.active();
             let highest = match slot.as_deref() {
                 Some(active) => active.core.highest(),
                 None => fence.door.mark(),
-            }?;
+            };
+            let Some(highest) = highest else {
+                return self.floor_refusal(ask, index);
+            };
             let refused = ask.refusal(index, highest)?;
             if let Refused::Stale { .. } = refused {
                 active::open(&mut slot, &fence).refused += 1;
@@ -204,6 +209,14 @@ struct Wait<'k> {
     sleeper: Option<SleeperId>,
 }
 
+/// Why a request has not arrived at its fences. Nothing has changed there.
+enum Early {
+    /// A resource has no mark, and its floor refuses the request.
+    Floor(Refused),
+    /// These asks must be confirmed first.
+    Unconfirmed(Vec<usize>),
+}
+
 impl<'k> Admission<'k, '_> {
     /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
     /// does with its resource.
@@ -233,8 +246,9 @@ impl<'k> Admission<'k, '_> {
             ready!(self.confirmation.poll(cx))?;
             match self.arrive(cx.waker()) {
                 Ok(arrived) => break arrived,
+                Err(Early::Floor(refused)) => return Poll::Ready(Err(refused)),
                 Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
-                Err(unconfirmed) => self.confirmation.ask(self.asks, &unconfirmed),
+                Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
             }
         };
         for (wait, mut chores) in self.waits.iter().zip(chores) {
@@ -317,12 +331,12 @@ impl<'k> Admission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
-    /// The error has the asks that must be confirmed first: then nothing has changed.
-    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Vec<usize>> {
+    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Early> {
         let now = self.keeper.clock.now();
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
             let ask = &self.asks[wait.index];
+            wait.fence.door.touch();
             let mut slot = wait.fence.active();
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
             locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.sleeper));
@@ -338,11 +352,19 @@ impl<'k> Admission<'k, '_> {
                 effects: Effects::default(),
             })
             .collect();
-        let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
-        if !unconfirmed.is_empty() {
+        let mut unmarked = parties
+            .iter()
+            .zip(&indexes)
+            .filter(|(party, _)| party.core.highest().is_none());
+        let below = unmarked.find_map(|(_, index)| self.keeper.floor_refusal(&self.asks[*index], *index));
+        let early = below.map(Early::Floor).or_else(|| {
+            let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
+            (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
+        });
+        if let Some(early) = early {
             drop(parties);
             locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
-            return Err(unconfirmed);
+            return Err(early);
         }
         let arrival = fence::arrive(&mut parties, self.permit.is_some(), now, self.keeper.hold);
         let is_accepted = matches!(

@@ -5,6 +5,7 @@
 
 mod counter;
 pub mod events;
+mod forgetting;
 mod histogram;
 mod lock_services;
 pub mod log;
@@ -30,6 +31,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 use self::counter::RequestCounter;
 pub use self::events::Events;
 pub(crate) use self::events::{UpstreamChange, UpstreamState};
+use self::forgetting::ForgettingMetrics;
 pub use self::histogram::Histogram;
 pub use self::lock_services::LockHealth;
 pub use self::owner::{OwnerMetrics, Turn};
@@ -37,7 +39,7 @@ pub use self::pace::Pace;
 pub(crate) use self::pace::paced;
 pub use self::progress::Progress;
 use self::recent::RecentActivity;
-use self::refusals::Refusals;
+use self::refusals::{Raises, Refusals};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use self::upstreams::UpstreamMetrics;
 use crate::base::Reason;
@@ -187,7 +189,9 @@ pub struct Metrics {
     pub events: Events,
     /// The latest refusals and hand-overs.
     pub recent: RecentActivity,
+    pub(crate) forgetting: ForgettingMetrics,
     refusals: Mutex<Refusals>,
+    raises: Mutex<Raises>,
     /// Log lines that could not be written.
     dropped_lines: Counter,
     last_reload_successful: Gauge,
@@ -270,6 +274,8 @@ impl Metrics {
             owner: OwnerMetrics::register(&mut registry),
             locks: LockHealth::register(&mut registry),
             upstreams: UpstreamMetrics::register(&mut registry),
+            forgetting: ForgettingMetrics::register(&mut registry),
+            raises: Mutex::default(),
             events: Events::default(),
             recent: RecentActivity::default(),
             refusals: Mutex::default(),

@@ -1,5 +1,9 @@
-//! Checks the table's index with loom: a reader searches while a writer adds numbers and the index grows.
+//! Checks the table's index with loom: a reader searches while a writer adds or removes numbers. And
+//! checks the door of an entry that leaves the table.
 
+#[allow(dead_code)]
+#[path = "../../src/fence/door.rs"]
+mod door;
 #[path = "../../src/fence/table/index.rs"]
 mod index;
 
@@ -7,6 +11,7 @@ use fencegate_loom::base;
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 
+use self::door::{Claim, Door};
 use self::index::Index;
 
 #[test]
@@ -31,4 +36,71 @@ fn a_reader_finds_every_older_number_and_sees_the_entry_of_a_new_one() {
             reader.join().unwrap();
         });
     }
+}
+
+fn explore(scenario: impl Fn() + Sync + Send + 'static) {
+    let mut builder = loom::model::Builder::new();
+    builder.preemption_bound = builder.preemption_bound.or(Some(2));
+    builder.check(scenario);
+}
+
+/// Whether a reader has missed a number that a removal moves.
+fn misses(find: fn(&Index) -> Option<()>) -> bool {
+    let missed = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let noted = missed.clone();
+    explore(move || {
+        let index = Arc::new(Index::with_room_for(0));
+        (0..2).for_each(|number| index.add(number, |_| 0));
+        let reader = loom::thread::spawn({
+            let index = Arc::clone(&index);
+            move || find(&index)
+        });
+        index.remove(0, |_| 0);
+        noted.fetch_or(reader.join().unwrap().is_none(), Ordering::Relaxed);
+    });
+    missed.load(Ordering::Relaxed)
+}
+
+#[test]
+fn only_the_sure_search_finds_a_number_that_moves() {
+    assert!(misses(|index| index.find(0, |number| (number == 1).then_some(()))));
+    assert!(!misses(
+        |index| index.find_surely(0, |number| (number == 1).then_some(()))
+    ));
+}
+
+/// A write that has found its fence without a pin, while the fence leaves and its door opens for another
+/// resource with the same token.
+#[test]
+fn a_write_never_commits_at_a_door_that_has_retired() {
+    const TOKEN: base::Token = base::Token(7);
+    explore(|| {
+        let door = Arc::new(Door::new(Some(TOKEN)));
+        let generation = door.touch();
+        let write = loom::thread::spawn({
+            let door = Arc::clone(&door);
+            move || door.commit_in(Claim::Token(TOKEN), generation)
+        });
+        door.doze();
+        let has_left = door.retire();
+        if has_left {
+            door.renew();
+            door.shut();
+            door.open(TOKEN);
+        }
+        assert_ne!(write.join().unwrap(), has_left);
+    });
+}
+
+#[test]
+fn a_door_that_was_touched_in_time_does_not_retire() {
+    loom::model(|| {
+        let door = Arc::new(Door::new(Some(base::Token(7))));
+        door.doze();
+        let sweeper = loom::thread::spawn({
+            let door = Arc::clone(&door);
+            move || door.retire()
+        });
+        assert_ne!(door.touch().is_some(), sweeper.join().unwrap());
+    });
 }
