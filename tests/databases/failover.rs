@@ -250,6 +250,7 @@ fn shared(server: &Database) -> ManuallyDrop<Shared> {
     ManuallyDrop::new(Shared {
         name: "app".into(),
         port: server.port(),
+        is_oracle: false,
         protocol: match server.kind {
             Kind::Postgres => Protocol::Postgres,
             Kind::Mysql => Protocol::Mysql,
