@@ -63,6 +63,10 @@ version: 1
   # The lowest level that is written: with warn, the log has warnings and errors.
   #level: info
 
+  # At most this many new holders a second get a line of their own. The log gives the number of the others, and
+  # `fencegate fences history` shows a gap there.
+  #max_raises_per_second: 1000
+
   # The log file. fencegate opens it again on SIGUSR1, and after the file was moved away. If left out, the log goes to
   # standard error.
   #file: /var/log/fencegate.log
