@@ -137,6 +137,19 @@ impl Keeper {
         })
     }
 
+    /// Whether a higher token than that of the ask was seen. Unlike [`Keeper::look`], this counts no refusal.
+    pub(crate) fn has_overtaken(&self, ask: &Ask<'_>) -> bool {
+        let highest = self.table.get(self.table.key(ask.name)).and_then(|fence| {
+            let slot = fence.active();
+            match slot.as_deref() {
+                Some(active) => active.core.highest(),
+                None => fence.door.mark(),
+            }
+        });
+        let refusal = highest.and_then(|highest| ask.refusal(0, highest));
+        matches!(refusal, Some(Refused::Stale { .. }))
+    }
+
     /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` is
     /// the origin of the request.
     #[must_use]

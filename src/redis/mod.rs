@@ -86,6 +86,7 @@ impl Protocol for Redis {
         let patience = gate.settings.keys.upstream.response_timeout;
         Core {
             pool: gate.pool(),
+            spare: gate.pool().into_spare(),
             control: Control::new(&gate.listener, &gate.settings, patience).along(gate.route()),
         }
     }
@@ -225,6 +226,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
+    /// See `session/room.rs`.
+    spare: Pool,
     control: Control,
 }
 

@@ -13,6 +13,7 @@
 
 mod asking;
 mod connect;
+pub(crate) mod demand;
 mod guide;
 mod pool;
 mod probe;

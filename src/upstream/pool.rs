@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::connect::{connect, is_fixed};
+use super::demand::Demand;
 use super::route::{Route, Tether};
 use super::silence::SilenceWatch;
 use super::{AGE_MAX, Conn};
@@ -68,6 +69,7 @@ pub struct Slots {
     unreachable: Pace,
     /// Counts the spare connections.
     spare: OnceLock<Arc<Slots>>,
+    demand: Arc<Demand>,
 }
 
 /// One core's idle connections. The one that was used last is at the end.
@@ -155,6 +157,7 @@ impl Slots {
             idle: Mutex::default(),
             unreachable: Pace::new(),
             spare: OnceLock::new(),
+            demand: Arc::default(),
         })
     }
 
@@ -226,6 +229,13 @@ fn pop_idle(lists: &Mutex<Vec<Weak<Idle>>>, fits: impl Fn(&Conn) -> bool) -> Opt
         let at = idle.iter().position(&fits)?;
         Some(idle.remove(at))
     })
+}
+
+impl Slot {
+    /// The connection counts here from now on, and its earlier place is free.
+    pub(crate) fn give_to(self, conn: &mut Conn) {
+        conn.slot = self;
+    }
 }
 
 impl Drop for Slot {
@@ -381,6 +391,21 @@ impl Pool {
         let slot = self.slots.take(Use::FencedWrite, patience).await;
         conn.slot = slot.ok_or(NoConn::Full)?;
         Ok(())
+    }
+
+    /// A slot for a spare connection, if one is free now.
+    pub(crate) fn free_slot(&self, what: Use) -> Option<Slot> {
+        self.slots.try_take(what)
+    }
+
+    /// The same, but it waits up to `connect_timeout`.
+    pub(crate) async fn next_slot(&self, what: Use) -> Option<Slot> {
+        self.slots.take(what, self.upstream.connect_timeout).await
+    }
+
+    /// The new holders that wait for a slot. All cores share it, also across reloads.
+    pub(crate) fn demand(&self) -> &Arc<Demand> {
+        &self.slots.demand
     }
 
     /// Takes a connection back. Its last answer must have come whole.

@@ -8,6 +8,7 @@ mod cluster;
 mod credentials;
 mod edges;
 mod failover;
+mod full_gate;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;

@@ -16,6 +16,7 @@ impl Session<'_> {
             && self.server.is_calm()
             && self.pending.is_calm()
             && !self.is_ending
+            && !self.room.is_spare()
             && !self.serving.is_replaced()
             && !self.gate.phase.is_closed()
     }
@@ -47,6 +48,9 @@ impl Session<'_> {
                 idle_until = self.idle_deadline();
             }
             is_resting = self.pending.is_empty();
+            if is_resting && self.has_to_make_way(cx) {
+                return Poll::Ready(Err(End::Order));
+            }
             let (deadline, end) = match is_resting {
                 true => (idle_until, End::Order),
                 false => (self.reply_deadline(), End::Lost(Reason::UpstreamTimeout)),

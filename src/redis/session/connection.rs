@@ -60,7 +60,13 @@ impl<'a> Session<'a> {
             }
             ConnectionCommand::Harmless => ReplyKind::Plain,
         };
-        if let Err(not_sent) = self.reach().await {
+        let logs_in = matches!(kind, ReplyKind::Naming(_));
+        let lasts = kind.is_subscription() || matches!(kind, ReplyKind::Sync | ReplyKind::Monitor);
+        let mut reached = self.reach_for(logs_in).await;
+        if lasts && reached.is_ok() {
+            reached = self.need_place().await;
+        }
+        if let Err(not_sent) = reached {
             // The next commands are meant for a transaction, a database or a user that the connection doesn't
             // have. They must not reach the server if it is back by then.
             self.is_ending = true;

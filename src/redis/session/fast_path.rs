@@ -31,7 +31,8 @@ impl Session<'_> {
             && !self.server.state.is_replica
             && self.profile.transaction.is_none()
             && self.profile.wants_all_replies()
-            && self.ahead.is_empty();
+            && self.ahead.is_empty()
+            && !self.room.is_spare();
         if !is_usual {
             return false;
         }
@@ -129,6 +130,9 @@ impl Session<'_> {
             .last()
             .filter(|before| matches!(&before.resources[..], [resource] if resource.is(&claim)))
             .map(|before| &before.request.flight);
+        if before.is_none() {
+            self.room.used.note(&claim, &self.profile.identity);
+        }
         let Some(flight) = keeper.quick_one(&ask(claim), write, before) else {
             return false;
         };
@@ -160,6 +164,9 @@ impl Session<'_> {
     fn admit_several(&mut self, place: Range<u64>, write: bool) -> bool {
         let gate = self.gate;
         let resources = Resource::all_of(&self.notes.claims);
+        self.room
+            .used
+            .note_all(&self.notes.claims, &self.profile.identity);
         let Some(flight) = self.keeper.quick(&asks(&resources), write) else {
             return false;
         };

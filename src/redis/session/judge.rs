@@ -29,7 +29,6 @@ use crate::redis::keys::Keys;
 use crate::rules::redis::{Act, NEEDS_FENCE, Table, Touched};
 use crate::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::rules::{Renaming, Rules, Scope, changes_locks};
-use crate::upstream::Use;
 use crate::wire::resp::addresses::Listing;
 
 /// The flight of a command that was let through, and the resources for which it was compared.
@@ -81,6 +80,20 @@ impl<'a> Session<'a> {
             from: self.peer.sender(),
         };
         rules.extract(&act, keys.of(words, write), &mut self.notes);
+        self.room
+            .used
+            .note_all(&self.notes.claims, &self.profile.identity);
+        // Nothing waits in a transaction, and the gate's own question would become a part of it.
+        let may_block = self.profile.transaction.is_none()
+            && command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
+        // Libraries send commands such as `INFO` when they connect, and a holder may begin with a read that isn't compared.
+        if self.room.is_spare()
+            && self.profile.transaction.is_none()
+            && (write || may_block || !keys.is_empty() && !self.profile.is_holder)
+            && matches!(self.notes.claims.verdict(), Verdict::Pass | Verdict::Observe)
+        {
+            self.need_place().await?;
+        }
         let compared = self.carry_out_verdict(name, write, behind).await;
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
             self.note_observed(name);
@@ -96,9 +109,6 @@ impl<'a> Session<'a> {
             }
             not_sent => not_sent,
         })?;
-        // Nothing waits in a transaction, and the gate's own question would become a part of it.
-        let may_block = self.profile.transaction.is_none()
-            && command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
         let kind = match may_block {
             true => ReplyKind::Blocking { unblocking: None },
             false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),
@@ -173,7 +183,10 @@ impl<'a> Session<'a> {
         let (claims, write) = (&queued.claims, queued.write);
         let resources = Resource::all_of(claims);
         match claims.verdict() {
-            Verdict::Pass | Verdict::Observe => Ok((Flight::unfenced(), resources)),
+            Verdict::Pass | Verdict::Observe => {
+                self.need_place().await?;
+                Ok((Flight::unfenced(), resources))
+            }
             Verdict::Compare => self.admit(resources, write, claims.drain_timeout(), behind).await,
             Verdict::Refuse(objection) => {
                 // The older of two tokens is stale, because the client itself has presented a newer one.
@@ -202,19 +215,16 @@ impl<'a> Session<'a> {
         behind: &[u8],
     ) -> Result<Admitted<'a>, NotSent> {
         let (gate, keeper) = (self.gate, self.keeper);
-        let (asks, has_raised) = (asks(&resources), self.ahead.has_present());
+        let (asks, mut has_raised) = (asks(&resources), self.ahead.has_present());
+        if self.room.is_spare() {
+            has_raised |= Box::pin(self.make_room(&resources, write, drain_timeout)).await?;
+        }
         let flight = if let Some(flight) = keeper.quick(&asks, write) {
             flight.note_writes(|index| resources[index].write);
             gate.count_through(&resources, has_raised);
             flight
         } else {
-            // A client without the server's password must not be able to raise a mark, and so to lock others
-            // out.
-            match self.server.state.is_authenticated {
-                Some(true) => {}
-                Some(false) => return Err(NotSent::Error("NOAUTH Authentication required.".into())),
-                None => return Err(NotSent::AwaitsAuth),
-            }
+            self.check_login()?;
             let (mut alarm, stated) = (Alarm::default(), self.profile.stated());
             // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
             let own_place = (has_raised && gate.wait_limit.free() == 0).then(|| WaitLimit::new(1));
@@ -243,7 +253,16 @@ impl<'a> Session<'a> {
         Ok((flight.settles_after(settle_after), resources))
     }
 
-    fn not_admitted(&self, refused: Refused, resources: &[Resource]) -> ErrorReply {
+    /// A client without the server's password must not be able to raise a mark, and so to lock others out.
+    pub(super) fn check_login(&self) -> Result<(), NotSent> {
+        match self.server.state.is_authenticated {
+            Some(true) => Ok(()),
+            Some(false) => Err(NotSent::Error("NOAUTH Authentication required.".into())),
+            None => Err(NotSent::AwaitsAuth),
+        }
+    }
+
+    pub(super) fn not_admitted(&self, refused: Refused, resources: &[Resource]) -> ErrorReply {
         let asks = asks(resources);
         error_reply(Refusal::refused(refused, &asks, self.keeper), resources)
     }
@@ -264,18 +283,15 @@ impl<'a> Session<'a> {
 
     /// Opens the connection that belongs to this client, unless it is open.
     pub(super) async fn reach(&mut self) -> Result<(), NotSent> {
+        self.reach_for(false).await
+    }
+
+    /// The same. `logs_in`: the command gives a password or a name, so a token may follow.
+    pub(super) async fn reach_for(&mut self, logs_in: bool) -> Result<(), NotSent> {
         if self.server.is_connected() {
             return Ok(());
         }
-        // If only transactions have tokens, no client can present one before it has a connection.
-        let wanted = match self.profile.is_holder || !self.gate.settings.rules.takes_tokens_of_connections() {
-            true => Use::FencedWrite,
-            false => Use::Other,
-        };
-        let connecting = admission::connect_early(&self.core.pool, wanted);
-        let conn = self.meanwhile(connecting).await?;
-        let mut conn = conn.map_err(|refusal| error_reply(refusal, &[]))?;
-        self.log_in(&mut conn).await?;
+        let conn = self.connect(logs_in).await?;
         self.server.connect(conn);
         // The table is read at once, so that the first write does not have to wait for it. If this fails,
         // each command that needs the table asks again.

@@ -5,7 +5,7 @@
 //! `commands.rs` takes a command, `connection.rs` and `judge.rs` decide about it, `replies.rs` handles its
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
 //! one step for the usual commands, and `calm.rs` is the loop around that step. `ahead.rs` starts the
-//! raises of a pipeline together.
+//! raises of a pipeline together. `room.rs` lets a new holder in while all connections are in use.
 
 mod ahead;
 mod calm;
@@ -21,9 +21,11 @@ mod login;
 mod pending;
 mod replies;
 mod resource;
+mod room;
 mod server;
 #[cfg(test)]
 mod tests;
+mod used;
 mod wait;
 
 use std::convert::Infallible;
@@ -34,6 +36,7 @@ use self::ahead::RaisedAhead;
 use self::client::{Client, Profile, Progress};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
 pub use self::resource::Resource;
+use self::room::Room;
 use self::server::Server;
 use super::error_reply::ErrorReply;
 use super::{Core, Gate, Peer, Redis, Settings};
@@ -64,6 +67,7 @@ pub struct Session<'a> {
     profile: Profile,
     pending: PendingReplies<'a>,
     server: Server,
+    room: Room,
     alarm: Alarm,
     /// What the rules have said about the command that was judged last.
     notes: Notes,
@@ -84,6 +88,7 @@ pub struct Connection {
     client: Client,
     profile: Profile,
     server: Server,
+    room: Room,
     alarm: Alarm,
 }
 
@@ -94,6 +99,7 @@ impl Connection {
             client: Client::new(client),
             profile: Profile::default(),
             server: Server::default(),
+            room: Room::default(),
             alarm: Alarm::default(),
         }
     }
@@ -141,6 +147,7 @@ impl<'a> Session<'a> {
             profile: connection.profile,
             pending: PendingReplies::default(),
             server: connection.server,
+            room: connection.room,
             alarm: connection.alarm,
             notes: Notes::default(),
             admitted: (0, 0),
@@ -167,6 +174,7 @@ impl<'a> Session<'a> {
                 client: self.client,
                 profile: self.profile,
                 server: self.server,
+                room: self.room,
                 alarm: self.alarm,
             });
         }
@@ -270,6 +278,9 @@ impl<'a> Session<'a> {
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
+        if self.room.is_spare() {
+            self.look_after_spare()?;
+        }
         let input = &self.client.input;
         let ends = self.is_ending || input.has_ended && input.is_idle();
         if ends && self.pending.is_empty() && self.client.has_all_replies() {

@@ -87,7 +87,7 @@ impl Session<'_> {
     }
 
     /// Whether no command and no reply is under way, so that the connection can be closed at once.
-    fn is_resting(&self) -> bool {
+    pub(super) fn is_resting(&self) -> bool {
         self.pending.is_empty()
             && self.client.has_all_replies()
             && self.client.input.is_idle()
@@ -130,7 +130,8 @@ impl Session<'_> {
         mut also: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Result<Woken<T>, End> {
         let reply_deadline = self.reply_deadline();
-        let deadline = reply_deadline.into_iter().chain(until).min();
+        let spare_until = self.room.spare_until();
+        let deadline = reply_deadline.into_iter().chain(until).chain(spare_until).min();
         let takes_replies = self.client.takes_replies();
         let mut watches = self.pending.watches(takes_replies);
         let reads = wake_on == WakeOn::Input && !self.is_ending;
@@ -159,6 +160,7 @@ impl Session<'_> {
                 self.alarm.poll(cx, deadline).map(|()| match reply_deadline {
                     // The server has been silent for too long, so the commands that it has got are in doubt.
                     Some(late) if late <= Instant::now() => Err(End::Lost(Reason::UpstreamTimeout)),
+                    _ if spare_until == Some(deadline) => Ok(Woken::GoOn),
                     _ => Ok(Woken::Late),
                 })
             })

@@ -132,6 +132,17 @@ impl Identity {
         self.slots.iter().filter_map(|slot| slot.labels.as_deref())
     }
 
+    /// Whether both present the same tokens, in whichever way.
+    pub(crate) fn has_tokens_of(&self, other: &Identity) -> bool {
+        (0..self.slots.len().max(other.slots.len())).all(|slot| {
+            let [own, others] = [self, other].map(|identity| {
+                let (presented, labels) = identity.with_labels(slot);
+                (presented.token(), &labels.lock, &labels.tokens)
+            });
+            own == others
+        })
+    }
+
     /// Whether one of the tokens names its lock.
     pub(crate) fn names_a_lock(&self) -> bool {
         self.labels().any(Labels::name_a_lock)

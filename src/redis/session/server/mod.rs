@@ -17,7 +17,7 @@ use super::pending::{PendingReply, ReplyKind};
 use crate::base::Buf;
 use crate::redis::command::SubscriptionKind;
 use crate::rules::redis::Table;
-use crate::upstream::{Conn, QueuedRequest, Sent};
+use crate::upstream::{Conn, QueuedRequest, Sent, Slot};
 use crate::wire::resp::addresses::{Awaited, Piece, Sieve};
 use crate::wire::resp::{Frame, ProtocolError, Replies};
 
@@ -105,6 +105,13 @@ impl Server {
 
     pub fn connect(&mut self, conn: Conn) {
         self.conn = Some(conn);
+    }
+
+    /// A spare connection gets a place among `max_connections`.
+    pub fn count_in(&mut self, slot: Slot) {
+        if let Some(conn) = &mut self.conn {
+            slot.give_to(conn);
+        }
     }
 
     /// The server has closed the connection.
