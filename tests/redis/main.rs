@@ -9,6 +9,7 @@ mod credentials;
 mod edges;
 mod failover;
 mod forgetting;
+mod full_gate;
 mod ignored_tokens;
 mod late_writes;
 mod lock_names;
