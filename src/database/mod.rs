@@ -7,6 +7,7 @@
 
 mod ending;
 mod explain;
+mod harmless;
 mod holder;
 mod last_answers;
 mod link;

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use super::Dialect;
+use super::harmless::listed;
 use super::holder::Holder;
 use super::link::End;
 use crate::admission::Refusal;
@@ -11,7 +12,6 @@ use crate::base::Reason;
 use crate::rules::database::{DatabaseRule, DatabaseRules, Label, Login, LoginSource};
 use crate::wire::sql::Names;
 use crate::wire::steps::Listed;
-use crate::wire::{mysql, postgres};
 
 /// The gate's names for one session. A reload or another login can change them.
 #[derive(Debug)]
@@ -60,14 +60,6 @@ impl SessionNames {
     pub fn with_harmless<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
         self.of(holder);
         (&self.names, &self.harmless)
-    }
-}
-
-/// Reads a rule's `harmless_statements`. `None` if one of them could never match.
-pub(super) fn listed<'a>(protocol: &str, texts: impl Iterator<Item = &'a String>) -> Option<Listed> {
-    match protocol {
-        "mysql" => mysql::listed(texts.map(String::as_str)),
-        _ => postgres::listed(texts.map(String::as_str)),
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::names::listed;
+use super::harmless::listed;
 use crate::base::Secret;
 use crate::config::{
     Alpn, Choice, Configured, Count, DatabaseUrl, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List,

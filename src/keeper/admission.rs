@@ -144,15 +144,16 @@ impl Keeper {
 
     /// Whether a higher token than that of the ask was seen. Unlike [`Keeper::look`], this counts no refusal.
     pub(crate) fn has_overtaken(&self, ask: &Ask<'_>) -> bool {
-        let highest = self.table.get(self.table.key(ask.name)).and_then(|fence| {
-            let slot = fence.active();
-            match slot.as_deref() {
-                Some(active) => active.core.highest(),
-                None => fence.door.mark(),
-            }
-        });
-        let refusal = highest.and_then(|highest| ask.refusal(0, highest));
+        let refusal = self.refusal_now(ask);
         matches!(refusal, Some(Refused::Stale { .. }))
+    }
+
+    /// Why the ask would be refused at this moment. This changes and counts nothing.
+    pub(super) fn refusal_now(&self, ask: &Ask<'_>) -> Option<Refused> {
+        match self.highest_seen(ask.name) {
+            Some(highest) => ask.refusal(0, highest),
+            None => self.floor_refusal(ask, 0),
+        }
     }
 
     /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` is

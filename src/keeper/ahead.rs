@@ -12,18 +12,8 @@ impl Keeper {
     /// Whether a request with these asks would start a raise at this moment. This changes and counts nothing. It is
     /// false if a lock service has to be asked first, because only a request that waits gets the answer.
     pub(crate) fn would_raise(&self, asks: &[Ask<'_>]) -> bool {
-        let mut raises = false;
-        for (index, ask) in asks.iter().enumerate() {
-            let highest = self.table.get(self.table.key(ask.name)).and_then(|fence| {
-                let slot = fence.active();
-                slot.as_deref()
-                    .map_or_else(|| fence.door.mark(), |active| active.core.highest())
-            });
-            if highest.is_some_and(|highest| ask.refusal(index, highest).is_some()) {
-                return false;
-            }
-            raises |= matches!(ask.claim, Claim::Token(token) if Some(token) > highest);
-        }
+        let is_higher = |ask: &Ask<'_>| matches!(ask.claim, Claim::Token(token) if Some(token) > self.highest_seen(ask.name));
+        let raises = asks.iter().any(is_higher) && asks.iter().all(|ask| self.refusal_now(ask).is_none());
         let must_ask = || {
             let issuers = self.issuers();
             issuers.is_some_and(|issuers| asks.iter().any(|ask| issuers.must_confirm(ask.name)))

@@ -66,10 +66,15 @@ impl Keeper {
     /// The floor that counts for a resource, if that has seen no token. It explains a refusal.
     pub(crate) fn floor_of(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
         let floor = self.floors.present.load().over(resource, format)?.clone();
-        let fence = self.table.get(self.table.key(resource));
-        fence
-            .is_none_or(|fence| highest(&fence).is_none())
-            .then_some(floor)
+        self.highest_seen(resource).is_none().then_some(floor)
+    }
+
+    /// The highest token that a resource has seen. `None` if it has seen none, or its mark was forgotten.
+    pub(super) fn highest_seen(&self, resource: &str) -> Option<Token> {
+        let fence = self.table.get(self.table.key(resource))?;
+        let slot = fence.active();
+        slot.as_deref()
+            .map_or_else(|| fence.door.mark(), |active| active.core.highest())
     }
 
     /// Forgets these marks unless they were used meanwhile, each below its floor. Returns the resources that have
@@ -183,11 +188,4 @@ impl Keeper {
         self.metrics.events.tell(|| event);
         Ok(before)
     }
-}
-
-/// The highest token that a fence has seen.
-fn highest(fence: &Fence<'_>) -> Option<Token> {
-    let slot = fence.active();
-    slot.as_deref()
-        .map_or_else(|| fence.door.mark(), |active| active.core.highest())
 }
