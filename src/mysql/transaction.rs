@@ -38,9 +38,10 @@ pub(crate) enum Task {
 
 impl Transactional for Mysql {
     const TOKEN: &'static str = RESERVED;
-    const CURE: &'static str = "after BEGIN, send a SET with nothing but user variables, where each value is a string, \
-        a number or a parameter";
+    const CURE: &'static str = "right after BEGIN, and before other work in the same query, send a SET with nothing but \
+        user variables, where each value is a string, a number or a parameter";
     const PREPARING_READS: bool = false;
+    const CHAINS_UNASKED: bool = true;
     const ADMITS_AT_REST: bool = true;
 
     type Task = Task;

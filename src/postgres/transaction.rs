@@ -42,9 +42,10 @@ pub(crate) enum Task {
 
 impl Transactional for Postgres {
     const TOKEN: &'static str = RESERVED;
-    const CURE: &'static str = "after BEGIN, send SET LOCAL, or a SELECT with nothing but set_config(NAME, VALUE, true), \
-        where each value is a string or a parameter";
+    const CURE: &'static str = "right after BEGIN, and before other work in the same query, send SET LOCAL, or a \
+        SELECT with nothing but set_config(NAME, VALUE, true), where each value is a string or a parameter";
     const PREPARING_READS: bool = true;
+    const CHAINS_UNASKED: bool = false;
     const ADMITS_AT_REST: bool = false;
 
     type Task = Task;

@@ -14,6 +14,8 @@ pub(crate) enum Message {
     Runs(Vec<Step>),
     /// It sets this name of the gate's in a way that the gate can't read.
     Hides(Vec<u8>),
+    /// It leaves the transaction at the server, for any session to commit.
+    Detaches,
 }
 
 /// What a statement does. A statement that leaves no trace has no step, and some have two.

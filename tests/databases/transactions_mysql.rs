@@ -12,7 +12,7 @@ fn token_without_autocommit_begins_a_transaction() {
     let mut client = db.login(gate.port).open();
     client.run("SET autocommit = 0");
     for spelling in [
-        "SET @fencing_resource = 'a', @fencing_token = '34'",
+        "SET @fencing_resource = 'a', @fencing_token = N'34'",
         "set @FENCING_TOKEN:=34 , @`fencing_resource`=_utf8mb4\"a\";",
         "SET @fencing_token = '34'; /* a */ SET @other = 1, @'fencing_resource' = 'a' -- b",
     ] {
@@ -55,6 +55,22 @@ fn token_ends_with_each_implicit_end_of_its_transaction() {
         client.run(&format!("BEGIN; {}", db.present("b", 1)));
     }
     assert_eq!(db.writes(), [1; 3]);
+}
+
+#[test]
+fn token_ends_although_the_server_chains_transactions() {
+    let db = Database::mysql();
+    let gate = db.pooled_gate();
+    let mut client = db.login(gate.port).open();
+    client.run("SET completion_type = CHAIN, autocommit = 0");
+    for (token, end) in [(1, "COMMIT"), (2, "ROLLBACK"), (3, "COMMIT")] {
+        for sql in [&db.present("a", token), &insert(token), end, "UNLOCK TABLES"] {
+            client.run(sql);
+        }
+        db.refuses(client.ask(&insert(0)), "missing-token");
+        client.run("ROLLBACK");
+    }
+    assert_eq!(db.writes(), [1, 3]);
 }
 
 #[test]

@@ -41,6 +41,7 @@ fn spellings_of_a_token_have_the_same_effect() {
         "set local FenceGate.Token to N",
         "/* a */ SET\tLOCAL \"fencegate.token\" = $x$N$x$ -- b",
         "SET LOCAL statement_timeout = '9s'; SET LOCAL \"fencegate\".\"token\"=E'N';",
+        "SELECT set_config(('fencegate.token'), ('N'::int8)::text, ('TRUE'::boolean)) token",
         "select pg_catalog.set_config('fencegate.token', 'N', TRUE) as token",
         "SELECT set_config('a.b', 'c', false), SET_CONFIG('fencegate.token'::text, CAST(N AS varchar), 't')",
     ] {
@@ -67,7 +68,7 @@ fn spellings_of_a_token_have_the_same_effect() {
         fails(client.ask(for_the_session), "belongs to one transaction");
         client.run("ABORT");
     }
-    assert_eq!(db.writes(), [34; 5]);
+    assert_eq!(db.writes(), [34; 6]);
 }
 
 #[test]
@@ -211,6 +212,19 @@ fn raise_breaks_off_a_copy() {
         }
     }
     assert_eq!(db.writes(), [1, 1, 10, 20]);
+}
+
+#[test]
+fn transaction_can_not_be_prepared_for_a_later_commit() {
+    let db = Database::postgres();
+    let gate = db.pooled_gate();
+    let mut client = db.begin(&gate, "a", 34);
+    fails(
+        client.ask(&format!("{}; prepare Transaction 'x'", insert(0))),
+        "would outlive its token",
+    );
+    client.run("ROLLBACK");
+    db.is_usable(&mut client, 1);
 }
 
 #[test]

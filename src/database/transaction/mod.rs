@@ -29,6 +29,8 @@ pub(crate) trait Transactional: Dialect {
     const CURE: &'static str;
     /// Whether a transaction takes its snapshot when a statement is prepared.
     const PREPARING_READS: bool;
+    /// Whether the next transaction can be open at once after a plain `COMMIT`, `ROLLBACK` or `BEGIN`.
+    const CHAINS_UNASKED: bool;
     /// Whether [`Transactional::admit`] uses the connection to the server.
     const ADMITS_AT_REST: bool;
 

@@ -27,7 +27,7 @@ pub(crate) struct Transaction {
     sent: Past,
     /// The same for the messages that the server has not got yet.
     queued: Past,
-    /// The client has begun the next transaction, which ends this one if the server agrees.
+    /// The last statement ends it if it succeeds, even if the server then reports an open transaction.
     is_replaced: bool,
 }
 
@@ -124,6 +124,10 @@ impl Transaction {
                 holder.object(Refusal::new(Reason::NotAllowed, hidden::<D>(name)))?;
                 &[Step::Work]
             }
+            Message::Detaches => {
+                holder.object(Refusal::new(Reason::NotAllowed, TWO_PHASES))?;
+                &[Step::Work]
+            }
             Message::Prepares(steps) => {
                 past.has_snapshot |=
                     D::PREPARING_READS && steps.iter().any(|step| matches!(step, Step::Read | Step::Work));
@@ -151,8 +155,15 @@ impl Transaction {
                 Step::Work => works = true,
             }
         }
-        if let Phase::Bound { has_worked } = self.phase {
-            self.is_replaced = has_worked && steps == [Step::ImplicitCommit, Step::Begin];
+        self.is_replaced = D::CHAINS_UNASKED
+            && match steps {
+                [Step::Commit | Step::Rollback] => true,
+                [Step::ImplicitCommit, Step::Begin] => {
+                    matches!(self.phase, Phase::Bound { has_worked: true })
+                }
+                _ => false,
+            };
+        if self.is_bound() {
             return Ok(Course::Fenced { works });
         }
         let has_all = || holder.rule().is_some_and(|rule| rule.has_all(holder.login()));
@@ -189,7 +200,7 @@ impl Transaction {
                 [Step::Commit, ..] => (failure, true),
                 _ => (failure, false),
             },
-            Message::Prepares(_) | Message::Hides(_) => (failure, false),
+            Message::Prepares(_) | Message::Hides(_) | Message::Detaches => (failure, false),
         };
         let failure = failure.clone();
         Some(Course::Fails { failure, ends })
@@ -323,6 +334,8 @@ fn hidden<D: Transactional>(name: &[u8]) -> String {
     )
 }
 
+const TWO_PHASES: &str = "a prepared transaction would outlive its token, and no newer holder could roll it back; commit in \
+    one phase, or use a rule with scope: session";
 const OUTSIDE: &str =
     "is set outside a transaction, so no statement would carry it; send BEGIN first, or turn autocommit off";
 const CHANGED: &str =

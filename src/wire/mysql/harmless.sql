@@ -12,5 +12,7 @@ SELECT USER()
 SELECT CONNECTION_ID()
 SELECT DATABASE(), USER() LIMIT 1
 SELECT $$
+-- Only transaction control
+UNLOCK TABLES
 -- Django
 SELECT VERSION(), @@sql_mode, @@default_storage_engine, @@sql_auto_is_null, @@lower_case_table_names, CONVERT_TZ(?, ?, ?) IS NOT NULL

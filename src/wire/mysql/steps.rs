@@ -100,7 +100,9 @@ fn variables(mut rest: &[Item]) -> Option<Vec<Step>> {
             }
             // The name of a character set.
             [word, text, ..]
-                if word.kind == Kind::Word && word.text.starts_with(b"_") && text.kind == Kind::Text =>
+                if word.kind == Kind::Word
+                    && (word.is("n") || word.text.starts_with(b"_"))
+                    && text.kind == Kind::Text =>
             {
                 (Operand::Text(text.text.to_vec()), 2)
             }

@@ -65,7 +65,7 @@ impl PostgresMessages {
             } else {
                 None
             };
-            return Ok(Some(found.map_or(Message::Nothing, Message::Hides)));
+            return Ok(Some(found.unwrap_or(Message::Nothing)));
         }
         let (kind, len) = header(piece)?.expect("peek has read this header");
         if piece.len() < len.min(WHOLE_MAX) {
@@ -78,7 +78,7 @@ impl PostgresMessages {
         Ok(Some(match kind {
             b'Q' => match self.text(body, conversation, (names, more))? {
                 Ok((steps, _)) => Message::Runs(steps),
-                Err(name) => Message::Hides(name),
+                Err(unfit) => unfit,
             },
             b'P' => self
                 .parse(body, conversation, (names, more))?
@@ -186,21 +186,21 @@ impl PostgresMessages {
             return Err(TOO_MANY);
         }
         Ok(Some(match self.text(body, conversation, known)? {
-            Err(name) => Message::Hides(name),
+            Err(unfit) => unfit,
             // The second step tells that its parameters have to be looked at.
             Ok((_, true)) => Message::Prepares(vec![Step::Work, Step::Work]),
             Ok((steps, false)) => Message::Prepares(steps),
         }))
     }
 
-    /// The steps of a text, and whether its work takes the name of a setting from a parameter. Or else one of the gate's
-    /// names that its work sets.
+    /// The steps of a text, and whether its work takes the name of a setting from a parameter. Or else why the
+    /// gate can't let it pass.
     fn text(
         &mut self,
         body: &[u8],
         conversation: &PostgresConversation,
         (names, more): (&Names, &Listed),
-    ) -> Result<Result<(Vec<Step>, bool), Vec<u8>>, Malformed> {
+    ) -> Result<Result<(Vec<Step>, bool), Message>, Malformed> {
         let (steps, work) = match memchr(0, body) {
             Some(end) => {
                 let (steps, work) = recognise(&body[..end], conversation.syntax(), more);
@@ -223,7 +223,7 @@ impl PostgresMessages {
         Ok(found.map_or(Ok((steps, takes_name)), Err))
     }
 
-    fn scan(&mut self, piece: &[u8], names: &Names) -> Result<(Option<Vec<u8>>, bool), Malformed> {
+    fn scan(&mut self, piece: &[u8], names: &Names) -> Result<(Option<Message>, bool), Malformed> {
         let (end, mut found) = (memchr(0, piece), Vec::new());
         self.scanner
             .read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
@@ -231,11 +231,12 @@ impl PostgresMessages {
         if end.is_some() {
             self.scanner.finish(names, &mut found)?;
         }
-        let (mut name, mut takes_name) = (None, false);
+        let (mut unfit, mut takes_name) = (None, false);
         for finding in found {
             match finding {
-                Finding::Assigns(assignment) => name = name.or(Some(assignment.name)),
-                Finding::Executes(_, mention) => name = name.or(mention),
+                Finding::Assigns(assignment) => unfit = unfit.or(Some(Message::Hides(assignment.name))),
+                Finding::Executes(_, mention) => unfit = unfit.or(mention.map(Message::Hides)),
+                Finding::Prepares(name, _) if name == b"transaction" => unfit = Some(Message::Detaches),
                 Finding::TakesName(_) => takes_name = true,
                 Finding::Releases(released) => {
                     let all = self.prepared.iter_mut();
@@ -250,7 +251,7 @@ impl PostgresMessages {
                 Finding::ChangesSyntax => {}
             }
         }
-        Ok((name, takes_name))
+        Ok((unfit, takes_name))
     }
 
     fn find(&mut self, name: &[u8]) -> Option<Arc<Prepared>> {

@@ -118,44 +118,40 @@ fn set_configs(mut rest: &[Item]) -> Option<Vec<Step>> {
             is_local,
         }));
         eat_alias(&mut rest);
+        // An alias needs no AS.
+        rest = &rest[usize::from(rest.first().is_some_and(is_name))..];
         if !eat(&mut rest, &[","]) {
             return rest.is_empty().then_some(steps);
         }
     }
 }
 
-/// A literal or a parameter, with casts that keep its text.
+/// A literal or a parameter, with parentheses and casts that keep its text.
 fn operand(rest: &mut &[Item]) -> Option<Operand> {
-    let mut casts = 0;
-    while eat(rest, &["cast", "("]) {
-        casts += 1;
+    let mut depth = 0;
+    while eat(rest, &["cast", "("]) || eat(rest, &["("]) {
+        depth += 1;
     }
     let item = rest.split_off_first()?;
     let value = match item.kind {
         Kind::Text | Kind::Number => Operand::Text(item.text.to_vec()),
         Kind::Word if item.is_any(&["true", "false"]) => Operand::truth(item.is("true")),
-        Kind::Parameter => Operand::Parameter(
-            str::from_utf8(&item.text)
-                .ok()?
-                .parse::<usize>()
-                .ok()?
-                .checked_sub(1)?,
-        ),
+        Kind::Parameter => {
+            let number: usize = str::from_utf8(&item.text).ok()?.parse().ok()?;
+            Operand::Parameter(number.checked_sub(1)?)
+        }
         _ => return None,
     };
-    let take_type = |rest: &mut &[Item]| {
-        rest.split_off_first()
-            .filter(|name| name.is_any(&TYPES))
-            .map(drop)
-    };
+    let is_number =
+        matches!(value.text(), Some([b'1'..=b'9', digits @ ..]) if digits.iter().all(u8::is_ascii_digit));
     loop {
-        if eat(rest, &[":", ":"]) {
-            take_type(rest)?;
-        } else if casts > 0 && eat(rest, &["as"]) {
-            take_type(rest).filter(|()| eat(rest, &[")"]))?;
-            casts -= 1;
+        if eat(rest, &[":", ":"]) || depth > 0 && eat(rest, &["as"]) {
+            let name = rest.split_off_first()?;
+            (name.is_any(&TYPES) || is_number && name.is_any(&NUMBERS)).then_some(())?;
+        } else if depth > 0 && eat(rest, &[")"]) {
+            depth -= 1;
         } else {
-            return (casts == 0).then_some(value);
+            return (depth == 0).then_some(value);
         }
     }
 }
@@ -165,6 +161,7 @@ fn is_name(item: &Item) -> bool {
 }
 
 const TYPES: [&str; 4] = ["text", "varchar", "bool", "boolean"];
+const NUMBERS: [&str; 6] = ["int", "integer", "int4", "int8", "bigint", "numeric"];
 
 static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();
