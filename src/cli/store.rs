@@ -165,8 +165,12 @@ fn export(location: &Location, to: &Path) -> Result<(), Failed> {
         })?;
     }
     eprintln!(
-        "{location}: exported {} and {}; {}",
+        "{location}: exported {}{} and {}; {}",
         counted(contents.marks.len(), "mark"),
+        match floors.all().len() {
+            0 => String::new(),
+            len => format!(", {}", counted(len, "floor")),
+        },
         counted(contents.resets.len(), "reset"),
         marker_text(contents.found),
     );

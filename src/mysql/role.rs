@@ -45,7 +45,7 @@ impl Member for Server {
                 .into_iter()
                 .find(|(name, _)| facts.is_on(name))
                 .map(|(_, sign)| sign),
-            timeline: None,
+            ..Standing::default()
         })
     }
 }

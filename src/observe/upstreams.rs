@@ -59,7 +59,7 @@ impl Metrics {
 
     /// Reports a change. `was` is the state before it.
     pub(crate) fn upstream_changed(&self, change: UpstreamChange, was: UpstreamState) {
-        use UpstreamState::{NoPrimary, Primary, Replica, Searching, Unconfirmed, Unknown};
+        use UpstreamState::{ClusterReplica, NoPrimary, Primary, Replica, Searching, Unconfirmed, Unknown};
         let (listener, server, before) = (
             &*change.listener,
             change.server.as_deref(),
@@ -76,12 +76,13 @@ impl Metrics {
         }
         match (change.state, was) {
             // Nothing is wrong with a single server, or nothing is known.
-            (Unknown | Searching, _) | (Primary, Unknown) => return,
+            (Unknown | Searching, _) | (Primary | ClusterReplica, Unknown) => return,
             (NoPrimary, _) => say!(
                 warn,
                 "the upstream has no primary: clients are refused until there is one"
             ),
             (Replica, _) => say!(warn, "the upstream is a replica"),
+            (ClusterReplica, _) => say!(info, "the upstream is a replica in its cluster"),
             _ if before.is_some() => {
                 let label = [("listener", listener.to_owned())];
                 self.upstreams.failovers.get_or_create(&label).inc();

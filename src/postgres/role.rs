@@ -88,6 +88,7 @@ impl Member for Server {
             identity: text(role.as_ref(), 2).unwrap_or_default().to_owned(),
             replica,
             timeline: link.timeline().await?,
+            is_cluster_up: None,
         })
     }
 }

@@ -14,6 +14,7 @@ const ROLES = {
   primary: ["good", "primary", "needs attention"],
   unconfirmed: ["warn", "not confirmed", "may no longer be the primary"],
   "no-primary": ["bad", "no primary", "has no primary"],
+  "cluster-replica": ["good", "replica in a cluster"],
   replica: ["bad", "replica", "is a replica"],
 };
 

@@ -119,10 +119,12 @@ pub(crate) enum UpstreamState {
     Primary,
     /// It was the primary, and nothing shows that this has changed.
     Unconfirmed,
-    /// None of several servers may be used.
+    /// None of several servers may be used, or a single server or its cluster is down.
     NoPrimary,
     /// A single server takes no writes.
     Replica,
+    /// A single server is a replica in a Redis Cluster, as some of its nodes should be.
+    ClusterReplica,
     /// A single server has not said what it is.
     Unknown,
 }
@@ -135,6 +137,7 @@ impl UpstreamState {
             UpstreamState::Unconfirmed => "unconfirmed",
             UpstreamState::NoPrimary => "no-primary",
             UpstreamState::Replica => "replica",
+            UpstreamState::ClusterReplica => "cluster-replica",
             UpstreamState::Unknown => "unknown",
         }
     }

@@ -111,7 +111,8 @@ impl Member for Server {
 
     /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
     async fn ask(&self, link: &mut Link) -> Result<Standing, Unheard> {
-        let role = match link.ask(&[b"HELLO", b"2"]).await?.get(b"role") {
+        let hello = link.ask(&[b"HELLO", b"2"]).await?;
+        let role = match hello.get(b"role") {
             Some(role) => role.clone(),
             None => match link.ask(&[b"ROLE"]).await? {
                 Value::List(parts) => parts.into_iter().next().unwrap_or(Value::Null),
@@ -127,8 +128,16 @@ impl Member for Server {
                 return Err(refusal("ROLE", other, cure));
             }
         };
+        let is_cluster_up = match hello.get(b"mode") {
+            Some(Value::Text(mode)) if mode == b"cluster" => {
+                let info = link.ask(&[b"CLUSTER", b"INFO"]).await?;
+                Some(!matches!(info, Value::Text(info) if info.starts_with(b"cluster_state:fail")))
+            }
+            _ => None,
+        };
         Ok(Standing {
             replica,
+            is_cluster_up,
             ..Standing::default()
         })
     }

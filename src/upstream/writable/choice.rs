@@ -19,6 +19,8 @@ pub(crate) struct Standing {
     /// How it is known that the server takes no writes.
     pub(crate) replica: Option<&'static str>,
     pub(crate) timeline: Option<Timeline>,
+    /// For a node of a Redis Cluster: whether the cluster serves its keys.
+    pub(crate) is_cluster_up: Option<bool>,
 }
 
 /// PostgreSQL's count of promotions.
@@ -259,6 +261,7 @@ mod tests {
         let (mut memory, mut present, mut now) = (Memory::default(), None::<Url>, Instant::now());
         let hear = |word: &str| {
             let standing = |replica| Standing {
+                is_cluster_up: None,
                 identity: if word.ends_with('=') { "a" } else { &word[..1] }.to_owned(),
                 replica,
                 timeline: word[2..].parse().ok().map(|number| Timeline {

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
 pub(crate) use self::choice::{Standing, Timeline};
-use super::asking::{Member, Rhythm, keep_asking};
+use super::asking::{Member, Rhythm, Unheard, keep_asking};
 use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
@@ -67,15 +67,21 @@ async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
         keep_asking(&member, rhythm, &Notify::new(), ((), sender)).await;
     });
     while let Some(((), heard)) = answers.recv().await {
-        let (state, trouble) = match heard.answer.map(|standing| standing.replica) {
-            Ok(None) => (UpstreamState::Primary, None),
-            Ok(Some(sign)) => {
+        let (state, trouble) = match heard
+            .answer
+            .map(|standing| (standing.replica, standing.is_cluster_up))
+        {
+            Ok((_, Some(false))) => (UpstreamState::NoPrimary, Some(CLUSTER_DOWN.into())),
+            Ok((None, _)) => (UpstreamState::Primary, None),
+            Ok((Some(_), Some(true))) => (UpstreamState::ClusterReplica, None),
+            Ok((Some(sign), None)) => {
                 let cure = "point upstream.url at the primary, or let it name all servers or their Sentinels";
                 (
                     UpstreamState::Replica,
                     Some(format!("the server takes no writes ({sign}); {cure}")),
                 )
             }
+            Err(down @ Unheard::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
             // The gate needs no right to ask such a server.
             Err(_) => (UpstreamState::Unknown, None),
         };
@@ -83,4 +89,5 @@ async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
     }
 }
 
+const CLUSTER_DOWN: &str = "the node says that its cluster is down; look at CLUSTER NODES";
 const SINGLE_PAUSE: Duration = Duration::from_secs(5);

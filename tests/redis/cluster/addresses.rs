@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, listener, listeners, names};
 use crate::harness::backends::{self, free_port};
+use crate::harness::failover::{assert_has_primary, wait_for_upstream};
 use crate::harness::gate::Pki;
 use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until, written};
 
@@ -319,6 +320,20 @@ fn a_replica_of_valkey_redirects_to_the_listener_of_its_primary() {
         &alone.holder(0, 1).ask("ROLE"),
         &["[slave no-listener.invalid :0 "],
     );
+}
+
+#[test]
+fn health_tells_a_replica_from_a_cluster_or_a_node_that_is_down() {
+    let mut cluster = Cluster::of(Path::new(DEBIAN), 4, |_| vec!["cluster-node-timeout 3000".into()]);
+    let port = cluster.nodes[3].port;
+    let gate = setup(RULES).start(port);
+    wait_for_upstream(&gate, "cluster-replica", Some(port), "");
+    assert_has_primary(&gate, true);
+    drop(cluster.nodes.remove(1));
+    wait_for_upstream(&gate, "no-primary", Some(port), "its cluster is down");
+    drop(cluster);
+    wait_for_upstream(&gate, "no-primary", Some(port), "nothing listens there");
+    assert_has_primary(&gate, false);
 }
 
 #[test]
