@@ -63,7 +63,7 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
     member: &M,
     rhythm: Rhythm,
     hurry: &Notify,
-    (label, answers): (L, mpsc::Sender<(L, Heard<M::Answer>)>),
+    (label, answers): (L, Answers<L, M>),
 ) {
     let mut link = None;
     loop {
@@ -105,6 +105,9 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
         }
     }
 }
+
+/// Takes the answers of a member, each with a label.
+type Answers<L, M> = mpsc::Sender<(L, Heard<<M as Member>::Answer>)>;
 
 /// A connection, and when it was opened.
 type Kept<M> = (<M as Member>::Link, Instant);

@@ -154,11 +154,11 @@ pub(super) fn eat_alias(items: &mut &[Item]) {
 
 /// Gives `take` each statement of a text and its bytes, for as long as it knows them. Returns the text from the first
 /// other statement on. `next` is a lexer that takes bytes up to the end of its next lexeme.
-pub(super) fn each_statement<'a>(
-    sql: &'a [u8],
+pub(super) fn each_statement(
+    sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
     mut take: impl FnMut(&[Item], &[u8]) -> bool,
-) -> Option<&'a [u8]> {
+) -> Option<&[u8]> {
     let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
     let mut items = Vec::new();
     while !end.is_empty() {
