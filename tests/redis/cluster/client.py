@@ -8,8 +8,8 @@ import logging
 import sys
 import threading
 
-import redis
 from redis.cluster import RedisCluster
+from redis.exceptions import ResponseError
 
 # Some versions log each redirect and each error.
 logging.disable()
@@ -23,7 +23,7 @@ def passes(command, *arguments):
     try:
         command(*arguments)
         return True
-    except redis.ResponseError as error:
+    except ResponseError as error:
         if "FENCED stale token" not in str(error):
             raise
         return False
@@ -47,7 +47,7 @@ def race(port):
                 for n in list(range(30)) * 2:
                     (written if passes(client.rpush, f"orders:{n}", token) else refused).append(token)
                 client.close()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (the main thread reports it)
             failures.append(error)
 
     # This holder is paused during the whole resharding, but for a round at each line of stdin.
