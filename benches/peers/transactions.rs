@@ -40,8 +40,7 @@ const REDIS_SESSIONS: &str = r#"    protocol: redis
 const CLIENTS: u64 = 16;
 const ACCOUNTS: u64 = 8 * CLIENTS;
 const TURN: Duration = Duration::from_secs(3);
-/// The commands of a pipeline, and the pipelines of a turn.
-const PIPELINE: usize = 100;
+/// The pipelines of a turn.
 const PIPELINES: usize = 200;
 
 pub fn measure(table: &mut Table) {
@@ -64,8 +63,11 @@ pub fn measure(table: &mut Table) {
         let _server = Process::listening(command.current_dir(&folder), port);
         compare::<Redis>(table, "transactions-redis", Setup::tcp(port, REDIS));
     }
-    if is_selected("pipeline-new-resources") {
-        pipelines(table, "pipeline-new-resources");
+    for len in [16, 100] {
+        let case = format!("pipeline-new-resources-{len}");
+        if is_selected(&case) {
+            pipelines(table, &case, len);
+        }
     }
 }
 
@@ -232,7 +234,7 @@ impl Client for Redis {
 }
 
 /// One client with one token sends each pipeline twice. The first time, each of its keys is a new resource.
-fn pipelines(table: &mut Table, case: &str) {
+fn pipelines(table: &mut Table, case: &str, len: usize) {
     let port = free_port();
     let _server = crate::redis::server(port);
     let gates = Setup::tcp(port, REDIS_SESSIONS).start_all(&[]);
@@ -252,15 +254,15 @@ fn pipelines(table: &mut Table, case: &str) {
         let mut means = [0.0; 2];
         for _ in 0..PIPELINES {
             let set = |key: u64| command(&format!("SET key:{key} x"));
-            let request: String = keys.by_ref().take(PIPELINE).map(set).collect();
+            let request: String = keys.by_ref().take(len).map(set).collect();
             for mean in &mut means {
-                *mean += micros(&request, PIPELINE) / PIPELINES as f64;
+                *mean += micros(&request, len) / PIPELINES as f64;
             }
         }
         means
     });
     let candidates: Vec<_> = gates.iter().map(|gate| gate.candidate.clone()).collect();
-    let unit = format!("µs for {PIPELINE} SETs of new resources");
+    let unit = format!("µs for {len} SETs of new resources");
     table.add(case, &unit, &candidates, &times, |[new, _]| *new);
     table.add(
         case,

@@ -60,10 +60,11 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
         None => drain.close().await,
         Some(flight) => {
-            // Unless the drain wins, the flight is in doubt.
+            // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no answer.
             let settled = tokio::select! {
-                () = ready(()), if is_overdue => Err(Doubt::Silent),
+                biased;
                 settled = drain.settle(&mut last, &progress) => settled,
+                () = ready(()), if is_overdue => Err(Doubt::Silent),
                 why = give_up(&dialect, &mut holder, &flight, &progress, refusal.is_some() && !is_broken) => Err(why),
             };
             match settled {

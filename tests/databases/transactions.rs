@@ -7,6 +7,7 @@ use std::thread;
 use crate::client::Client;
 use crate::database::{BLOCKED, Database, fails, insert};
 use crate::harness::gate::dice::{Dice, rounds, seed};
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
 use crate::harness::relay::Way;
 use crate::transactions_postgres::batch;
@@ -23,6 +24,7 @@ for_both!(
     work_without_a_token_falls_under_missing,
     only_whole_listed_statements_need_no_token,
     transaction_can_name_its_lock_and_have_two_resources,
+    open_transaction_keeps_its_mark_and_a_floor_stands_for_the_others,
     observing_rule_refuses_nothing,
     reload_keeps_open_transactions_fenced,
     stop_is_clean_and_a_crash_forgets_no_token,
@@ -424,6 +426,21 @@ fn transaction_can_name_its_lock_and_have_two_resources(db: &Database) {
     client.run("ROLLBACK");
     client.run(&format!("{}; {}; COMMIT", begin("locks/1"), insert(1)));
     assert_eq!(db.writes(), [1]);
+}
+
+fn open_transaction_keeps_its_mark_and_a_floor_stands_for_the_others(db: &Database) {
+    let gate = db.pooled_setup("forget_after: 1s").start(db.port);
+    let (mut open, mut client) = (db.begin(&gate, "a", 10), db.begin(&gate, "b", 34));
+    client.run("COMMIT");
+    wait_for_metric(&gate, "fencegate_forgotten_marks_total", &[], 1.0);
+    open.run(&format!("{}; COMMIT", insert(10)));
+    fails(
+        client.ask(&format!("BEGIN; {}", db.present("b", 33))),
+        "33 is lower than 34, the floor",
+    );
+    client.run("ROLLBACK");
+    client.run(&format!("BEGIN; {}; {}; COMMIT", db.present("b", 34), insert(34)));
+    assert_eq!(db.writes(), [10, 34]);
 }
 
 fn observing_rule_refuses_nothing(db: &Database) {
