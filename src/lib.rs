@@ -20,6 +20,8 @@
 //! 4 ledger/            where marks are durable: in a file, in etcd or in memory
 //! 3 config/ observe/   from the text of a configuration to checked settings; logs, metrics and events
 //! 2 locks/             lock services: take a lock, keep it, give it back, and read its number
+//!   proof/             old sessions at a store, and which raises wait for them
+//!   crew/              pure: how several active gates share the fences
 //! 1 fence/             pure: the state of one resource, and how it changes. The caller passes the time
 //!   rules/             pure: from a request to its claims, and from the claims to one verdict
 //!   owner/             pure: which instance may admit writes where several share a store
@@ -42,13 +44,16 @@
 //! - *settled*: a write that was answered, was cut before its commit point, or is no longer in doubt.
 //! - *drain*: a raise waits until older flights are settled.
 //! - *ledger*: where marks are durable.
-//! - *owner*: the instance that may admit writes.
+//! - *owner*: an instance that may admit writes.
+//! - *join*: a gate records durably that it uses a resource. Until then, and after it *leaves*, the fence is *away*.
+//! - *proof*: the store confirms that a session is gone, so that its writes have settled.
 
 pub mod admin;
 pub mod admission;
 pub mod base;
 pub mod cli;
 pub mod config;
+pub mod crew;
 pub mod database;
 pub mod fence;
 pub mod gate;
@@ -62,6 +67,7 @@ pub mod net;
 pub mod observe;
 pub mod owner;
 pub mod postgres;
+pub mod proof;
 pub mod protocols;
 pub mod redis;
 pub mod rules;

@@ -109,6 +109,13 @@ impl<S> Config<S> {
         settle_after_max(&self.listeners)
     }
 
+    /// Whether `store.active` is `all`.
+    pub(crate) fn are_all_active(&self) -> bool {
+        self.shown
+            .iter()
+            .any(|(key, value)| key == "store.active" && value == "all")
+    }
+
     /// The fences of all rules, whatever protocol they are for.
     pub fn fences(&self) -> impl Iterator<Item = Fenced> {
         let fences = self.listeners.iter().flat_map(|one| &one.fences);

@@ -23,7 +23,7 @@ pub enum Store {
         /// The folder.
         path: PathBuf,
     },
-    /// In etcd, for several instances of which one is active.
+    /// In etcd, for several instances.
     Etcd(EtcdStore),
     /// In memory. They are lost when the process ends.
     Memory,
@@ -78,7 +78,7 @@ section! {
     /// backup: fencegate would accept old tokens again.
     pub struct StoreKeys = "store" => Store {
         /// file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that
-        /// share the marks; one instance at a time is active. memory loses the marks when fencegate stops.
+        /// share the marks. memory loses the marks when fencegate stops.
         kind: Choice<StoreKind> = "file",
         /// The folder for `kind: file`. A relative path begins at the folder in which you start fencegate,
         /// and ~/ at the home folder.
@@ -88,9 +88,10 @@ section! {
         /// All keys in etcd begin with this prefix. Instances in front of the same backend need the same
         /// prefix. Each backend needs its own.
         prefix: Prefix = "/fencegate/default/",
-        /// The active instance holds a lease in etcd, and renews it. This is how long the lease lasts without
-        /// a renewal, in whole seconds. If the active instance fails, no instance lets writes through until
-        /// its lease has ended. New lock holders then wait for another owner_ttl and settle_after.
+        /// With one, a single instance serves and the others stand by. With all, every instance serves.
+        active: Choice<Active> = "one",
+        /// How long an instance goes on without an answer from etcd, in whole seconds. After its failure, new lock
+        /// holders may wait for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
         owner_ttl: Lease = "30s",
         /// The user name for etcd.
         username: Optional<Text> => "gate",
@@ -118,6 +119,19 @@ words! {
     StoreKind: "file" => StoreKind::File, "etcd" => StoreKind::Etcd, "memory" => StoreKind::Memory;
 }
 
+/// How many of the instances that share a store serve.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Active {
+    /// One. The others stand by.
+    One,
+    /// All.
+    All,
+}
+
+words! {
+    Active: "one" => Active::One, "all" => Active::All;
+}
+
 scalars! {
     /// The URL of one member of etcd.
     Endpoint(String): "a URL", "URLs, as http://HOST:PORT", Form::Like("https?://.+"), endpoint;
@@ -132,6 +146,7 @@ const OF_FILE: &[&str] = &["path"];
 const OF_ETCD: &[&str] = &[
     "endpoints",
     "prefix",
+    "active",
     "owner_ttl",
     "username",
     "password",

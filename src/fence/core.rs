@@ -239,7 +239,7 @@ impl Core {
     /// Takes the ledger's answer. `stored` is false if the mark may not be durable; then the ledger is asked
     /// again.
     pub fn durable(&mut self, door: &Door, stored: bool, now: Moment, hold: Moment) -> Effects {
-        let Step::Committing(Persist { token, reset }) = self.step else {
+        let Step::Committing(Persist { token, .. }) = self.step else {
             unreachable!("the ledger answers once for each time it was asked")
         };
         if !stored {
@@ -252,14 +252,32 @@ impl Core {
                 persist: None,
             };
         }
-        self.mark = Some(token);
+        self.conclude(door, Some(token), true, now, hold)
+    }
+
+    /// Takes the answer of a ledger that has ended the change. If other gates share the ledger, its mark can be
+    /// another one, and this gate may have left the resource.
+    pub fn conclude(
+        &mut self,
+        door: &Door,
+        mark: Option<Token>,
+        is_joined: bool,
+        now: Moment,
+        hold: Moment,
+    ) -> Effects {
+        let Step::Committing(Persist { token, reset }) = self.step else {
+            unreachable!("the ledger answers once for each time it was asked")
+        };
+        self.mark = mark;
         if reset && self.reset == Some(token) {
             self.reset = None;
-            self.highest = Some(token);
+            self.highest = mark;
+        } else {
+            self.highest = self.highest.filter(|highest| *highest > token).max(mark);
         }
         if self.reset.is_none() && self.highest == self.mark {
             self.step = Step::Open;
-            door.open(token);
+            door.open(mark, is_joined);
         } else {
             // A higher token or a reset came while the ledger stored this mark. It follows at once, and
             // requests that waited for this mark are refused.
@@ -269,6 +287,34 @@ impl Core {
             wake: true,
             ..self.advance(door, now, hold)
         }
+    }
+
+    /// Whether the gate has to join the resource before anything else can happen here.
+    #[must_use]
+    pub fn is_away(&self, door: &Door) -> bool {
+        self.step == Step::Open && door.is_away()
+    }
+
+    /// Whether a reset is under way.
+    #[must_use]
+    pub fn is_resetting(&self) -> bool {
+        self.reset.is_some()
+    }
+
+    /// Takes the mark that a join has found, for a fence that is away.
+    pub fn learn(&mut self, door: &Door, mark: Option<Token>, is_joined: bool) {
+        assert!(self.is_away(door), "only a fence that is away joins");
+        (self.mark, self.highest) = (mark, mark);
+        door.shut();
+        door.open(mark, is_joined);
+    }
+
+    /// There is proof that a flight has settled which was in doubt until `until`.
+    pub fn prove(&mut self, door: &Door, until: Moment, now: Moment, hold: Moment) -> Effects {
+        if let Some(at) = self.doubts.iter().rposition(|other| *other == until) {
+            self.doubts.remove(at);
+        }
+        self.advance(door, now, hold)
     }
 
     /// Takes a committed flight whose answer is lost out of the door's count. It is in doubt until `until`

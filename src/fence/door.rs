@@ -39,15 +39,19 @@ const BARE: u64 = 1 << 62;
 const VACANT: u64 = 1 << 61;
 /// Set by [`Door::doze`], and cleared by the next use.
 const IDLE: u64 = 1 << 60;
-/// One step of the generation, a number of 28 bits that changes each time the door opens.
+/// The same for [`Door::leave`].
+const UNUSED: u64 = 1 << 59;
+/// Set while the ledger has no record that this gate uses the resource. No flight can commit then.
+const AWAY: u64 = 1 << 58;
+/// One step of the generation, a number of 26 bits that changes each time the door opens.
 const GENERATION: u64 = 1 << 32;
-const GENERATION_MASK: u64 = (IDLE - 1) & !(GENERATION - 1);
+const GENERATION_MASK: u64 = (AWAY - 1) & !(GENERATION - 1);
 /// The number of committed flights: 32 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = GENERATION - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
-/// `word` is `SHUT | BARE | VACANT | IDLE | generation | count`. `high` and `low` are the open token. They change
+/// `word` has the flags, the generation and the count. `high` and `low` are the open token. They change
 /// only while the door is shut, and the generation changes before it opens again. So one compare-and-swap of `word`
 /// proves that the token read before it is still open.
 pub struct Door {
@@ -199,9 +203,9 @@ impl Door {
     #[inline]
     pub(crate) fn touch(&self) -> Option<Generation> {
         let mut word = self.word.load(Ordering::Acquire);
-        if word & IDLE != 0 {
+        if word & (IDLE | UNUSED) != 0 {
             // Either `retire` sees this use, or this use sees the bare door.
-            word = self.word.fetch_and(!IDLE, Ordering::AcqRel);
+            word = self.word.fetch_and(!(IDLE | UNUSED), Ordering::AcqRel);
         }
         (word & BARE == 0).then(|| Generation::of(word))
     }
@@ -222,6 +226,33 @@ impl Door {
                 .is_ok()
     }
 
+    /// Whether the gate has to join the resource before a flight can commit.
+    #[must_use]
+    pub fn is_away(&self) -> bool {
+        self.word.load(Ordering::Acquire) & AWAY != 0
+    }
+
+    /// Makes a door away that no request has seen yet.
+    pub(super) fn begin_away(&self) {
+        self.word.fetch_or(AWAY, Ordering::AcqRel);
+    }
+
+    /// Makes the door away, unless it is in use or was used since the last call. The caller must hold the core's
+    /// lock, and the core must be at rest.
+    pub fn leave(&self) -> bool {
+        let word = self.word.fetch_or(UNUSED, Ordering::AcqRel);
+        word & (SHUT | UNUSED | COUNT_MASK) == UNUSED
+            && self
+                .word
+                .compare_exchange(word, word | AWAY, Ordering::AcqRel, Ordering::Acquire)
+                .is_ok()
+    }
+
+    /// Takes the mark from a door that is away. The caller must hold the core's lock.
+    pub(super) fn clear(&self) {
+        self.word.fetch_or(SHUT | BARE, Ordering::AcqRel);
+    }
+
     /// Opens a bare door for another resource. The generation goes on, so no earlier request fits it.
     pub(super) fn renew(&self) {
         let next = self.word.load(Ordering::Acquire).wrapping_add(GENERATION) & GENERATION_MASK;
@@ -233,9 +264,11 @@ impl Door {
         self.word.fetch_or(SHUT, Ordering::AcqRel);
     }
 
-    /// Opens the door for `mark`. The caller must hold the core's lock; the door must be shut, with no
-    /// committed flight.
-    pub(super) fn open(&self, mark: Token) {
+    /// Opens the door for `mark`, or leaves it away. The caller must hold the core's lock; the door must be shut,
+    /// with no committed flight.
+    pub(super) fn open(&self, mark: Option<Token>, is_joined: bool) {
+        let flags = if mark.is_some() { 0 } else { BARE } | if is_joined { 0 } else { AWAY };
+        let mark = mark.unwrap_or(Token(0));
         let word = self.word.load(Ordering::Acquire);
         assert!(word & SHUT != 0, "a door is opened only after it was shut");
         assert!(
@@ -247,11 +280,11 @@ impl Door {
         self.high.store((mark.0 >> 64) as u64, Ordering::Release);
         self.low.store(mark.0 as u64, Ordering::Release);
         let next = word.wrapping_add(GENERATION) & GENERATION_MASK;
-        self.word.store(next | word & VACANT, Ordering::Release);
+        self.word.store(next | flags | word & VACANT, Ordering::Release);
     }
 
     fn fits(&self, word: u64, claim: Claim, generation: Option<Generation>) -> bool {
-        if word & SHUT != 0 || generation.is_some_and(|own| own != Generation::of(word)) {
+        if word & (SHUT | AWAY) != 0 || generation.is_some_and(|own| own != Generation::of(word)) {
             return false;
         }
         match claim {

@@ -87,6 +87,16 @@ pub enum Arrival {
 /// `hold` is the end of the wait after a crash (S10), or [`Moment`] zero. If `may_wait` is false, a request
 /// that would have to wait is refused before it raises anything (S7).
 pub fn arrive(parties: &mut [Party<'_>], may_wait: bool, now: Moment, hold: Moment) -> Arrival {
+    arrive_held(parties, may_wait, now, |_| hold)
+}
+
+/// [`arrive`] with a `hold` for each party.
+pub(crate) fn arrive_held(
+    parties: &mut [Party<'_>],
+    may_wait: bool,
+    now: Moment,
+    hold: impl Fn(usize) -> Moment,
+) -> Arrival {
     let mut waits = false;
     let mut raises = false;
     let mut unstored = false;
@@ -115,9 +125,9 @@ pub fn arrive(parties: &mut [Party<'_>], may_wait: bool, now: Moment, hold: Mome
     if !may_wait {
         return Arrival::Overloaded;
     }
-    for party in parties {
+    for (index, party) in parties.iter_mut().enumerate() {
         if let (Comparison::Raise, Claim::Token(token)) = (party.core.compare(party.claim), party.claim) {
-            party.effects = party.core.raise(party.door, token, now, hold);
+            party.effects = party.core.raise(party.door, token, now, hold(index));
         }
     }
     if unstored {

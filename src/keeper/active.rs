@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::Fence;
 use super::raises::Source;
 use crate::base::{Moment, Token, TokenFormat};
+use crate::crew::Standing;
 use crate::fence::{Core, Door, Step};
 use crate::ledger::Audit;
 
@@ -27,11 +28,22 @@ pub struct ActiveFence {
     /// Whether the ledger's last answer was a failure.
     pub unstored: bool,
     pub reset: Option<PendingReset>,
-    /// Where the highest token came from.
+    pub(super) join: Join,
+    /// The gate has joined a resource without a mark. Only this state keeps such a fence in the table.
+    is_kept: bool,
+    /// Where the highest token came from. `None` if another gate has it.
     pub(super) raised_by: Option<Source>,
     /// Where the token came from that is on its way to the ledger.
     pub(super) storing_for: Option<Source>,
     sleepers: Vec<Sleeper>,
+}
+
+/// The latest attempt to join the resource.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Join {
+    Over,
+    UnderWay,
+    Failed,
 }
 
 /// A reset that is not durable yet.
@@ -84,6 +96,8 @@ impl ActiveFence {
             since: None,
             unstored: false,
             reset: None,
+            join: Join::Over,
+            is_kept: false,
             raised_by: None,
             storing_for: None,
             sleepers: Vec::new(),
@@ -92,7 +106,18 @@ impl ActiveFence {
 
     /// Whether nothing is under way here, and no request or session is registered.
     pub(super) fn is_idle(&self) -> bool {
-        self.core.is_at_rest() && self.sleepers.is_empty() && self.reset.is_none()
+        self.core.is_at_rest()
+            && self.sleepers.is_empty()
+            && self.reset.is_none()
+            && self.join != Join::UnderWay
+    }
+
+    /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens.
+    pub(super) fn stands(&mut self, door: &Door, standing: &Standing) {
+        self.is_kept = standing.is_joined && standing.mark.is_none();
+        if standing.mark.is_some_and(|mark| mark.is_vacant) && self.raised_by.is_none() {
+            door.set_vacant(true);
+        }
     }
 
     /// Notes the resource's name and format, if they are not known yet.
@@ -170,7 +195,10 @@ pub fn forget(fence: &Fence<'_>, id: SleeperId) {
 
 /// Drops the active state if no information is lost with it.
 pub fn rest(slot: &mut Option<Box<ActiveFence>>) {
-    if slot.as_ref().is_some_and(|s| s.is_idle() && s.refused == 0) {
+    if slot
+        .as_ref()
+        .is_some_and(|s| s.is_idle() && s.refused == 0 && !s.is_kept)
+    {
         *slot = None;
     }
 }

@@ -1,4 +1,4 @@
-//! How a request gets a [`Flight`]: at once if its tokens are open, else after a wait at its fences.
+//! How a request gets a [`Flight`] if its tokens are not open: it raises, joins and waits at its fences.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,15 +9,17 @@ use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
-use super::active::{self, SleeperId, Sleeps};
+use super::active::{self, ActiveFence, SleeperId, Sleeps};
 use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
-use super::fence_ref::{FenceRef, FenceRefs};
+use super::fence_ref::FenceRef;
 use super::flight::Flight;
+use super::joining::Joins;
 use super::lapse_waiters::LapseWaiter;
 use super::raises::{Access, Source};
-use super::{Chores, Fence, Keeper};
-use crate::fence::{self, Arrival, Effects, Key, Party, Step};
+use super::{Chores, Fence, Keeper, joining};
+use crate::base::Moment;
+use crate::fence::{self, Arrival, Comparison, Effects, Party, Step};
 use crate::observe::events::Actor;
 use crate::observe::statement::{Raiser, Stated, Statement};
 
@@ -48,114 +50,6 @@ impl WaitLimit {
 }
 
 impl Keeper {
-    /// The fast path, which nearly every request takes: all its tokens are open. It takes no lock and never
-    /// waits. `None` means that the request needs [`Keeper::admit`].
-    #[must_use]
-    pub fn quick<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>], write: bool) -> Option<Flight<'k>> {
-        if !self.is_owner() {
-            return None;
-        }
-        if !write {
-            return self.quick_read(asks);
-        }
-        let fence_refs: Option<FenceRefs> = asks
-            .iter()
-            .map(|ask| self.fence_ref(ask).filter(FenceRef::is_open_at_once))
-            .collect();
-        Some(Flight::new(self, fence_refs?, write))
-    }
-
-    /// [`Keeper::quick`] for one ask. `before` is a flight with the same claim for the same fence, if there
-    /// is one: it saves the search for the fence.
-    #[inline(always)] // the flight is large, and is then built in its final place
-    #[must_use]
-    pub fn quick_one<'k>(
-        self: &'k Arc<Self>,
-        ask: &Ask<'_>,
-        write: bool,
-        before: Option<&Flight<'k>>,
-    ) -> Option<Flight<'k>> {
-        if !self.is_owner() {
-            return None;
-        }
-        if !write {
-            return self.quick_read(std::slice::from_ref(ask));
-        }
-        let before = before.and_then(Flight::only_fence_ref);
-        let fence_ref = match before.filter(|before| before.is_open_at_once()) {
-            Some(before) => before.again(),
-            None => self.fence_ref(ask).filter(FenceRef::is_open_at_once)?,
-        };
-        Some(Flight::of_one(self, fence_ref))
-    }
-
-    /// A reference to the fence of an ask, open or not. `None` if the ask needs the slow path.
-    #[inline(always)]
-    fn fence_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
-        let key = self.table.key(ask.name);
-        FenceRef::at_a_glance(&self.table, key, ask.claim).or_else(|| self.bare_fence_ref(key, ask))
-    }
-
-    /// A resource without a mark admits writes without a token.
-    fn bare_fence_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
-        let fence = ask.is_bare().then(|| self.table.get_or_bare(key))?;
-        (!self.is_below_floor(&fence, ask)).then(|| FenceRef::new(fence, ask.claim))
-    }
-
-    /// A read leaves no trace in the fences.
-    fn quick_read<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>]) -> Option<Flight<'k>> {
-        let is_open = |ask: &Ask<'_>| self.fence_ref(ask).is_some_and(|fence| fence.is_open_at_once());
-        match asks {
-            [] => Some(Flight::unfenced()),
-            _ => asks.iter().all(is_open).then(|| Flight::read(self)),
-        }
-    }
-
-    /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait.
-    /// A stale token counts as a refusal at its fence.
-    #[must_use]
-    pub fn look(&self, asks: &[Ask<'_>]) -> Option<Refused> {
-        if !self.is_owner() {
-            return Some(Refused::NotOwner);
-        }
-        asks.iter().enumerate().find_map(|(index, ask)| {
-            let key = self.table.key(ask.name);
-            if FenceRef::at_a_glance(&self.table, key, ask.claim).is_some_and(|fence| fence.is_open()) {
-                return None;
-            }
-            let Some(fence) = self.table.get(key) else {
-                return self.floor_refusal(ask, index);
-            };
-            let mut slot = fence.active();
-            let highest = match slot.as_deref() {
-                Some(active) => active.core.highest(),
-                None => fence.door.mark(),
-            };
-            let Some(highest) = highest else {
-                return self.floor_refusal(ask, index);
-            };
-            let refused = ask.refusal(index, highest)?;
-            if let Refused::Stale { .. } = refused {
-                active::open(&mut slot, &fence).refused += 1;
-            }
-            Some(refused)
-        })
-    }
-
-    /// Whether a higher token than that of the ask was seen. Unlike [`Keeper::look`], this counts no refusal.
-    pub(crate) fn has_overtaken(&self, ask: &Ask<'_>) -> bool {
-        let refusal = self.refusal_now(ask);
-        matches!(refusal, Some(Refused::Stale { .. }))
-    }
-
-    /// Why the ask would be refused at this moment. This changes and counts nothing.
-    pub(super) fn refusal_now(&self, ask: &Ask<'_>) -> Option<Refused> {
-        match self.highest_seen(ask.name) {
-            Some(highest) => ask.refusal(0, highest),
-            None => self.floor_refusal(ask, 0),
-        }
-    }
-
     /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` is
     /// the origin of the request.
     #[must_use]
@@ -186,6 +80,7 @@ impl Keeper {
             permit: None,
             pause: None,
             confirmation: Confirmation::new(self.issuers().filter(|_| by != Actor::Operator), asks),
+            joins: Joins::default(),
             raised: false,
             write,
             by,
@@ -208,6 +103,7 @@ pub struct Admission<'k, 'a> {
     /// See [`pause_after`].
     pause: Option<Pin<Box<Sleep>>>,
     confirmation: Confirmation,
+    joins: Joins,
     raised: bool,
     write: bool,
     by: Actor,
@@ -225,8 +121,10 @@ struct Wait<'k> {
 
 /// Why a request has not arrived at its fences. Nothing has changed there.
 enum Early {
-    /// A resource has no mark, and its floor refuses the request.
-    Floor(Refused),
+    /// A floor refuses the request, or a join has failed.
+    Refused(Refused),
+    /// The gate has to join some of the resources first.
+    Away,
     /// These asks must be confirmed first.
     Unconfirmed(Vec<usize>),
 }
@@ -260,7 +158,15 @@ impl<'k> Admission<'k, '_> {
             ready!(self.confirmation.poll(cx))?;
             match self.arrive(cx.waker()) {
                 Ok(arrived) => break arrived,
-                Err(Early::Floor(refused)) => return Poll::Ready(Err(refused)),
+                Err(Early::Refused(refused)) => {
+                    self.joins.start(self.keeper);
+                    return Poll::Ready(Err(refused));
+                }
+                Err(Early::Away) => {
+                    self.joins.start(self.keeper);
+                    self.pause = pause_after(self.waits.len());
+                    return Poll::Pending;
+                }
                 Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
                 Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
             }
@@ -307,7 +213,7 @@ impl<'k> Admission<'k, '_> {
             .collect();
         Admitted {
             flight: Flight::new(self.keeper, fence_refs, self.write),
-            raised: self.raised,
+            raised: self.has_raised(),
         }
     }
 
@@ -321,7 +227,7 @@ impl<'k> Admission<'k, '_> {
 
     /// Whether the request has started a raise.
     pub(crate) fn has_raised(&self) -> bool {
-        self.raised
+        self.raised || self.joins.has_raised()
     }
 
     /// The ask for which the request waits for a lock service, if it does.
@@ -334,13 +240,15 @@ impl<'k> Admission<'k, '_> {
     #[must_use]
     pub fn waits_for_the_store(&self) -> bool {
         self.waits.iter().any(|wait| {
-            let slot = wait.fence.active();
-            slot.as_ref().is_some_and(|active| {
-                matches!(
-                    active.core.step(),
-                    Step::Committing { .. } | Step::Unstored { .. }
-                )
-            })
+            let step = wait.fence.active().as_ref().map(|active| active.core.step());
+            match step {
+                Some(Step::Committing(_)) => {
+                    self.keeper.waits_for_gates(self.asks[wait.index].name).is_none()
+                }
+                Some(Step::Unstored { .. }) => true,
+                Some(Step::Open) => wait.fence.door.is_away(),
+                Some(Step::Draining) | None => false,
+            }
         })
     }
 
@@ -355,6 +263,39 @@ impl<'k> Admission<'k, '_> {
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
             locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.sleeper));
         }
+        // A gate alone knows all marks, and a raise joins by itself. So it joins only for an admission.
+        let is_equal = |slot: &Option<Box<ActiveFence>>, index: usize| {
+            let (core, ask) = (&slot.as_deref().expect("opened above").core, &self.asks[index]);
+            let is_below = core.highest().is_none() && self.keeper.floor_refusal(ask, index).is_some();
+            core.compare(ask.claim) == Comparison::Equal && !is_below
+        };
+        if locked
+            .iter()
+            .any(|(slot, fence, ..)| joining::is_away(fence, slot.as_deref()))
+            && (self.keeper.is_one_of_several
+                || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
+        {
+            let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
+            let mut early = Early::Away;
+            for (slot, fence, index, access, sleeper) in &mut locked {
+                let active = slot.as_deref_mut().expect("opened above");
+                let source =
+                    may_offer.then(|| source(self.keeper, self.statement.as_ref(), self.by, *access));
+                let is_operator = self.by == Actor::Operator;
+                if !self
+                    .joins
+                    .note(fence, active, &self.asks[*index], source, is_operator)
+                {
+                    early = Early::Refused(Refused::Unstored);
+                }
+                active.sleep(sleeper, Sleeps::Waiting, waker);
+            }
+            return Err(early);
+        }
+        let holds = locked
+            .iter()
+            .map(|(_, fence, index, ..)| self.keeper.hold_of_change(fence, self.asks[*index].name));
+        let holds: SmallVec<[Moment; 2]> = holds.collect();
         let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, ..)| *index).collect();
         let mut parties: SmallVec<[Party<'_>; 1]> = locked
             .iter_mut()
@@ -371,7 +312,7 @@ impl<'k> Admission<'k, '_> {
             .zip(&indexes)
             .filter(|(party, _)| party.core.highest().is_none());
         let below = unmarked.find_map(|(_, index)| self.keeper.floor_refusal(&self.asks[*index], *index));
-        let early = below.map(Early::Floor).or_else(|| {
+        let early = below.map(Early::Refused).or_else(|| {
             let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
             (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
         });
@@ -380,7 +321,7 @@ impl<'k> Admission<'k, '_> {
             locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
             return Err(early);
         }
-        let arrival = fence::arrive(&mut parties, self.permit.is_some(), now, self.keeper.hold);
+        let arrival = fence::arrive_held(&mut parties, self.permit.is_some(), now, |at| holds[at]);
         let is_accepted = matches!(
             arrival,
             Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
@@ -389,15 +330,7 @@ impl<'k> Admission<'k, '_> {
         let mut chores = SmallVec::new();
         for (at, (slot, fence, index, access, sleeper)) in locked.iter_mut().enumerate() {
             let active = slot.as_deref_mut().expect("opened above");
-            let source = || {
-                let statement = self.statement.as_ref();
-                let kept = statement.map(|statement| self.keeper.statements.keep(statement));
-                let raiser = Raiser {
-                    statement: kept.unwrap_or_default(),
-                    read: *access != Access::Write,
-                };
-                Source { by: self.by, raiser }
-            };
+            let source = || source(self.keeper, self.statement.as_ref(), self.by, *access);
             // An arrival wakes others only by a raise.
             let raised = effects[at].wake.then(source);
             if raised.is_some() {
@@ -411,11 +344,9 @@ impl<'k> Admission<'k, '_> {
             }
             let occupied = occupant.and_then(|source| Some((active.occupy(&fence.door, &source)?, source)));
             // Before this request registers itself, since it need not wake itself.
-            chores.push(Chores {
-                raised,
-                occupied,
-                ..active.chores(effects[at])
-            });
+            let mut own = active.chores(effects[at]);
+            (own.raised, own.occupied) = (raised, occupied);
+            chores.push(own);
             match arrival {
                 Arrival::Waits { .. } => active.sleep(sleeper, Sleeps::Waiting, waker),
                 Arrival::Stale { index, .. }
@@ -443,6 +374,16 @@ impl Drop for Admission<'_, '_> {
     fn drop(&mut self) {
         self.leave();
     }
+}
+
+/// What a raise remembers of its request.
+fn source(keeper: &Keeper, statement: Option<&Arc<Statement>>, by: Actor, access: Access) -> Source {
+    let kept = statement.map(|statement| keeper.statements.keep(statement));
+    let raiser = Raiser {
+        statement: kept.unwrap_or_default(),
+        read: access != Access::Write,
+    };
+    Source { by, raiser }
 }
 
 /// The least time until a request with many fences arrives again. Each fence wakes the request, and each

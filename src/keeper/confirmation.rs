@@ -52,6 +52,11 @@ impl Confirmation {
         needed
     }
 
+    /// Whether a raise by this request would have to be confirmed.
+    pub fn is_needed(&self) -> bool {
+        self.is_unasked.contains(&true)
+    }
+
     pub fn ask(&mut self, asks: &[Ask<'_>], needed: &[usize]) {
         for &index in needed {
             if let (Some(issuers), Claim::Token(token)) = (&self.issuers, asks[index].claim) {

@@ -13,9 +13,10 @@ use super::Keeper;
 use super::active::{self, SleeperId, Sleeps};
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::lapse_waiters::LapseWaiter;
+use super::sessions::Recorded;
 use super::tally::{Counted, Work};
 use crate::base::clock::wall_ms;
-use crate::base::{Token, TokenFormat};
+use crate::base::{Moment, Token, TokenFormat};
 use crate::fence::Claim;
 use crate::observe::events::{Doubt, Happening, Text};
 
@@ -282,6 +283,20 @@ impl<'k> Flight<'k> {
         }
     }
 
+    /// The same for a flight of a recorded session. Proof can end its doubt early, once `session` is dropped.
+    pub(crate) fn lose_in(mut self, session: &mut Recorded, lost: &Lost<'_>) {
+        if let Some(keeper) = self.keeper
+            && std::mem::take(&mut self.committed)
+        {
+            let until = self.leave_doubt(keeper, Some(lost));
+            session.has_lost(
+                keeper,
+                self.fence_refs.iter().map(|fence_ref| fence_ref.fence.key()),
+                until,
+            );
+        }
+    }
+
     /// Whether the flight could commit at this moment. This changes nothing.
     #[must_use]
     pub fn is_current(&self) -> bool {
@@ -337,14 +352,15 @@ impl<'k> Flight<'k> {
         }
     }
 
-    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) {
+    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) -> Moment {
         let now = keeper.clock.now();
         let until = now.plus(Duration::from_nanos(self.settle_after));
         keeper.add_doubt(until);
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();
             let active = active::open(&mut slot, &fence_ref.fence);
-            let effects = active.core.doubt(&fence_ref.fence.door, until, now, keeper.hold);
+            let hold = keeper.hold_of(&fence_ref.fence, active);
+            let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
             let chores = active.chores(effects);
             drop(slot);
             keeper.carry_out(&fence_ref.fence, chores);
@@ -355,6 +371,7 @@ impl<'k> Flight<'k> {
                 self.tell_doubt(keeper, index, fence_ref, lost);
             }
         }
+        until
     }
 
     /// The gate always knows the resource's name. A fence knows it only while something is under way there.

@@ -22,12 +22,12 @@ use crate::observe::events::{Happening, Text};
 /// The floors of one keeper.
 #[derive(Debug)]
 pub(super) struct KeptFloors {
-    present: ArcSwap<Floors>,
+    pub(super) present: ArcSwap<Floors>,
     /// Held for each change of the floors, until the ledger has answered. It has a deletion that the ledger has
     /// refused.
     unstored: Mutex<Option<FloorChange>>,
-    /// Held from the moment that fences leave until the ledger has got their deletion.
-    leaving: Mutex<()>,
+    /// Held from the moment that fences leave or go away until the ledger has heard of it.
+    pub(super) leaving: Mutex<()>,
 }
 
 impl KeptFloors {

@@ -103,6 +103,9 @@ impl Keeper {
         let Some(fence) = self.table.get(key) else { return };
         let mut slot = fence.active();
         let active = active::open(&mut slot, &fence);
+        if self.is_unknown(&fence, active) {
+            return active::rest(&mut slot);
+        }
         let highest = active.core.highest();
         let mark = highest.and_then(|highest| news.mark(highest, fence.door.is_vacant()));
         let Some(mark) = mark.filter(|mark| active.core.compare(Claim::Token(*mark)) == Comparison::Raise)
@@ -117,7 +120,8 @@ impl Keeper {
         active.is_named(resource, format);
         active.since.get_or_insert(now);
         active.raised_by = Some(Actor::Watch.into());
-        let effects = active.core.raise(&fence.door, mark, now, self.hold);
+        let hold = self.hold_of_change(&fence, resource);
+        let effects = active.core.raise(&fence.door, mark, now, hold);
         let chores = active.chores(effects);
         drop(slot);
         self.remember_raise(key, Actor::Watch.into());

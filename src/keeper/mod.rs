@@ -10,18 +10,24 @@ mod active;
 mod admission;
 mod ahead;
 mod ask;
+mod chores;
 mod confirmation;
 mod current;
+mod doubts;
 mod fence_ref;
 mod flight;
 mod floors;
 mod issuers;
+mod joining;
 mod lapse_waiters;
+mod leaving;
 mod observed;
 mod operator;
+mod quick;
 mod raises;
 mod recent;
 mod session_watch;
+mod sessions;
 mod stopping;
 mod sweeper;
 mod tally;
@@ -29,7 +35,6 @@ mod timer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -38,7 +43,9 @@ use smallvec::SmallVec;
 use self::active::ActiveFence;
 pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
+use self::chores::Chores;
 pub use self::current::CurrentKeeper;
+use self::doubts::Doubts;
 pub use self::flight::{Cut, Flight, Lost, Watch};
 use self::floors::KeptFloors;
 pub use self::issuers::{Issuers, LockNews};
@@ -46,26 +53,26 @@ pub use self::lapse_waiters::LapseWaiter;
 // The name that the first release had for it.
 pub use self::lapse_waiters::LapseWaiter as Place;
 use self::lapse_waiters::LapseWaiters;
+use self::leaving::InUse;
 pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
 pub(crate) use self::raises::Access;
-use self::raises::{LAST_RAISES_MAX, Source};
+use self::raises::LAST_RAISES_MAX;
 use self::recent::Recent;
 pub use self::session_watch::SessionWatch;
+pub(crate) use self::sessions::Recorded;
 pub(crate) use self::stopping::Busy;
 use self::sweeper::Sweeper;
 use self::tally::Tally;
 pub(crate) use self::tally::Work;
 use self::timer::Timer;
-use crate::base::clock::wall_ms;
-use crate::base::{Clock, Moment, Reason, Token, TokenFormat};
-use crate::fence::{Effects, Held, Key, Persist, Step, Table, TableBuilder};
+use crate::base::{Clock, Reason, Token};
+use crate::fence::{Held, Key, Table, TableBuilder};
 use crate::ledger::vacant::Vacant;
-use crate::ledger::{Audit, Change, Ledger, Mark, StoreError};
-use crate::observe::events::{Actor, Happening, LastRaise, Text};
-use crate::observe::recent::Cause;
+use crate::ledger::{Ledger, Presence, Resident, StoreError};
+use crate::observe::events::LastRaise;
 use crate::observe::statement::{Raiser, Statements};
-use crate::observe::{Decision, Metrics, events, record};
+use crate::observe::{Decision, Metrics};
 
 /// A fence in the keeper's table.
 type Fence<'k> = Held<'k, ActiveFence>;
@@ -81,14 +88,14 @@ pub struct Keeper {
     lapse_waiters: LapseWaiters,
     metrics: Arc<Metrics>,
     clock: Clock,
-    /// The end of the wait after a crash; zero if there is none.
-    hold: Moment,
+    /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
+    is_one_of_several: bool,
+    in_use: InUse,
     /// Writes that were admitted and have not ended, and other work that a stop waits for.
     tally: Tally,
     /// Set at the end of a stop: no write passes its commit point any more.
     sealed: AtomicBool,
-    /// The ends of the doubts. Past ones are removed when the list is read.
-    doubts: Mutex<Vec<Moment>>,
+    doubts: Doubts,
     /// The highest tokens that rules in observe mode have seen.
     observed: Mutex<Recent<Token>>,
     /// The latest raises, for the refusals of older holders.
@@ -119,27 +126,27 @@ impl Keeper {
         metrics: Arc<Metrics>,
         hold: Duration,
     ) -> Arc<Keeper> {
-        let table = marks.0.build();
-        let clock = Clock::new();
-        let left = hold.saturating_sub(begun.elapsed());
-        let hold = if left.is_zero() {
-            Moment::default()
-        } else {
-            clock.now().plus(left)
+        let footprint = ledger.footprint();
+        let table = match footprint.presence {
+            Presence::Unrecorded => marks.0.build(),
+            Presence::Alone(_) | Presence::Shared(_) => marks.0.build_away(),
         };
+        let clock = Clock::new();
+        let left = footprint.sessions.and_then(|sessions| sessions.left());
         let keeper = Arc::new(Keeper {
             table,
             floors: KeptFloors::new(ledger.floors()),
             sweeper: Arc::default(),
             leased: ledger.is_leased(),
             lapse_waiters: LapseWaiters::default(),
+            is_one_of_several: matches!(footprint.presence, Presence::Shared(_)),
+            in_use: InUse::default(),
             ledger,
             metrics,
             clock,
-            hold,
             tally: Tally::default(),
             sealed: AtomicBool::new(false),
-            doubts: Mutex::new(Vec::new()),
+            doubts: Doubts::after(left, begun, hold),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
             last_raises: Mutex::new(Recent::new(LAST_RAISES_MAX)),
             statements: Statements::default(),
@@ -147,6 +154,10 @@ impl Keeper {
             timer: Timer::new(clock),
             unstored: AtomicUsize::new(0),
         });
+        if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
+            let resident: Arc<dyn Resident> = keeper.clone();
+            crew.attach(Arc::downgrade(&resident));
+        }
         Timer::start(&keeper);
         keeper
     }
@@ -228,21 +239,6 @@ impl Keeper {
         i64::try_from(self.tally.count(&Work::WRITES)).unwrap_or(i64::MAX)
     }
 
-    /// How many writes may still take effect though their answer is lost.
-    #[must_use]
-    pub fn in_doubt(&self) -> usize {
-        let now = self.clock.now();
-        let mut doubts = self.doubts.lock();
-        doubts.retain(|until| *until > now);
-        doubts.len()
-    }
-
-    /// How much of the wait after a crash is left.
-    #[must_use]
-    pub fn hold_left(&self) -> Duration {
-        self.hold.since(self.clock.now())
-    }
-
     /// Whether marks can't be made durable now, as far as is known.
     #[must_use]
     pub fn store_is_failing(&self) -> bool {
@@ -293,127 +289,12 @@ impl Keeper {
     fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
-        let effects = active.core.advance(&fence.door, self.clock.now(), self.hold);
+        let hold = self.hold_of(fence, active);
+        let effects = active.core.advance(&fence.door, self.clock.now(), hold);
         let chores = active.chores(effects);
         active::rest(&mut slot);
         drop(slot);
         self.carry_out(fence, chores);
-    }
-
-    /// The ledger's answer to a persist.
-    fn durable(self: &Arc<Self>, key: Key, persist: Persist, answer: &Result<(), StoreError>) {
-        let fence = &self.table.get(key).expect("a shut fence stays in the table");
-        let now = self.clock.now();
-        let mut slot = fence.active();
-        let active = slot
-            .as_deref_mut()
-            .expect("a fence that commits keeps its active state");
-        let was_unstored = std::mem::replace(&mut active.unstored, answer.is_err());
-        let before = active.core.mark();
-        let effects = active.core.durable(&fence.door, answer.is_ok(), now, self.hold);
-        let (name, format) = (active.named(), active.format);
-        let source = active.storing_for.clone().unwrap_or(Actor::Operator.into());
-        let raise = (answer.is_ok() && !persist.reset).then(|| events::Raise {
-            resource: &name,
-            token: persist.token,
-            before,
-            highest: active.core.highest(),
-            format,
-            drained: active.since.map_or(Duration::ZERO, |since| now.since(since)),
-            by: source.by,
-        });
-        if active.core.step() == Step::Open
-            && let Some(since) = active.since.take()
-        {
-            self.metrics.drain_seconds.observe(now.since(since));
-        }
-        let reset = (persist.reset && answer.is_ok())
-            .then(|| active.reset_is_durable())
-            .flatten();
-        let chores = active.chores(effects);
-        active::rest(&mut slot);
-        drop(slot);
-        if answer.is_ok() && (before.is_none() || persist.reset) {
-            self.sweeper.note(&name, format);
-        }
-        if let Some(raise) = raise {
-            self.metrics.raise_by(raise, &source.raiser);
-        }
-        if let Some(audit) = reset {
-            fence.set_only_read(false);
-            self.tell_reset(&name, persist.token, format, &audit);
-        }
-        self.note_store(&name, was_unstored, answer);
-        self.carry_out(fence, chores);
-    }
-
-    /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
-    /// log escapes the operator's words.
-    fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
-        let Audit { from, reason, by } = audit;
-        tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
-        let cause = Cause::Reset {
-            by: Text::of(by),
-            reason: Text::of(reason),
-        };
-        let (mark, before) = (
-            Text::of(format.show(token)),
-            (!from.is_empty()).then(|| Text::of(from)),
-        );
-        self.metrics.recent.note_hand_over(name, mark, before, cause);
-        self.metrics.events.tell(|| Happening::Reset {
-            resource: Text::of(name),
-            token: Text::of(format.show(token)),
-            before: Text::of(from),
-            reason: Text::of(reason),
-            by: Text::of(by),
-        });
-    }
-
-    fn note_store(&self, name: &str, was_unstored: bool, answer: &Result<(), StoreError>) {
-        match (was_unstored, answer) {
-            (false, Err(error)) => {
-                // Only for the first of several raises that fail together.
-                if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 {
-                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
-                }
-            }
-            (true, Ok(())) => {
-                if self.unstored.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    tracing::info!("the store can save marks again");
-                }
-            }
-            (false, Ok(())) | (true, Err(_)) => {}
-        }
-    }
-
-    /// Does what a transition asked for. The caller holds no lock.
-    fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, chores: Chores) {
-        for waker in chores.wake {
-            waker.wake();
-        }
-        if let Some(at) = chores.timer {
-            self.timer.at(at, fence.key());
-        }
-        if let Some((persist, change)) = chores.persist {
-            let (keeper, key) = (Arc::clone(self), fence.key());
-            self.floors.let_deletions_pass();
-            self.ledger.submit(
-                change,
-                Box::new(move |answer| keeper.durable(key, persist, &answer)),
-            );
-        }
-    }
-
-    fn add_doubt(&self, until: Moment) {
-        let now = self.clock.now();
-        let mut doubts = self.doubts.lock();
-        // Only when the list is full, and not each time: a lost connection may add thousands of doubts, one
-        // by one.
-        if doubts.len() == doubts.capacity() {
-            doubts.retain(|until| *until > now);
-        }
-        doubts.push(until);
     }
 }
 
@@ -434,63 +315,5 @@ impl Marks {
     /// Adds one mark of the ledger.
     pub fn load(&mut self, name: &str, token: Token) {
         self.0.load(name, token);
-    }
-}
-
-/// What a transition asked for. It is collected under the fence's lock and done without it.
-#[derive(Default)]
-struct Chores {
-    persist: Option<(Persist, Change)>,
-    timer: Option<Moment>,
-    wake: Vec<Waker>,
-    /// The request, if it has brought a higher token.
-    raised: Option<Source>,
-    /// The mark of a vacant fence, if the request is the first one with this token.
-    occupied: Option<(Token, Source)>,
-}
-
-impl ActiveFence {
-    fn chores(&mut self, effects: Effects) -> Chores {
-        if effects.persist.is_some() {
-            self.storing_for.clone_from(&self.raised_by);
-        }
-        Chores {
-            raised: None,
-            occupied: None,
-            persist: effects.persist.map(|persist| (persist, self.change(persist))),
-            timer: effects.timer,
-            wake: if effects.wake {
-                self.take_wakers()
-            } else {
-                Vec::new()
-            },
-        }
-    }
-
-    /// The name of a fence that is being raised or reset.
-    fn named(&self) -> Arc<str> {
-        Arc::clone(
-            self.name
-                .as_ref()
-                .expect("a fence gets its name before it is raised or reset"),
-        )
-    }
-
-    fn change(&self, persist: Persist) -> Change {
-        let name = self.named();
-        let mark = Mark {
-            token: persist.token,
-            format: self.format,
-            raised_at_ms: wall_ms(),
-        };
-        match (&self.reset, persist.reset) {
-            (Some(reset), true) => Change::Reset {
-                name,
-                mark,
-                audit: reset.audit.clone(),
-            },
-            (None, true) => unreachable!("a reset is persisted while its operator's words are kept"),
-            (_, false) => Change::Raise { name, mark },
-        }
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::active::{PendingReset, Sleeps};
-use super::{Ask, Keeper, Refused, WaitLimit, active};
+use super::joining::Knowing;
+use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Token, TokenFormat};
 use crate::fence::{Claim, Step};
 use crate::ledger::{Audit, AuditEntry, Mark, StoreError};
@@ -252,10 +253,14 @@ impl Keeper {
         let mut place = self.lapse_waiters.enter(self.lapses());
         let fence = self.table.get_or_bare(self.table.key(&order.resource));
         let (done, durable) = oneshot::channel();
-        let (before, chores) = {
+        let (before, chores) = loop {
+            self.know(&fence, &order.resource, order.format).await?;
             let mut slot = fence.active();
             let active = active::open(&mut slot, &fence);
-            if active.reset.is_some() {
+            if self.is_unknown(&fence, active) {
+                continue;
+            }
+            if active.core.is_resetting() {
                 return Err(OperatorError::ResetUnderWay);
             }
             active.is_named(&order.resource, order.format);
@@ -271,8 +276,9 @@ impl Keeper {
             let now = self.clock.now();
             active.since.get_or_insert(now);
             fence.door.set_vacant(false);
-            let effects = active.core.reset(&fence.door, order.token, now, self.hold);
-            (before, active.chores(effects))
+            let hold = self.hold_of_change(&fence, &order.resource);
+            let effects = active.core.reset(&fence.door, order.token, now, hold);
+            break (before, active.chores(effects));
         };
         self.note_raise(&order.resource);
         self.carry_out(&fence, chores);
@@ -283,6 +289,22 @@ impl Keeper {
             },
             () = poll_fn(|cx| place.poll_lapsed(cx)) => Err(OperatorError::NotOwner),
         }
+    }
+
+    /// Waits until the fence has the store's mark, which other gates may have changed.
+    async fn know(
+        self: &Arc<Self>,
+        fence: &Fence<'_>,
+        resource: &str,
+        format: TokenFormat,
+    ) -> Result<(), OperatorError> {
+        let mut knowing = Knowing::new(self, fence, resource, format);
+        poll_fn(|cx| knowing.poll(cx))
+            .await
+            .map_err(|refused| match refused {
+                Refused::NotOwner => OperatorError::NotOwner,
+                _ => StoreError::Away("the mark can't be read; nothing was changed".to_owned()).into(),
+            })
     }
 
     /// The durable mark of a resource.
@@ -312,8 +334,10 @@ impl Keeper {
         view.in_flight = fence.door.committed();
         let slot = fence.active();
         if let Some(active) = slot.as_deref() {
-            view.highest = active.core.highest();
-            view.mark = active.core.mark();
+            if !self.is_unknown(&fence, active) {
+                view.highest = active.core.highest();
+                view.mark = active.core.mark();
+            }
             if mark.is_none() {
                 view.format = active.format;
             }

@@ -1,7 +1,6 @@
 //! What a stop needs from the keeper: which older work is still under way, and an end to new writes.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::Keeper;
 use super::active::Sleeps;
@@ -39,12 +38,6 @@ impl Keeper {
     /// Whether work of these kinds is under way that began before the last [`Keeper::next_round`].
     pub(crate) fn has_earlier(&self, kinds: &[Work]) -> bool {
         self.tally.count_earlier(kinds) > 0
-    }
-
-    /// How long it takes until all doubts and the wait after a crash are over.
-    pub(crate) fn settles_in(&self) -> Duration {
-        let last_doubt = self.doubts.lock().iter().copied().max().unwrap_or_default();
-        last_doubt.max(self.hold).since(self.clock.now())
     }
 
     /// Cuts all writes that have not passed their commit point, also later ones. The others go on. So once

@@ -1,5 +1,5 @@
 //! A thread that advances a fence at a given moment: at the end of a doubt, at the end of the wait after a
-//! crash, or for the next try of the ledger. It may come late, but never early.
+//! crash, or for the next try of the ledger. It may come late, but never early. It also tidies up from time to time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -86,10 +86,18 @@ enum Next {
     Stopped,
 }
 
+/// The gate leaves a resource at the second look without a use.
+const TIDY_AFTER: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(1);
 
 fn run(keeper: &Weak<Keeper>) {
+    let mut tidied_at = Moment::default();
     while let Some(keeper) = keeper.upgrade() {
+        if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
+            keeper.close_cases();
+            keeper.leave_unused();
+            tidied_at = keeper.clock.now();
+        }
         match keeper.timer.next() {
             Next::Due(key) => {
                 // A fence that has left the table has nothing to continue.

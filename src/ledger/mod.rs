@@ -13,6 +13,7 @@
 pub mod etcd;
 pub mod file;
 mod floor;
+mod footprint;
 pub mod memory;
 pub mod vacant;
 
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
+pub use self::footprint::Footprint;
+pub(crate) use self::footprint::{Crew, Presence, Resident, Sessions, Told, Uses};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.
 pub use crate::owner::Marker as Found;
@@ -80,14 +83,14 @@ impl Change {
         }
     }
 
-    fn mark(&self) -> &Mark {
+    pub(crate) fn mark(&self) -> &Mark {
         match self {
             Change::Raise { mark, .. } | Change::Reset { mark, .. } | Change::Note { mark, .. } => mark,
         }
     }
 
     /// What this change adds to the audit trail, if anything.
-    fn audit(&self) -> Option<&Audit> {
+    pub(crate) fn audit(&self) -> Option<&Audit> {
         match self {
             Change::Raise { .. } => None,
             Change::Reset { audit, .. } | Change::Note { audit, .. } => Some(audit),
@@ -255,6 +258,11 @@ pub trait Ledger: Send + Sync + 'static {
     /// Takes a change of floors. Never blocks on I/O.
     fn change_floors(&self, _change: FloorChange, done: Done) {
         done(Err(StoreError::Failed("this store has no floors".to_owned())));
+    }
+
+    /// What this ledger records besides marks. Never changes.
+    fn footprint(&self) -> Footprint<'_> {
+        Footprint::default()
     }
 
     /// Whether the gate has to ask [`Ledger::owned`]. Never changes.

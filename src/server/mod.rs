@@ -140,13 +140,11 @@ async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure
 /// When the wait after a crash is over, the store notes the `settle_after` of this run in place of the one
 /// before.
 async fn end_hold(keeper: Arc<Keeper>, settle_after: SettleAfter) {
-    let left = keeper.hold_left();
-    if left.is_zero() {
+    if keeper.hold_left().is_zero() {
         return;
     }
-    tokio::time::sleep(left).await;
     while !keeper.hold_left().is_zero() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let noted = tokio::task::spawn_blocking(move || keeper.note_settle_after(settle_after.get())).await;
     match noted {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
-const PURE: [&str; 4] = ["fence", "owner", "rules", "wire"];
+const PURE: [&str; 5] = ["crew", "fence", "owner", "rules", "wire"];
 
 #[test]
 fn modules_import_only_from_lower_floors() {

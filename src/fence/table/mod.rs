@@ -38,6 +38,8 @@ pub struct Table<S> {
     /// The fences that are pinned or bare. A key enters and leaves the index only under this map's lock.
     pins: DashMap<Key, Pins, BuildHasherDefault<KeyIsHash>>,
     secret: (u64, u64),
+    /// Whether the gate has to join each resource.
+    begins_away: bool,
 }
 
 /// With fewer shards, the growth of one index would delay a request for longer.
@@ -104,10 +106,16 @@ impl<S> Table<S> {
     pub fn get_or_bare(&self, key: Key) -> Held<'_, S> {
         // Under the lock, because a second fence for the same key would let stale writes through.
         let mut pins = self.pins.entry(key).or_insert_with(|| {
-            self.indexed(key).unwrap_or_else(|| Pins {
-                number: self.shard(key).add_bare(key),
-                users: 0,
-                is_indexed: false,
+            self.indexed(key).unwrap_or_else(|| {
+                let number = self.shard(key).add_bare(key);
+                if self.begins_away {
+                    self.shard(key).entry(number).door.begin_away();
+                }
+                Pins {
+                    number,
+                    users: 0,
+                    is_indexed: false,
+                }
             })
         });
         self.add_user(key, &mut pins)
@@ -150,6 +158,36 @@ impl<S> Table<S> {
             shard.remove(number);
         }
         goes
+    }
+
+    /// Makes the fence away if nothing has used it since the last call. True if it is away then, or absent. A fence
+    /// without a mark leaves the table, and with `evicts` every fence does.
+    pub(crate) fn leave(&self, key: Key, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
+        let (locked, shard) = (self.pins.entry(key), self.shard(key));
+        let (number, is_pinned) = match &locked {
+            Place::Occupied(pins) => (Some(pins.get().number), pins.get().users > 0),
+            Place::Vacant(_) => (shard.number_of(key), false),
+        };
+        let Some(number) = number else { return true };
+        let entry = shard.entry(number);
+        let mut active = entry.active();
+        if is_pinned || entry.door.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
+            still_used(entry);
+            return false;
+        }
+        if !entry.door.leave() {
+            return false;
+        }
+        if evicts || matches!(locked, Place::Occupied(_)) {
+            entry.door.clear();
+            *active = None;
+            drop(active);
+            match locked {
+                Place::Occupied(pins) => shard.free(pins.remove().number),
+                Place::Vacant(_locked) => shard.remove(number),
+            }
+        }
+        true
     }
 
     /// How many fences there are.
@@ -286,6 +324,7 @@ impl<S> Default for TableBuilder<S> {
         TableBuilder(Table {
             shards: Box::default(),
             pins: DashMap::default(),
+            begins_away: false,
             // The standard library takes its random keys from the system.
             secret: (RandomState::new().hash_one(0u8), RandomState::new().hash_one(1u8)),
         })
@@ -304,5 +343,14 @@ impl<S> TableBuilder<S> {
     pub fn build(mut self) -> Table<S> {
         self.0.shards.iter_mut().for_each(Shard::index_loaded);
         self.0
+    }
+
+    /// The same for a gate that has to join each resource.
+    pub(crate) fn build_away(self) -> Table<S> {
+        let mut table = self.build();
+        table.begins_away = true;
+        let entries = table.shards.iter().flat_map(Shard::entries);
+        entries.for_each(|entry| entry.door.begin_away());
+        table
     }
 }

@@ -1,0 +1,55 @@
+//! The resources that this gate has joined. It leaves those that it doesn't use any more, so that their new holders
+//! need not wait for it.
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+
+use super::Keeper;
+use super::active::ActiveFence;
+use crate::fence::Key;
+use crate::ledger::Presence;
+use crate::proof::NameId;
+
+/// The resources for which the ledger may have a record, and the table a fence.
+#[derive(Debug, Default)]
+pub(super) struct InUse(Mutex<HashMap<Key, NameId>>);
+
+impl Keeper {
+    /// The ledger has answered for a fence that was away. The caller pins the fence, and holds no lock.
+    pub(super) fn note_use(&self, key: Key, name: &str) {
+        let id = NameId::of(name);
+        self.in_use.0.lock().insert(key, id);
+    }
+
+    /// Leaves the resources that were not used since the last call.
+    pub(super) fn leave_unused(&self) {
+        let presence = self.ledger.footprint().presence;
+        let keys: Vec<Key> = self.in_use.0.lock().keys().copied().collect();
+        for keys in keys.chunks(BATCH) {
+            // A later join of the same resource reaches the ledger after this.
+            let _leaving = self.floors.leaving.lock();
+            for key in keys {
+                if self.is_held(*key)
+                    || !self
+                        .table
+                        .leave(*key, self.is_one_of_several, ActiveFence::is_idle)
+                {
+                    continue;
+                }
+                let id = self.in_use.0.lock().remove(key);
+                match (presence, id) {
+                    (Presence::Alone(uses), Some(id)) => uses.leave(id),
+                    (Presence::Shared(crew), Some(id)) => crew.leave(id),
+                    (Presence::Unrecorded, _) | (_, None) => {}
+                }
+            }
+        }
+        let mut in_use = self.in_use.0.lock();
+        let room = 2 * in_use.len();
+        in_use.shrink_to(room);
+    }
+}
+
+/// Raises and joins wait while so many fences are looked at.
+const BATCH: usize = 256;

@@ -1,0 +1,152 @@
+//! Sessions whose writes may still take effect, and what was last seen of them.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Session;
+
+/// What a look at the store has shown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Finding {
+    /// The server that had the session says that it is gone.
+    Gone,
+    /// The session is still there. Raises wait until there is another finding.
+    Alive,
+    /// Nothing can be said, for this reason. Raises wait for `settle_after`.
+    Unprovable(Arc<str>),
+}
+
+/// How long a raise has to wait. Of two waits, the larger one counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Wait {
+    /// Not at all.
+    Over,
+    /// The time is over, but nobody has looked for a session yet.
+    Unlooked,
+    /// Until this moment, unless there is proof before.
+    Until(Instant),
+    /// Until the next finding.
+    Proof,
+}
+
+impl Wait {
+    pub(crate) fn timed(until: Instant, now: Instant) -> Wait {
+        match now < until {
+            true => Wait::Until(until),
+            false => Wait::Over,
+        }
+    }
+}
+
+/// One session in question.
+#[derive(Debug)]
+pub(crate) struct Case {
+    pub(crate) session: Session,
+    settle_after: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    finding: Option<Finding>,
+    /// The end of the wait without proof.
+    until: Instant,
+}
+
+impl Case {
+    /// The latest finding. `None` if nobody has looked.
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.state.lock().finding.clone()
+    }
+
+    /// Takes a finding. False if it is no news.
+    pub(crate) fn note(&self, finding: Finding, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        if state.finding == Some(Finding::Gone) {
+            return false;
+        }
+        if state.finding == Some(Finding::Alive) {
+            // If the session gets out of sight, it is like one whose answer was lost at that moment.
+            state.until = state.until.max(now + self.settle_after);
+        }
+        state.finding.replace(finding.clone()) != Some(finding)
+    }
+
+    pub(crate) fn wait(&self, docket: &Docket, now: Instant) -> Wait {
+        let state = self.state.lock();
+        let timed = Wait::timed(state.until, now);
+        match state.finding {
+            Some(Finding::Gone) => Wait::Over,
+            Some(Finding::Alive) => Wait::Proof,
+            Some(Finding::Unprovable(_)) => timed,
+            None if docket.provers.lock().contains(&self.session.upstream) => Wait::Proof,
+            None if now > state.until + UNLOOKED_MAX => Wait::Over,
+            None => timed.max(Wait::Unlooked),
+        }
+    }
+
+    /// Why a raise waits for this session, for people.
+    pub(crate) fn why(&self) -> String {
+        let upstream = &self.session.upstream;
+        match self.finding() {
+            Some(Finding::Alive) => format!("an old session is still alive at {upstream}"),
+            Some(Finding::Unprovable(why)) => format!("there is no proof from {upstream}: {why}"),
+            Some(Finding::Gone) | None => {
+                format!("{upstream} has not confirmed yet that an old session is gone")
+            }
+        }
+    }
+}
+
+/// All cases of one keeper. A case ends when nothing waits for it any more.
+#[derive(Debug, Default)]
+pub(crate) struct Docket {
+    cases: Mutex<Vec<Weak<Case>>>,
+    /// The upstreams whose cases get a finding soon, without a client.
+    provers: Mutex<HashSet<String>>,
+    /// Told of each new case.
+    pub(crate) opened: Notify,
+}
+
+impl Docket {
+    /// Opens a case. Without proof, its writes count as settled at `until`.
+    pub(crate) fn open(&self, session: Session, until: Instant, settle_after: Duration) -> Arc<Case> {
+        let is_unknown = session.identity.is_none();
+        let finding = is_unknown.then(|| Finding::Unprovable("it has not said who a session is".into()));
+        let case = Arc::new(Case {
+            session,
+            settle_after,
+            state: Mutex::new(State { finding, until }),
+        });
+        let mut cases = self.cases.lock();
+        if cases.len() == cases.capacity() {
+            cases.retain(|case| case.strong_count() > 0);
+        }
+        cases.push(Arc::downgrade(&case));
+        case
+    }
+
+    /// The cases that a look at the store could still change.
+    pub(crate) fn cases(&self) -> Vec<Arc<Case>> {
+        let mut all = self.cases.lock();
+        all.retain(|case| case.strong_count() > 0);
+        let is_open =
+            |case: &Arc<Case>| case.session.identity.is_some() && case.finding() != Some(Finding::Gone);
+        all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
+    }
+
+    pub(crate) fn provers(&self) -> HashSet<String> {
+        self.provers.lock().clone()
+    }
+
+    pub(crate) fn set_provers(&self, upstreams: HashSet<String>) {
+        *self.provers.lock() = upstreams;
+    }
+}
+
+/// How long after its time a case stays open for a client's login.
+const UNLOOKED_MAX: Duration = Duration::from_secs(3600);

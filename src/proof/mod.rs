@@ -1,0 +1,61 @@
+//! Proof in place of waiting: a write can't take effect any more once the store has ended its session.
+//!
+//! A gate records each session before its first fenced write. After a lost answer or a crash, the session is
+//! a [`Case`]. The gates for the protocols end it at the store, and report a [`Finding`]. This module only keeps
+//! the findings, and says what they mean for a raise.
+
+mod case;
+mod legacy;
+
+use std::fmt;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::case::{Case, Docket, Finding, Wait};
+pub(crate) use self::legacy::{Left, Legacy};
+
+/// One connection from a gate to a store.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Session {
+    /// The [`Reach::upstream`] that it belongs to.
+    pub(crate) upstream: String,
+    /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
+    pub(crate) identity: Option<String>,
+}
+
+/// The resources that a run of a gate can write at one backend.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Reach {
+    /// The backend's URL, without secrets.
+    pub(crate) upstream: String,
+    /// Patterns for at least the names that its rules can give.
+    pub(crate) patterns: Vec<String>,
+    /// Whether each session is recorded before its first fenced write.
+    pub(crate) records_sessions: bool,
+}
+
+/// Stands for a resource's name in a store. It is the same in each process, and nobody can find two names
+/// with one id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct NameId(pub(crate) [u8; 16]);
+
+impl NameId {
+    pub(crate) fn of(name: &str) -> NameId {
+        let mut id = [0; 16];
+        id.copy_from_slice(&digest(&SHA256, name.as_bytes()).as_ref()[..16]);
+        NameId(id)
+    }
+
+    /// Reads what `Display` has written.
+    pub(crate) fn parse(text: &str) -> Option<NameId> {
+        let number = u128::from_str_radix(text, 16).ok()?;
+        Some(NameId(number.to_be_bytes()))
+    }
+}
+
+impl fmt::Display for NameId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
