@@ -12,7 +12,7 @@ use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::crew::{Level, Own, Standing};
 use crate::fence::{Effects, Key, Persist, Step};
-use crate::ledger::{Audit, Change, Mark, Presence, StoreError};
+use crate::ledger::{Audit, Change, Mark, Presence, StoreError, Tidings};
 use crate::observe::events::{Actor, Happening, Text};
 use crate::observe::recent::Cause;
 use crate::observe::{events, record};
@@ -223,7 +223,7 @@ impl Keeper {
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
             let audit = change.as_ref().and_then(Change::audit).cloned();
             let own = own.map(if persist.reset { Own::Reset } else { Own::Raise });
-            let told = move |answer: Result<_, _>| done(answer.map(|(standing, _)| standing));
+            let told = move |answer: Result<Tidings, _>| done(answer.map(|tidings| tidings.standing));
             return crew.conclude(name, own, audit, Box::new(told));
         }
         let standing = Standing {

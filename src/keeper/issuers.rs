@@ -12,7 +12,9 @@ use tokio::sync::oneshot;
 use super::raises::Source;
 use super::{Ask, Keeper, active};
 use crate::base::{Token, TokenFormat};
+use crate::crew::Level;
 use crate::fence::{Claim, Comparison};
+use crate::ledger::Presence;
 use crate::observe::events::{Actor, Raise};
 
 /// The lock services of the configuration. No call waits.
@@ -31,6 +33,11 @@ pub trait Issuers: Debug + Send + Sync {
 
     /// The resource has no mark any more.
     fn note_forgotten(&self, _resource: &str) {}
+
+    /// Whether the resource's lock was free at the first look, and has had no holder since.
+    fn is_unheld(&self, _resource: &str) -> bool {
+        false
+    }
 }
 
 /// What a lock service has said about the lock of a resource.
@@ -72,7 +79,7 @@ impl Keeper {
         }
     }
 
-    pub(super) fn note_forgotten(&self, resource: &str) {
+    pub(crate) fn note_forgotten(&self, resource: &str) {
         let Some(issuers) = self.issuers() else { return };
         issuers.note_forgotten(resource);
         // The resource may have come back meanwhile.
@@ -95,6 +102,29 @@ impl Keeper {
             by: source.by,
         };
         self.metrics.raise_by(raise, &source.raiser);
+    }
+
+    /// Whether other gates are active too, so that marks come and go without this one.
+    pub(crate) fn is_one_of_several(&self) -> bool {
+        self.is_one_of_several
+    }
+
+    /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
+    /// store, but doesn't wait.
+    pub(crate) fn shut_out_afar(&self, resource: &str, news: LockNews) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence
+            && self.is_away(resource)
+        {
+            let lift = move |highest: Level| {
+                let token = news.mark(highest.token, highest.is_vacant)?;
+                Some(Level {
+                    token,
+                    is_vacant: true,
+                    ..highest
+                })
+            };
+            crew.lift(resource.into(), Box::new(lift));
+        }
     }
 
     /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.

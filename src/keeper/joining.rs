@@ -11,7 +11,8 @@ use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
 use crate::base::{Token, TokenFormat};
 use crate::crew::{Level, Offer, Standing, Want};
 use crate::fence::{Claim, Comparison, Effects, Key};
-use crate::ledger::{Floors, Presence, Resident, StoreError};
+use crate::ledger::{Floors, Presence, Resident, StoreError, Tidings};
+use crate::observe::events::Actor;
 use crate::observe::{events, paced};
 use crate::proof::{Docket, NameId};
 
@@ -200,11 +201,7 @@ impl Keeper {
     }
 
     /// The ledger's answer to a join. Only a shared ledger tells a standing.
-    fn joined(
-        self: &Arc<Self>,
-        request: Request,
-        answer: Result<Option<(Standing, Option<Option<Token>>)>, StoreError>,
-    ) {
+    fn joined(self: &Arc<Self>, request: Request, answer: Result<Option<Tidings>, StoreError>) {
         let Request {
             key,
             name,
@@ -219,6 +216,11 @@ impl Keeper {
             self.note_use(key, &name);
         }
         let answer = answer.and_then(|told| self.check_kind(told, &name, format));
+        let is_marked = matches!(&answer, Ok(Some(told)) if told.standing.mark.is_some());
+        let issuers = self.issuers().filter(|_| is_marked);
+        let is_unheld = issuers
+            .inspect(|issuers| issuers.note_raise(&name))
+            .is_some_and(|issuers| issuers.is_unheld(&name));
         let mut slot = fence.active();
         let active = slot
             .as_deref_mut()
@@ -245,16 +247,20 @@ impl Keeper {
                 );
                 active.core.learn(&fence.door, remembered, true);
             }
-            Ok(Some((standing, raised_from))) => {
+            Ok(Some(Tidings {
+                standing,
+                has_raised,
+                before,
+            })) => {
                 active.raised_by = None;
-                fence.door.set_vacant(false);
+                fence.door.set_vacant(is_unheld && !has_raised);
                 active.stands(&fence.door, standing);
                 let mark = standing.mark.map(|mark| mark.token);
                 active.core.learn(&fence.door, mark, standing.is_joined);
                 if let Some(want) = standing.want {
                     effects = self.follow(fence, active, want);
                 }
-                raise = raised_from.zip(offer);
+                raise = has_raised.then_some(*before).zip(offer);
                 if let Some((_, (_, source, has_raised))) = &raise {
                     fence.set_only_read(source.raiser.read);
                     has_raised.store(true, Ordering::Release);
@@ -270,7 +276,7 @@ impl Keeper {
         active::rest(&mut slot);
         drop(slot);
         if let Some((before, (offer, source, _))) = raise {
-            self.tell_offered(&name, offer.level, before, source);
+            self.tell_raise(&name, offer.level, before, source);
         }
         if let Err(error) = &answer {
             paced!(error, resource = &*name, %error, "the use of a resource can't be recorded: its requests get 503");
@@ -280,13 +286,13 @@ impl Keeper {
     }
 
     /// Fails a join that has found a mark which the request's token can't be compared with. The fence stays away.
-    fn check_kind<T>(
+    fn check_kind(
         &self,
-        told: Option<(Standing, T)>,
+        told: Option<Tidings>,
         name: &str,
         format: Option<TokenFormat>,
-    ) -> Result<Option<(Standing, T)>, StoreError> {
-        let mark = told.as_ref().and_then(|(standing, _)| standing.mark);
+    ) -> Result<Option<Tidings>, StoreError> {
+        let mark = told.and_then(|told| told.standing.mark);
         let Some((mark, format)) = mark
             .zip(format)
             .filter(|(mark, format)| !mark.format.same_kind(*format))
@@ -304,8 +310,8 @@ impl Keeper {
         )))
     }
 
-    /// Reports a raise that a join has made.
-    fn tell_offered(&self, name: &Arc<str>, level: Level, before: Option<Token>, source: Source) {
+    /// Reports a raise that has needed no drain at this gate.
+    fn tell_raise(&self, name: &str, level: Level, before: Option<Token>, source: Source) {
         let raise = events::Raise {
             resource: name,
             token: level.token,
@@ -318,7 +324,6 @@ impl Keeper {
         self.metrics.drain_seconds.observe(Duration::ZERO);
         self.metrics.raise_by(raise, &source.raiser);
         self.remember_raise(self.table.key(name), source);
-        self.note_raise(name);
     }
 
     /// Shuts the fence for another gate's change. The ledger hears of it when the fence has drained.
@@ -373,6 +378,15 @@ impl Resident for Keeper {
 
     fn set_floors(&self, floors: Floors) {
         self.floors.present.store(Arc::new(floors));
+    }
+
+    fn lifted(&self, name: &str, before: Token, level: Level) {
+        self.tell_raise(name, level, Some(before), Actor::Watch.into());
+    }
+
+    fn forgotten(&self, names: &[Arc<str>]) {
+        self.metrics.forgetting.marks.inc_by(names.len() as u64);
+        names.iter().for_each(|name| self.note_forgotten(name));
     }
 
     fn docket(&self) -> &Docket {

@@ -14,7 +14,7 @@ use super::active::ActiveFence;
 use crate::base::TokenFormat;
 use crate::base::clock::wall_ms;
 use crate::fence::Usage;
-use crate::ledger::{Floor, Mark, StoreError};
+use crate::ledger::{Floor, Mark, Presence, StoreError};
 use crate::observe::paced;
 use crate::rules::Forgetting;
 
@@ -53,6 +53,10 @@ impl Sweeper {
 impl Keeper {
     /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
     pub(super) fn forget_by(self: &Arc<Self>, rules: &Arc<Forgetting>) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence {
+            // Only the store knows whether another gate uses a mark.
+            return crew.forget_by(Arc::clone(rules));
+        }
         let mut inbox = self.sweeper.inbox.lock();
         if inbox.rules == *rules {
             return;

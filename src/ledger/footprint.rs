@@ -8,6 +8,7 @@ use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
 use crate::crew::{Level, Offer, Own, Standing, Want};
 use crate::proof::{Docket, Left, NameId, Reach, Session};
+use crate::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
 #[derive(Clone, Copy, Default)]
@@ -67,8 +68,21 @@ pub(crate) trait Uses: Send + Sync {
     fn leave(&self, id: NameId);
 }
 
-/// The callback for a [`Standing`]. Its second part is the mark before, if the join's offer has raised it.
-pub(crate) type Told = Box<dyn FnOnce(Result<(Standing, Option<Option<Token>>), StoreError>) + Send>;
+/// A shared ledger's answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tidings {
+    pub(crate) standing: Standing,
+    /// Whether the join's offer has raised the mark.
+    pub(crate) has_raised: bool,
+    /// The mark before that.
+    pub(crate) before: Option<Token>,
+}
+
+/// The callback for [`Tidings`].
+pub(crate) type Told = Box<dyn FnOnce(Result<Tidings, StoreError>) + Send>;
+
+/// From a resource's highest token to the one that it has to be raised to, if any.
+pub(crate) type Lift = Box<dyn Fn(Level) -> Option<Level> + Send>;
 
 /// A store that several active gates share; see [`crate::crew::Seat`]. No call blocks on I/O, and calls take effect
 /// in their order.
@@ -84,6 +98,12 @@ pub(crate) trait Crew: Send + Sync {
 
     /// `audit` belongs to a reset. The answer can take as long as other gates need.
     fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, told: Told);
+
+    /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
+    fn lift(&self, name: Arc<str>, lift: Lift);
+
+    /// From now on marks go by these rules.
+    fn forget_by(&self, rules: Arc<Forgetting>);
 
     /// A case has a new finding.
     fn reconsider(&self);
@@ -102,6 +122,12 @@ pub(crate) trait Resident: Send + Sync {
 
     /// The store has these floors. This comes before each answer that depends on them.
     fn set_floors(&self, floors: Floors);
+
+    /// [`Crew::lift`] has raised a resource.
+    fn lifted(&self, name: &str, before: Token, level: Level);
+
+    /// This gate has deleted these marks.
+    fn forgotten(&self, names: &[Arc<str>]);
 
     fn docket(&self) -> &Docket;
 }

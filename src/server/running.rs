@@ -77,6 +77,9 @@ impl Running {
             FILES_MIN
         });
         let agent = opened.agent();
+        agent
+            .as_ref()
+            .inspect(|agent| drop(agent.declare(String::new(), Arc::new(|_| None))));
         let Opened {
             current_keeper,
             shared,

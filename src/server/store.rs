@@ -110,7 +110,7 @@ pub fn hold_of(found: Found, settle_after: Duration) -> Duration {
 pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
     let settle_after = longest.get();
     let (marks, ledger, found) = match &config.store {
-        Store::Etcd(store) => return share(store, longest, metrics),
+        Store::Etcd(store) => return share(store, config.are_all_active(), longest, metrics),
         Store::File { path } => open_file(path, &Kinds::of(config.fences()), settle_after, metrics)?,
         Store::Memory => {
             let (clean, settle_after) = (true, Duration::ZERO);
@@ -163,7 +163,12 @@ fn open_file(
     Ok((marks, Arc::new(ledger), found))
 }
 
-fn share(store: &EtcdStore, settle_after: &SettleAfter, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
+fn share(
+    store: &EtcdStore,
+    are_all_active: bool,
+    settle_after: &SettleAfter,
+    metrics: &Arc<Metrics>,
+) -> Result<Opened, Failure> {
     let of_commits = Arc::clone(metrics);
     let on_commit = Arc::new(move |took| of_commits.commit_seconds.observe(took));
     let (tell, events) = unbounded_channel();
@@ -171,7 +176,12 @@ fn share(store: &EtcdStore, settle_after: &SettleAfter, metrics: &Arc<Metrics>) 
         .events
         .ownership(Role::Standby, "it has not owned the store yet");
     metrics.owner.show();
-    let agent = Agent::start(settings(store, settle_after.clone()), on_commit, tell)?;
+    let agent = Agent::start_as(
+        are_all_active,
+        settings(store, settle_after.clone()),
+        on_commit,
+        tell,
+    )?;
     Ok(Opened {
         current_keeper: CurrentKeeper::new(Keeper::vacant(Arc::clone(metrics))),
         shared: Some((Arc::new(agent), events)),

@@ -7,7 +7,7 @@ mod confirm;
 mod watch;
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -41,11 +41,20 @@ struct Service {
     config: LockService,
     metrics: Arc<Metrics>,
     /// For each lock, the resources that it guards and that have a mark.
-    guarded: Mutex<HashMap<String, BTreeSet<Box<str>>>>,
+    guarded: Mutex<HashMap<String, BTreeMap<Box<str>, Guarded>>>,
     /// Holders that were confirmed, and that the watch may not have seen.
     confirmed: Mutex<HashMap<String, Token>>,
     /// For each [`Task`], why its last question failed.
     troubles: Mutex<[Option<String>; 2]>,
+}
+
+/// What the watch knows of a resource whose fence may be away.
+#[derive(Clone, Copy, Debug, Default)]
+struct Guarded {
+    /// News of the lock below this token can't raise the mark.
+    known_to: Option<Token>,
+    /// See [`Issuers::is_unheld`].
+    is_unheld: bool,
 }
 
 /// Who asks a service. Each has a client of its own.
@@ -175,32 +184,45 @@ impl Issuers for Services {
 
     fn note_raise(&self, resource: &str) {
         if let Some((service, _)) = self.of(resource).filter(|(service, _)| service.config.watch) {
-            service.remember(resource);
+            service.remember(resource, None);
         }
     }
 
     fn note_forgotten(&self, resource: &str) {
-        let Some((service, _)) = self.of(resource) else {
-            return;
-        };
-        if let Some(lock) = service.config.names.lock_of(resource)
-            && let Entry::Occupied(mut resources) = service.guarded.lock().entry(lock)
-            && resources.get_mut().remove(resource)
-            && resources.get().is_empty()
-        {
-            resources.remove();
-        }
+        self.of(resource).inspect(|(service, _)| service.forget(resource));
+    }
+
+    fn is_unheld(&self, resource: &str) -> bool {
+        self.of(resource).is_some_and(|(service, _)| {
+            let (lock, guarded) = (service.config.names.lock_of(resource), service.guarded.lock());
+            lock.and_then(|lock| guarded.get(&lock)?.get(resource))
+                .is_some_and(|known| known.is_unheld)
+        })
     }
 }
 
 impl Service {
-    fn remember(&self, resource: &str) {
+    /// Notes that a resource has a mark. `highest` is its highest token, if that was just read.
+    fn remember(&self, resource: &str, highest: Option<Token>) {
         if let Some(lock) = self.config.names.lock_of(resource) {
-            self.guarded
-                .lock()
+            let mut guarded = self.guarded.lock();
+            // After a reset, the token is lower than the known one.
+            guarded
                 .entry(lock)
                 .or_default()
-                .insert(resource.into());
+                .entry(resource.into())
+                .or_default()
+                .known_to = highest;
+        }
+    }
+
+    fn forget(&self, resource: &str) {
+        if let Some(lock) = self.config.names.lock_of(resource)
+            && let Entry::Occupied(mut resources) = self.guarded.lock().entry(lock)
+            && resources.get_mut().remove(resource).is_some()
+            && resources.get().is_empty()
+        {
+            resources.remove();
         }
     }
 

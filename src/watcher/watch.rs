@@ -1,7 +1,7 @@
 //! Follows the locks of one service, and tells the keeper which holders are gone. Only an answer of the
 //! service counts: an error or a silence means nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,12 +26,18 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 next_read: Instant::now(),
             };
             let mut observer = None;
-            while Arc::ptr_eq(&keeper, &current_keeper.get()) {
-                let outcome = watch.step(&mut observer).await;
-                service.note(Task::Watch, &outcome);
-                if outcome.is_err() {
-                    sleep(2 * PAUSE).await;
+            let watching = async {
+                while Arc::ptr_eq(&keeper, &current_keeper.get()) {
+                    let outcome = watch.step(&mut observer).await;
+                    service.note(Task::Watch, &outcome);
+                    if outcome.is_err() {
+                        sleep(2 * PAUSE).await;
+                    }
                 }
+            };
+            tokio::select! {
+                () = watching => {}
+                () = read_marks_again(&service, &keeper), if keeper.is_one_of_several() => {}
             }
             // An instance that stands by doesn't watch, so nothing else would end this trouble.
             service.troubles.lock()[Task::Watch as usize] = None;
@@ -40,11 +46,29 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
     }
 }
 
+/// Finds the marks that other gates make and forget. Each gate watches those that it has joined, so this matters
+/// when one of them dies. It never returns.
+async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
+    let mut took = Duration::ZERO;
+    loop {
+        sleep(REREAD_PAUSE_MIN.max(100 * took)).await;
+        let began = Instant::now();
+        read_marks(service, keeper).await;
+        took = began.elapsed();
+    }
+}
+
 /// Finds the guarded resources that have a mark already. False if the marks can't be read now.
 async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
     let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
     let reading = tokio::task::spawn_blocking(move || {
         let mut after = None;
+        let mut unseen: BTreeSet<Box<str>> = service
+            .guarded
+            .lock()
+            .values()
+            .flat_map(|resources| resources.keys().cloned())
+            .collect();
         loop {
             let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
             let page = page
@@ -52,11 +76,13 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
                     |error| paced!(warn, %error, "the marks can't be read, so locks are not watched yet"),
                 )
                 .ok()?;
-            page.fences
-                .iter()
-                .for_each(|fence| service.remember(&fence.resource));
+            for fence in &page.fences {
+                unseen.remove(&*fence.resource);
+                service.remember(&fence.resource, fence.highest);
+            }
             after = page.next;
             if after.is_none() {
+                unseen.iter().for_each(|resource| keeper.note_forgotten(resource));
                 return Some(());
             }
         }
@@ -134,9 +160,18 @@ impl LockWatch<'_> {
     }
 
     fn tell(&self, lock: &str, news: LockNews) {
-        let resources = self.service.guarded.lock().get(lock).cloned();
-        for resource in resources.iter().flatten() {
-            self.keeper.shut_out(resource, self.service.config.format, news);
+        let above_gone = news.gone.map(|gone| Token(gone.0.saturating_add(1)));
+        let (reach, mut resources) = (above_gone.max(news.holder), Vec::new());
+        for (resource, known) in self.service.guarded.lock().get_mut(lock).into_iter().flatten() {
+            resources.push((resource.clone(), reach > known.known_to));
+            known.known_to = known.known_to.max(reach);
+            known.is_unheld = news.holder.is_none() && (news.is_first || known.is_unheld);
+        }
+        for (resource, may_raise) in resources {
+            self.keeper.shut_out(&resource, self.service.config.format, news);
+            if may_raise {
+                self.keeper.shut_out_afar(&resource, news);
+            }
         }
     }
 
@@ -190,4 +225,5 @@ impl LockWatch<'_> {
 
 const PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+const REREAD_PAUSE_MIN: Duration = Duration::from_secs(30);
 const PAGE: usize = 10_000;

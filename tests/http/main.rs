@@ -3,6 +3,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod all_active;
 mod bodies;
 mod claims;
 mod crashes;

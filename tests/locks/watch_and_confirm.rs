@@ -160,6 +160,41 @@ fn a_mark_of_the_watch_needs_a_confirmation_also_after_a_restart() {
 }
 
 #[test]
+fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
+    let (etcd, stub) = (Etcd::one(), Stub::start());
+    let start = || {
+        let store = format!("{{ kind: etcd, endpoints: {:?}, active: all }}", etcd.endpoints());
+        let gate = Setup {
+            store,
+            ..setup(&url_of(&etcd.endpoint(0)), true)
+        }
+        .start(stub.port);
+        wait_until("readiness", || {
+            ask("GET", "/readyz").send(gate.admin).status == 200
+        });
+        wait_for_service(&gate, true);
+        gate
+    };
+    let (mut first, second) = (start(), start());
+    let [holder, _, next, last] = ["a", "x", "b", "c"].map(|place| enqueue(&etcd, place));
+    write(&second, next).is(403, "unknown-token");
+    write(&first, holder).is_ok();
+    etcd.control().delete("locks/docs/x");
+    etcd.control().delete("locks/docs/a");
+    wait_for_mark(&second, holder + 1);
+    wait_until("the refusal", || write(&second, holder).status == 412);
+    write(&second, holder + 1).is(403, "unknown-token");
+    write(&first, next).is_ok();
+    // No gate uses the resource when this holder goes.
+    assert_eq!(first.stop(), Some(0));
+    let third = start();
+    etcd.control().delete("locks/docs/b");
+    wait_for_mark(&third, next + 1);
+    write(&third, next).is(412, "stale-token");
+    write(&third, last).is_ok();
+}
+
+#[test]
 fn many_locks_need_one_watch_and_get_no_marks() {
     let etcd = Etcd::one();
     let control = etcd.control();

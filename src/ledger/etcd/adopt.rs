@@ -7,9 +7,9 @@ use super::cluster::{Answer as _, Cluster, keys_read};
 use super::floors::HeldFloors;
 use super::pages::{Unread, audit_trail, next_audit, scan};
 use super::settings::Settings;
-use super::standby::{look_once, unchanged};
+use super::standby::{Seen, look_once, unchanged};
 use super::values::{self, IdentityValue, MarkerValue, shown_cluster};
-use super::{OpenError, new_runtime};
+use super::{OpenError, all, new_runtime};
 use crate::base::clock::wall_ms;
 use crate::ledger::{AuditEntry, Floors, Found, NamedMarks};
 use crate::owner::settled_in;
@@ -54,10 +54,10 @@ impl Reader {
     /// [`OpenError`] if etcd doesn't answer, or holds a value that can't be read.
     pub fn open(settings: Settings) -> Result<Reader, OpenError> {
         let (runtime, cluster) = begin(settings)?;
-        let seen = runtime.block_on(look_once(&cluster))?;
+        let (seen, found) = runtime.block_on(look_at_either_mode(&cluster))?;
         let view = View {
             owner: seen.owner,
-            found: seen.marker.map(|marker| marker.value.marker()),
+            found,
             cluster: shown_cluster(seen.origin.cluster),
             made_in: seen.identity.map(|identity| identity.value.cluster),
             revision: seen.origin.revision,
@@ -127,7 +127,7 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
     let (runtime, cluster) = begin(settings)?;
     runtime.block_on(async {
         let keys = &cluster.keys;
-        let seen = look_once(&cluster).await?;
+        let (seen, found) = look_at_either_mode(&cluster).await?;
         if let Some(owner) = &seen.owner {
             let what =
                 format!("{owner} owns the prefix; adopt it once that instance is stopped or has given it up");
@@ -146,24 +146,30 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
             Some(identity) => identity.adopted(seen.origin.cluster, now),
             None => IdentityValue::new(seen.origin.cluster, now),
         };
-        let unclean = settled_in(marker.value.marker().settle_after.max(settle_after));
+        let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
         // The copy doesn't show what the last owner of the lost history has said, so its lease counts.
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
         let owner_ttl = owner_ttl.max(cluster.settings.owner_ttl);
         let unclean = MarkerValue::new(unclean, owner_ttl, &adopted.adoption, now);
         let record = keys.audit(next_audit(&cluster).await?);
+        let mut writes = vec![
+            TxnOp::put(keys.identity(), values::json(&adopted), None),
+            TxnOp::put(keys.marker(), values::json(&unclean), None),
+            TxnOp::put(record.clone(), values::write_adoption(reason, by, now), None),
+        ];
+        if seen.are_all_active() {
+            // The uses of the copy say nothing about the lost history. The next gate takes the prefix for one whose
+            // single owner has crashed.
+            writes.extend(all::leftovers(keys));
+        }
         let transaction = Txn::new()
             .when([
                 Compare::create_revision(keys.owner(), CompareOp::Equal, 0),
                 unchanged(keys.marker(), seen.marker.as_ref()),
                 unchanged(keys.identity(), seen.identity.as_ref()),
-                Compare::create_revision(record.clone(), CompareOp::Equal, 0),
+                Compare::create_revision(record, CompareOp::Equal, 0),
             ])
-            .and_then([
-                TxnOp::put(keys.identity(), values::json(&adopted), None),
-                TxnOp::put(keys.marker(), values::json(&unclean), None),
-                TxnOp::put(record, values::write_adoption(reason, by, now), None),
-            ])
+            .and_then(writes)
             .or_else([TxnOp::get(keys.identity(), None)]);
         let answer = cluster.transact(&transaction).await?;
         // A transaction without an answer was sent again. If the first one has taken effect, the identity is
@@ -180,6 +186,18 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
             revision: answer.origin()?.revision,
         })
     })
+}
+
+/// What is below the prefix, and how its latest runs have ended. Gates that are all active count as its owner.
+async fn look_at_either_mode(cluster: &Cluster) -> Result<(Seen, Option<Found>), OpenError> {
+    let mut seen = look_once(cluster).await?;
+    if !seen.are_all_active() {
+        let found = seen.marker.as_ref().map(|marker| marker.value.marker());
+        return Ok((seen, found));
+    }
+    let (running, found) = all::others_running(cluster).await?;
+    seen.owner = running;
+    Ok((seen, Some(found)))
 }
 
 fn begin(settings: Settings) -> Result<(Runtime, Cluster), OpenError> {

@@ -78,9 +78,14 @@ impl Answer for LeaseGrantResponse {
 
 /// What each read of a transaction has found, in their order: a key, or `None` if that key doesn't exist.
 pub(super) fn keys_read(answer: &TxnResponse) -> impl Iterator<Item = Option<KeyValue>> + use<> {
+    ranges_read(answer).map(|keys| keys.into_iter().next())
+}
+
+/// The same for reads of ranges.
+pub(super) fn ranges_read(answer: &TxnResponse) -> impl Iterator<Item = Vec<KeyValue>> + use<> {
     let answers = answer.op_responses().into_iter();
     answers.filter_map(|answer| match answer {
-        TxnOpResponse::Get(mut get) => Some(get.take_kvs().into_iter().next()),
+        TxnOpResponse::Get(mut get) => Some(get.take_kvs()),
         TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
     })
 }

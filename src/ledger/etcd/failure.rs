@@ -22,7 +22,9 @@ pub(super) enum Failure {
     #[error("etcd is overloaded with too many requests")]
     Busy,
     /// The transaction has more operations than the server takes.
-    #[error("etcd takes too few operations in one transaction; --max-txn-ops must be 4 at least")]
+    #[error(
+        "etcd takes too few operations in one transaction; --max-txn-ops must be 4 at least, and 128 with store.active: all"
+    )]
     TooManyOperations,
     /// The request has more bytes than the server takes.
     #[error(

@@ -99,15 +99,21 @@ impl HeldFloors {
         )
     }
 
-    /// The transaction for a step. If it is refused, it reads the keys that it has compared.
-    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Txn {
-        let (mut when, mut otherwise) = self.guards(keys, tenure);
-        let mut then = vec![TxnOp::put(keys.floors(), values::write_floors(step.floors), None)];
+    /// What replaces the held floors with these.
+    pub(super) fn writes(&self, keys: &Keys, floors: &Floors) -> Vec<TxnOp> {
+        let mut writes = vec![TxnOp::put(keys.floors(), values::write_floors(floors), None)];
         if let Some(identity) = self.identity.clone().filter(|_| self.revision == Revision(0)) {
             let format = FORMAT_FLOORS;
             let identity = IdentityValue { format, ..identity };
-            then.push(TxnOp::put(keys.identity(), values::json(&identity), None));
+            writes.push(TxnOp::put(keys.identity(), values::json(&identity), None));
         }
+        writes
+    }
+
+    /// The transaction for a step. If it is refused, it reads the keys that it has compared.
+    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Txn {
+        let (mut when, mut otherwise) = self.guards(keys, tenure);
+        let mut then = self.writes(keys, step.floors);
         for (name, revision) in step.marks {
             when.push(Compare::mod_revision(
                 keys.mark(name),

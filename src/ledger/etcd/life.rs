@@ -3,12 +3,13 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
+use super::all::{self, Board, Entered, Service, Unentered};
 use super::cluster::Cluster;
 use super::leases::Leases;
 use super::marker::MarkerWriter;
@@ -17,15 +18,19 @@ use super::pause::Pause;
 use super::standby::{Seen, Unseen, Won, look, stand};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
-use super::writer::{Writer, Written};
+use super::writer::{Job, Writer, Written};
 use super::{EtcdLedger, Event, OpenError, Role, Status, version};
-
+use crate::ledger::{Found, NamedMarks};
 use crate::owner::Turn;
 
 pub(super) struct Life {
     pub(super) cluster: Arc<Cluster>,
     pub(super) events: UnboundedSender<Event>,
     pub(super) status: Arc<Mutex<Status>>,
+    /// Only if all instances are active.
+    pub(super) board: Option<Arc<Board>>,
+    /// Why other instances keep this one from serving.
+    pub(super) barred: Arc<Mutex<Option<String>>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) leases: Leases,
@@ -43,6 +48,8 @@ enum Next {
     Wait(Duration),
     /// Serve: this instance has become the owner.
     Own(Box<Won>),
+    /// Serve: this instance is one of the active ones.
+    Share(Arc<Board>, Box<Entered>),
     /// Stop.
     End,
 }
@@ -59,6 +66,7 @@ impl Life {
             let goes_on = match next {
                 Next::Wait(wait) => sleep(wait, &mut stop).await,
                 Next::Own(won) => self.own(*won).await,
+                Next::Share(board, entered) => self.share(&board, *entered).await,
                 Next::End => false,
             };
             if !goes_on {
@@ -93,6 +101,10 @@ impl Life {
         if let Err(error) = check_complete(&self.cluster.keys, &seen) {
             return self.fatal(error);
         }
+        if self.board.is_some() || seen.are_all_active() {
+            return self.step_with_crew(&seen, failing).await;
+        }
+        self.bar(None);
         if let Some(lease) = seen.lease {
             let marker = seen.marker.as_ref().map(|marker| &marker.value);
             self.leases.look(&self.cluster, lease, marker).await;
@@ -118,6 +130,124 @@ impl Life {
             Err(failure) => {
                 self.cluster.unanswered(&failure);
                 Next::Wait(failing.next())
+            }
+        }
+    }
+
+    /// The step if this instance, or the prefix, is in the mode in which all are active.
+    async fn step_with_crew(&self, seen: &Seen, failing: &mut Pause) -> Next {
+        let tried = match (&self.board, seen.lease.zip(seen.owner.as_ref())) {
+            (None, _) => all::turn_back(&self.cluster, seen)
+                .await
+                .map(|()| Next::Wait(Duration::ZERO)),
+            (Some(_), Some((lease, owner))) => {
+                let marker = seen.marker.as_ref().map(|marker| &marker.value);
+                self.leases.look(&self.cluster, lease, marker).await;
+                Err(Unentered::Barred(format!(
+                    "{owner} is active alone (store.active: one); this instance serves as soon as that one stops"
+                )))
+            }
+            (Some(board), None) => {
+                let entered = all::enter(&self.cluster, board, seen, &self.leases).await;
+                entered.map(|entered| Next::Share(Arc::clone(board), Box::new(entered)))
+            }
+        };
+        match tried {
+            Ok(next) => {
+                self.bar(None);
+                failing.reset();
+                next
+            }
+            Err(Unentered::Late) => Next::Wait(failing.jittered(POLL / 4)),
+            Err(Unentered::Barred(why)) => {
+                self.bar(Some(why));
+                Next::Wait(failing.jittered(POLL))
+            }
+            Err(Unentered::Failure(failure)) => {
+                self.cluster.unanswered(&failure);
+                Next::Wait(failing.next())
+            }
+            Err(Unentered::Fatal(error)) => self.fatal(error),
+        }
+    }
+
+    /// Notes why other instances keep this one from serving. The log tells only of a change.
+    fn bar(&self, why: Option<String>) {
+        let before = std::mem::replace(&mut *self.barred.lock(), why.clone());
+        if let Some(why) = why.filter(|why| Some(why) != before.as_ref()) {
+            tracing::warn!(why, "this instance stands by");
+        }
+    }
+
+    /// Serves as one of the active instances. True if the agent goes on after that.
+    async fn share(&self, board: &Arc<Board>, entered: Entered) -> bool {
+        let floors = entered.floors.clone();
+        let (mut service, link) = Service::new(&self.cluster, board, entered, self.on_commit.clone());
+        let tenure = Arc::clone(service.tenure());
+        let _ending = Ending(&tenure);
+        if !service.has_latest_rules() {
+            service.resign(true).await;
+            return true;
+        }
+        let (jobs, mut queue) = unbounded_channel();
+        self.announce(
+            EtcdLedger {
+                tenure: Arc::clone(&tenure),
+                floors,
+                jobs,
+                crew: Some(link),
+            },
+            Vec::new(),
+            Found::default(),
+            Instant::now(),
+        );
+        let (announced, mut stop) = (Cell::new(true), self.stop.clone());
+        let tell = |turn| self.turn(&announced, turn);
+        let written = tokio::select! {
+            written = service.run(&mut queue, &tell) => Some(written),
+            () = stopped(&mut stop) => None,
+        };
+        let goes_on = written.is_some_and(|written| self.conclude(written, &tenure, true, queue));
+        if tenure.over().is_none() || goes_on {
+            service.resign(false).await;
+        }
+        goes_on
+    }
+
+    fn announce(&self, ledger: EtcdLedger, marks: NamedMarks, found: Found, answered_at: Instant) {
+        self.becomes(Role::Owner, Some(self.cluster.settings.instance.clone()));
+        let _gone = self.events.send(Event::Elected {
+            ledger: Arc::new(ledger),
+            marks,
+            found,
+            answered_at,
+        });
+    }
+
+    /// Reports the end of a tenure. True if the agent stands by again.
+    fn conclude(
+        &self,
+        written: Written,
+        tenure: &Tenure,
+        was_announced: bool,
+        mut queue: UnboundedReceiver<Job>,
+    ) -> bool {
+        match written {
+            Written::Over(reason) => {
+                tenure.end(&reason);
+                self.becomes(Role::Standby, None);
+                if was_announced {
+                    let _gone = self.events.send(Event::Ended(reason));
+                }
+                // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
+                // any more.
+                tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
+                true
+            }
+            Written::Closed(reply, result) => {
+                self.status.lock().role = Role::Closed;
+                let _gone = reply.send(result);
+                false
             }
         }
     }
@@ -191,17 +321,13 @@ impl Life {
                          all its instances have this prefix"
                     );
                 }
-                self.becomes(Role::Owner, Some(self.cluster.settings.instance.clone()));
-                let _gone = self.events.send(Event::Elected {
-                    ledger: Arc::new(EtcdLedger {
-                        tenure: tenure.clone(),
-                        floors: writer.floors(),
-                        jobs,
-                    }),
-                    marks,
-                    found,
-                    answered_at: won.answered_at,
-                });
+                let ledger = EtcdLedger {
+                    tenure: tenure.clone(),
+                    floors: writer.floors(),
+                    jobs,
+                    crew: None,
+                };
+                self.announce(ledger, marks, found, won.answered_at);
                 announced.set(true);
                 if !tenure.owned() {
                     // The validity lapsed while the marks were read.
@@ -217,26 +343,12 @@ impl Life {
                 }
             }
         };
-        match written {
-            Written::Over(reason) => {
-                tenure.end(&reason);
-                self.becomes(Role::Standby, None);
-                if announced.get() {
-                    let _gone = self.events.send(Event::Ended(reason));
-                }
-                // Unless another instance has taken over, the next owner need not wait for this lease.
-                let _known = marker.resign(false).await;
-                // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
-                // any more.
-                tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
-                true
-            }
-            Written::Closed(reply, result) => {
-                self.status.lock().role = Role::Closed;
-                let _gone = reply.send(result);
-                false
-            }
+        let goes_on = self.conclude(written, &tenure, announced.get(), queue);
+        if goes_on {
+            // Unless another instance has taken over, the next owner need not wait for this lease.
+            let _known = marker.resign(false).await;
         }
+        goes_on
     }
 
     fn turn(&self, announced: &Cell<bool>, turn: Turn) {

@@ -1,5 +1,5 @@
-//! The ledger in etcd, for marks that several instances share. One instance at a time owns the prefix, by a
-//! key with a lease, and only the owner may admit writes.
+//! The ledger in etcd, for marks that several instances share. Either all of them are active (`all/`), or one at a
+//! time owns the prefix, by a key with a lease, and only the owner may admit writes.
 //!
 //! An [`Agent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
 //! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
@@ -8,6 +8,7 @@
 //! below the prefix.
 
 mod adopt;
+mod all;
 mod batch;
 mod cluster;
 mod failure;
@@ -37,6 +38,8 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
+use self::all::{Board, Link};
+pub(crate) use self::all::{Member, MemberState, Objection};
 use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
@@ -47,7 +50,9 @@ use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_FLOORS};
 use self::writer::Job;
-use super::{AuditEntry, Change, Done, FloorChange, Floors, Found, Ledger, NamedMarks, StoreError};
+use super::{
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, StoreError,
+};
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -155,6 +160,9 @@ pub struct Status {
 pub struct Agent {
     cluster: Arc<Cluster>,
     status: Arc<Mutex<Status>>,
+    /// Only if all instances are active.
+    board: Option<Arc<Board>>,
+    barred: Arc<Mutex<Option<String>>>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -171,7 +179,18 @@ impl Agent {
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<Event>,
     ) -> Result<Agent, OpenError> {
+        Agent::start_as(false, settings, on_commit, events)
+    }
+
+    /// The same for either mode. If all instances are active, this one serves only after [`Agent::declare`].
+    pub(crate) fn start_as(
+        are_all_active: bool,
+        settings: Settings,
+        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
+        events: UnboundedSender<Event>,
+    ) -> Result<Agent, OpenError> {
         settings.check()?;
+        let (board, barred) = (are_all_active.then(Arc::default), Arc::default());
         let cluster = Arc::new(Cluster::new(settings));
         let status = Arc::<Mutex<Status>>::default();
         let (stop, stopped) = watch::channel(false);
@@ -179,6 +198,8 @@ impl Agent {
             cluster: cluster.clone(),
             events,
             status: status.clone(),
+            board: board.clone(),
+            barred: Arc::clone(&barred),
             on_commit,
             stop: stopped,
             leases: Leases::default(),
@@ -190,6 +211,8 @@ impl Agent {
         Ok(Agent {
             cluster,
             status,
+            board,
+            barred,
             stop,
             thread: Mutex::new(Some(thread)),
         })
@@ -202,6 +225,27 @@ impl Agent {
             unreachable: self.cluster.trouble(),
             ..self.status.lock().clone()
         }
+    }
+
+    /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
+    pub(crate) fn members(&self) -> Option<Vec<Member>> {
+        Some(self.board.as_ref()?.members.lock().clone())
+    }
+
+    /// Why this instance stands by, if another one keeps it from serving in its own mode.
+    pub(crate) fn why_standing_by(&self) -> Option<String> {
+        self.barred.lock().clone()
+    }
+
+    /// Tells the other active gates how this one names resources. `objection` judges the rules of each of them. While
+    /// this gate serves, the call waits for etcd.
+    ///
+    /// # Errors
+    /// Why the rules must not be used.
+    pub(crate) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
+        self.board
+            .as_ref()
+            .map_or(Ok(()), |board| board.declare(rules, objection))
     }
 
     /// Ends the agent within some seconds. If this instance still owns the prefix, because [`Ledger::close`]
@@ -252,6 +296,7 @@ pub struct EtcdLedger {
     /// The floors at the beginning of the tenure.
     floors: Floors,
     jobs: UnboundedSender<Job>,
+    crew: Option<Link>,
 }
 
 impl EtcdLedger {
@@ -303,6 +348,15 @@ impl Ledger for EtcdLedger {
 
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         self.ask(|reply| Job::AuditTrail(limit, reply))
+    }
+
+    fn footprint(&self) -> Footprint<'_> {
+        self.crew
+            .as_ref()
+            .map_or_else(Footprint::default, |crew| Footprint {
+                sessions: Some(crew),
+                presence: Presence::Shared(crew),
+            })
     }
 
     fn is_leased(&self) -> bool {

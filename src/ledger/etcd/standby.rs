@@ -33,6 +33,15 @@ pub(super) struct Seen {
     pub(super) identity: Option<AtRevision<IdentityValue>>,
 }
 
+impl Seen {
+    /// Whether the prefix is in the mode in which all instances are active.
+    pub(super) fn are_all_active(&self) -> bool {
+        self.marker
+            .as_ref()
+            .is_some_and(|marker| marker.value.format == values::FORMAT_ALL)
+    }
+}
+
 /// A value, and the revision at which it was written.
 #[derive(Clone, Debug)]
 pub(super) struct AtRevision<T> {
@@ -81,7 +90,7 @@ pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
         origin: answer.origin()?,
         lease: owner.as_ref().map(KeyValue::lease),
         owner: owner.map(|kv| who(&kv)),
-        marker: value_of(next(), values::read)?,
+        marker: value_of(next(), values::read_marker)?,
         identity: value_of(next(), values::read_identity)?,
     })
 }
@@ -161,7 +170,7 @@ fn judge(
         origin,
         lease: owner.as_ref().map(KeyValue::lease),
         owner: owner.map(|kv| who(&kv)),
-        marker: value_of(marker, values::read)?,
+        marker: value_of(marker, values::read_marker)?,
         identity,
     })
 }

@@ -112,10 +112,10 @@ impl Tenure {
 }
 
 /// Watches the validity of the tenure, and tells of each change.
-struct Watch<'t> {
-    tenure: &'t Tenure,
-    validity: Validity,
-    tell: &'t dyn Fn(Turn),
+pub(super) struct Watch<'t> {
+    pub(super) tenure: &'t Tenure,
+    pub(super) validity: Validity,
+    pub(super) tell: &'t dyn Fn(Turn),
 }
 
 impl Watch<'_> {
@@ -126,7 +126,7 @@ impl Watch<'_> {
         }
     }
 
-    fn renewed(&mut self, sent_at: Moment, ttl: Duration) {
+    pub(super) fn renewed(&mut self, sent_at: Moment, ttl: Duration) {
         // First, so that no lapse is missed.
         self.look();
         let now = boot_now();
@@ -141,7 +141,7 @@ impl Watch<'_> {
 
     /// Does the work, and tells at once if the validity lapses meanwhile. It looks again and again, because
     /// the runtime's clock stops while the machine is suspended.
-    async fn while_looking<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn while_looking<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             let left = self.validity.until().since(boot_now());
@@ -167,7 +167,7 @@ pub(super) struct Renewal<'t> {
 type Stream = (LeaseKeeper, LeaseKeepAliveStream);
 
 /// Why a renewal failed.
-enum Missed {
+pub(super) enum Missed {
     /// The tenure is over, for this reason.
     Over(String),
     /// Another attempt may succeed.

@@ -11,6 +11,7 @@ use super::OpenError;
 use crate::base::{Token, TokenFormat};
 use crate::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
 use crate::owner::Marker;
+use crate::proof::Session;
 use crate::rules::NamePattern;
 
 /// The format of the values: the oldest version of the format whose readers understand all of it. A new field
@@ -20,6 +21,9 @@ pub const FORMAT: u32 = 1;
 /// The format of `floors`, and of `identity` once there are floors. Every version reads `identity` first, so
 /// one that would ignore the floors stops there.
 pub const FORMAT_FLOORS: u32 = 2;
+/// The format of `marker` while all instances are active, and of the keys that only exist then. Every version reads
+/// `marker` before it does anything, so one that doesn't know this mode stops there.
+pub const FORMAT_ALL: u32 = 3;
 /// The longest name of a resource, in bytes. The request that raises a mark holds the name three times, and
 /// etcd takes requests of 1.5 MiB.
 pub const NAME_BYTES_MAX: usize = 128 * 1024;
@@ -36,6 +40,11 @@ impl Keys {
         Keys {
             prefix: prefix.to_owned(),
         }
+    }
+
+    /// Any key below the prefix.
+    pub fn at(&self, rest: &str) -> String {
+        format!("{}{rest}", self.prefix)
     }
 
     /// The owner of the prefix. The key ends with that instance's lease.
@@ -271,6 +280,33 @@ pub fn read_floors(value: &[u8]) -> Result<Floors, Flaw> {
     Ok(floors)
 }
 
+pub fn read_marker(value: &[u8]) -> Result<MarkerValue, Flaw> {
+    let marker: MarkerValue = read_up_to(FORMAT_ALL, value)?;
+    match marker.format {
+        FORMAT | FORMAT_ALL => Ok(marker),
+        other => Err(Flaw::Format(other.into())),
+    }
+}
+
+/// The value of `session:RUN/NUMBER`.
+#[derive(Serialize, Deserialize)]
+struct SessionValue {
+    format: u32,
+    #[serde(flatten)]
+    session: Session,
+}
+
+pub fn write_session(session: &Session) -> Vec<u8> {
+    json(&SessionValue {
+        format: FORMAT,
+        session: session.clone(),
+    })
+}
+
+pub fn read_session(value: &[u8]) -> Result<Session, Flaw> {
+    Ok(read::<SessionValue>(value)?.session)
+}
+
 pub fn read_identity(value: &[u8]) -> Result<IdentityValue, Flaw> {
     read_up_to(FORMAT_FLOORS, value)
 }
@@ -320,7 +356,7 @@ pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Fla
     }))
 }
 
-fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Flaw> {
+pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Flaw> {
     let format = TokenFormat::named(format)
         .ok_or_else(|| Flaw::Unreadable(format!("the token format {format:?} is unknown")))?;
     let token: Token = format
@@ -353,7 +389,7 @@ pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
     read_up_to(FORMAT, value)
 }
 
-fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, Flaw> {
+pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, Flaw> {
     let unreadable = |error: serde_json::Error| Flaw::Unreadable(error.to_string());
     let versioned: Versioned = serde_json::from_slice(value).map_err(unreadable)?;
     if !(1..=u64::from(newest)).contains(&versioned.format) {
@@ -382,10 +418,14 @@ pub fn shown_cluster(id: u64) -> String {
 
 /// 128 random bits in hex.
 pub fn random_id() -> String {
+    format!("{:016x}{:016x}", random_number(), random_number())
+}
+
+/// 64 random bits, not all zero.
+pub fn random_number() -> u64 {
     use std::hash::{BuildHasher, RandomState};
-    // The system draws new keys for each `RandomState`.
-    let half = |n: u8| RandomState::new().hash_one((n, std::process::id()));
-    format!("{:016x}{:016x}", half(1), half(2))
+    // Each `RandomState` has other keys, which come from the system.
+    RandomState::new().hash_one(std::process::id()).max(1)
 }
 
 #[cfg(test)]

@@ -156,25 +156,8 @@ impl Writer {
                 Some(Job::Settle(wait, reply)) => {
                     let _gone = reply.send(marker.settle(wait).await);
                 }
-                // The reads have tasks of their own, because the writes must not wait for an operator's page.
-                Some(Job::Scan {
-                    prefix,
-                    after,
-                    limit,
-                    reply,
-                }) => {
-                    let cluster = self.cluster.clone();
-                    tokio::task::spawn_local(async move {
-                        let found = scan(&cluster, (&prefix, after.as_deref()), limit, 0).await;
-                        let _gone = reply.send(found.map_err(|unread| unread.told()));
-                    });
-                }
-                Some(Job::AuditTrail(limit, reply)) => {
-                    let cluster = self.cluster.clone();
-                    tokio::task::spawn_local(async move {
-                        let found = audit_trail(&cluster, limit, 0).await;
-                        let _gone = reply.send(found.map_err(|unread| unread.told()));
-                    });
+                Some(read @ (Job::Scan { .. } | Job::AuditTrail(..))) => {
+                    drop(read_aside(&self.cluster, read))
                 }
                 // Without a ledger, no gate can let anything through.
                 None => return Written::Over("the ledger was dropped".to_owned()),
@@ -417,8 +400,31 @@ impl Writer {
     }
 }
 
+/// Starts a job that only reads, and gives any other back. Reads have tasks of their own, because the writes must not
+/// wait for an operator's page.
+pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
+    let cluster = Arc::clone(cluster);
+    match job {
+        Job::Scan {
+            prefix,
+            after,
+            limit,
+            reply,
+        } => tokio::task::spawn_local(async move {
+            let found = scan(&cluster, (&prefix, after.as_deref()), limit, 0).await;
+            let _gone = reply.send(found.map_err(|unread| unread.told()));
+        }),
+        Job::AuditTrail(limit, reply) => tokio::task::spawn_local(async move {
+            let found = audit_trail(&cluster, limit, 0).await;
+            let _gone = reply.send(found.map_err(|unread| unread.told()));
+        }),
+        Job::Change(_) | Job::Floors(..) | Job::Settle(..) | Job::Close(..) => return Some(job),
+    };
+    None
+}
+
 impl Unread {
-    fn told(&self) -> StoreError {
+    pub(super) fn told(&self) -> StoreError {
         match self {
             Unread::Failure(failure) => failure.told(),
             Unread::Fatal(error) => StoreError::Failed(error.to_string()),

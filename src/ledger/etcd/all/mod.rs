@@ -1,0 +1,93 @@
+//! The ledger in etcd if all instances are active. [`crate::crew`] has the protocol.
+//!
+//! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then four tasks
+//! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `desk.rs` carries out
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, and `forgetting.rs` with idle marks.
+
+mod acts;
+mod desk;
+mod entering;
+mod forgetting;
+mod heartbeat;
+mod link;
+mod membership;
+mod outside;
+mod record;
+mod retiring;
+mod roster;
+mod seats;
+mod turn;
+mod values;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use self::desk::Desk;
+pub(super) use self::entering::{Entered, Unentered, enter, leftovers, others_running, turn_back};
+pub(super) use self::link::{Board, Link};
+pub(crate) use self::link::{Member, MemberState, Objection};
+use self::membership::Membership;
+use super::cluster::Cluster;
+use super::tenure::Tenure;
+use super::writer::{Job, Written};
+use crate::owner::Turn;
+
+/// One membership that is ready to serve.
+pub(super) struct Service {
+    member: Rc<Membership>,
+    desk: Desk,
+    entered: Entered,
+}
+
+impl Service {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        board: &Arc<Board>,
+        entered: Entered,
+        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
+    ) -> (Service, Link) {
+        let member = Rc::new(Membership::new(cluster, board, entered.id, &entered.tenure));
+        let (orders, queue) = unbounded_channel();
+        let link = Link::new(board, orders);
+        let desk = Desk::new(Rc::clone(&member), &entered, queue, on_commit);
+        (
+            Service {
+                member,
+                desk,
+                entered,
+            },
+            link,
+        )
+    }
+
+    pub(super) fn tenure(&self) -> &Arc<Tenure> {
+        &self.entered.tenure
+    }
+
+    /// Serves until the membership is over or the ledger is closed.
+    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> Written {
+        tokio::select! {
+            reason = heartbeat::run(&self.member, self.entered.validity, tell) => Written::Over(reason),
+            written = self.desk.run(jobs) => written,
+            never = retiring::run(&self.member) => never,
+            never = forgetting::run(&self.member) => never,
+        }
+    }
+
+    /// False if a reload has come while this gate entered.
+    pub(super) fn has_latest_rules(&self) -> bool {
+        let declared = self.member.board.declared.lock();
+        declared
+            .0
+            .as_ref()
+            .is_some_and(|declared| declared.rules == self.entered.about.rules)
+    }
+
+    /// Tells the others that this gate sends nothing any more. Unless `clean`, writes may be in doubt.
+    pub(super) async fn resign(&mut self, clean: bool) {
+        let _known = self.desk.resign(clean).await;
+    }
+}
