@@ -144,7 +144,8 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        self.ask_within(DEADLINE, request).await
+        // The future is large, and each caller's future would be too.
+        Box::pin(self.ask_within(DEADLINE, request)).await
     }
 
     /// The same, with this time for each member.

@@ -66,7 +66,7 @@ impl Life {
             let goes_on = match next {
                 Next::Wait(wait) => sleep(wait, &mut stop).await,
                 Next::Own(won) => self.own(*won).await,
-                Next::Share(board, entered) => self.share(&board, *entered).await,
+                Next::Share(board, entered) => Box::pin(self.share(&board, *entered)).await,
                 Next::End => false,
             };
             if !goes_on {
@@ -102,7 +102,7 @@ impl Life {
             return self.fatal(error);
         }
         if self.board.is_some() || seen.are_all_active() {
-            return self.step_with_crew(&seen, failing).await;
+            return Box::pin(self.step_with_crew(&seen, failing)).await;
         }
         self.bar(None);
         if let Some(lease) = seen.lease {

@@ -279,6 +279,8 @@ fn spawn<F: Future<Output = ()>>(
     let runtime = new_runtime()?;
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
+        // A build without optimization keeps several copies of etcd's large client on the stack.
+        .stack_size(16 * 1024 * 1024)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }

@@ -298,8 +298,7 @@ impl Desk {
         for (id, _) in batch.seats {
             match self.subject(id).read(answers.next()) {
                 Ok((before, view)) => {
-                    let has_written = view.mark.is_some_and(|(_, at)| at.0 == revision);
-                    self.seats.see(id, view, before, has_written);
+                    self.seats.see(id, view, before, Revision(revision));
                 }
                 Err(error) => self
                     .seats

@@ -70,10 +70,10 @@ impl Service {
     /// Serves until the membership is over or the ledger is closed.
     pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> Written {
         tokio::select! {
-            reason = heartbeat::run(&self.member, self.entered.validity, tell) => Written::Over(reason),
-            written = self.desk.run(jobs) => written,
-            never = retiring::run(&self.member) => never,
-            never = forgetting::run(&self.member) => never,
+            reason = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell)) => Written::Over(reason),
+            written = Box::pin(self.desk.run(jobs)) => written,
+            never = Box::pin(retiring::run(&self.member)) => never,
+            never = Box::pin(forgetting::run(&self.member)) => never,
         }
     }
 

@@ -1,5 +1,6 @@
 //! This gate's seats, and when each of them is due. Nothing here talks to etcd.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::values::State;
 use crate::base::TokenFormat;
 use crate::crew::{Act, Around, GateId, Level, Offer, Own, Plan, Seat, View, Want};
 use crate::ledger::{Audit, Floors, StoreError, Tidings};
+use crate::owner::Revision;
 use crate::proof::{NameId, Wait};
 
 pub(super) struct Seats {
@@ -203,8 +205,15 @@ impl Seats {
         self.schedule(id, Duration::ZERO);
     }
 
-    /// Takes the view after a transaction. `before` is the mark before it, which it may have written.
-    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, has_written: bool) {
+    /// Takes the view after the transaction of this revision. `before` is the mark before it, which it may have written.
+    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, revision: Revision) {
+        let has_written = view.mark.is_some_and(|(_, at)| at == revision);
+        if view.want.is_none()
+            && let Entry::Occupied(heard) = self.member.roster.borrow_mut().wants.entry(id)
+            && heard.get().revision <= revision
+        {
+            heard.remove();
+        }
         let standing = self.with(id, |seat, around| seat.see(view, around));
         if let Some(standing) = standing {
             let offer = self.places.get_mut(&id).and_then(|place| place.offer.take());
