@@ -223,7 +223,7 @@ impl Seat {
             _ if around.is_held => None,
             Some(Want::Reset(level, by)) => (by == around.me && self.is_wanted)
                 .then(|| vec![Act::Mark(level), Act::Audit, Act::Unwant, Act::Unuse]),
-            _ if matches!(self.own, Some(Own::Reset(_))) => None,
+            _ if matches!(self.own, Some(Own::Reset(_))) && !self.is_wanted => None,
             Some(Want::Raise(level)) if own.is_none_or(|own| own.token < level.token) => {
                 Some(vec![Act::Mark(level), Act::Unwant, Act::Unuse])
             }
