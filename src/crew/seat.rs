@@ -224,10 +224,15 @@ impl Seat {
             Some(Want::Reset(level, by)) => (by == around.me && self.is_wanted)
                 .then(|| vec![Act::Mark(level), Act::Audit, Act::Unwant, Act::Unuse]),
             _ if matches!(self.own, Some(Own::Reset(_))) && !self.is_wanted => None,
-            Some(Want::Raise(level)) if own.is_none_or(|own| own.token < level.token) => {
-                Some(vec![Act::Mark(level), Act::Unwant, Act::Unuse])
+            Some(Want::Raise(level)) => {
+                // A higher token that was wanted before has been dropped by a reset.
+                let leads =
+                    |own: &Level| own.token == level.token || own.token > level.token && !self.is_wanted;
+                Some(match own.filter(leads) {
+                    Some(own) => vec![Act::Mark(own), Act::Unwant, Act::Use],
+                    None => vec![Act::Mark(level), Act::Unwant, Act::Unuse],
+                })
             }
-            Some(Want::Raise(_)) => Some(vec![Act::Mark(own?), Act::Unwant, Act::Use]),
             None => (!self.is_wanted).then_some(vec![Act::Mark(own?), Act::Use]),
         }
     }
