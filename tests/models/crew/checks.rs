@@ -1,0 +1,74 @@
+//! The rules that must hold.
+
+use fencegate::fence::Step;
+
+use super::world::{Phase, State};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// No write can take effect after any gate has admitted a higher token of its resource.
+    Promise,
+    /// An admitted token is the store's mark.
+    AdmitsTheMark,
+    /// Only a reset lowers a mark, also one that was forgotten.
+    MarksRise,
+    /// No mark changes while a run that has recorded no uses may still write.
+    Hold,
+    /// A reset happens at most once, and it has happened when the operator gets the answer.
+    ResetOnce,
+    /// No assertion of the gate's code fails.
+    Assertions,
+    /// From each state, all that waits can finish. That needs no new request, and no gate has to become idle.
+    Finishes,
+    /// From each state, all uses and wants can go without a new request.
+    NothingIsLeft,
+}
+
+impl Rule {
+    /// The rules that one step can break.
+    pub const OF_STEPS: [Rule; 6] = [
+        Rule::Promise,
+        Rule::AdmitsTheMark,
+        Rule::MarksRise,
+        Rule::Hold,
+        Rule::ResetOnce,
+        Rule::Assertions,
+    ];
+
+    /// Its bit in [`State::broken`].
+    pub fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl State {
+    pub fn require(&mut self, rule: Rule, holds: bool) {
+        if !holds {
+            self.broken |= rule.bit();
+        }
+    }
+
+    pub fn keeps_the_promise(&self) -> bool {
+        self.flights.iter().all(|flight| {
+            let mut writes = flight.may_land.iter().zip(&self.store.resources);
+            writes.all(|(rank, resource)| rank.is_none_or(|rank| rank >= resource.admitted))
+        })
+    }
+
+    /// Whether no request, raise or reset waits.
+    pub fn is_quiet(&self) -> bool {
+        let mut places = self.gates.iter().flat_map(|gate| &gate.places);
+        self.flights.iter().all(|flight| flight.phase != Phase::Waiting)
+            && self.orders.iter().all(|order| order.phase != Phase::Waiting)
+            && places.all(|place| place.fence.core.step() == Step::Open && !place.fence.is_joining)
+    }
+
+    /// Whether the store has only marks, and the gates have no seats.
+    pub fn is_tidy(&self) -> bool {
+        let mut places = self.gates.iter().flat_map(|gate| &gate.places);
+        let mut resources = self.store.resources.iter();
+        self.is_quiet()
+            && places.all(|place| place.seat.is_empty())
+            && resources.all(|resource| resource.want.is_none() && resource.users == [false; 3])
+    }
+}

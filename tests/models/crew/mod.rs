@@ -1,0 +1,244 @@
+//! Model checks of `store.active: all`: up to three gates share two resources.
+//!
+//! The model has no copy of the protocol. `shell.rs` drives the real [`fencegate::crew::Seat`], `keeper.rs` calls the
+//! real [`fencegate::fence`], and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
+//! although they run. Answers of the backend and of the store get lost, and transactions and news come late.
+//! `checks.rs` has the rules. Each mistake in `mutants.rs` must break one of them.
+//!
+//! All states of small worlds are explored, and random walks go through large ones. `FENCEGATE_LONG=1` does more of
+//! both, and `FENCEGATE_SEED` chooses other walks.
+//!
+//! The model leaves out the gap between a request's admission and its commit point (see `../fence`), the speed of
+//! clocks (see `../ownership`), the waking of requests, vacant marks and `max_step`.
+
+mod checks;
+mod found;
+mod keeper;
+mod mutants;
+mod outside;
+mod retiring;
+mod search;
+mod shell;
+mod steps;
+mod store;
+mod world;
+mod worlds;
+
+use std::time::Instant;
+
+use checks::Rule;
+use mutants::Mutant;
+use search::{Coverage, Random, Violation};
+use world::World;
+
+fn is_long_run() -> bool {
+    std::env::var_os("FENCEGATE_LONG").is_some_and(|value| value == "1")
+}
+
+fn explore(worlds: Vec<(&str, World)>) {
+    let mut failed = Vec::new();
+    for (name, world) in worlds {
+        let start = Instant::now();
+        match world.explore(None) {
+            Ok(Coverage {
+                states,
+                steps,
+                admitted,
+            }) => {
+                println!("{name}: {states} states, {steps} steps, {:.1?}", start.elapsed());
+                // Gates that refuse everything would keep all other rules.
+                let count = admitted.count_ones() as usize;
+                assert_eq!(
+                    count,
+                    world.requests.len(),
+                    "{name}: a request never gets through"
+                );
+            }
+            Err(Violation { rule, way }) => failed.push(format!("{name} breaks {rule:?}: {way:?}")),
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
+
+#[test]
+fn the_rules_hold_in_all_states_of_small_worlds() {
+    explore(worlds::small());
+}
+
+#[test]
+fn the_rules_hold_in_all_states_of_large_worlds() {
+    if is_long_run() {
+        explore(worlds::large());
+    }
+}
+
+#[test]
+fn the_rules_hold_on_random_walks_with_three_gates_and_two_resources() {
+    let first: u64 = std::env::var("FENCEGATE_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let walks = if is_long_run() { 50_000 } else { 1500 };
+    let (start, mut coverage) = (Instant::now(), Coverage::default());
+    for seed in first..first + walks {
+        if let Err(Violation { rule, way }) = walk(seed, None, &mut coverage) {
+            panic!("FENCEGATE_SEED={seed} breaks {rule:?}: {way:?}");
+        }
+    }
+    println!("{walks} walks, {} steps, {:.1?}", coverage.steps, start.elapsed());
+}
+
+/// Walks through the world of this seed.
+fn walk(seed: u64, mutant: Option<Mutant>, coverage: &mut Coverage) -> Result<(), Violation> {
+    let mut random = Random(seed << 32);
+    let world = World {
+        mutant,
+        ..worlds::random(&mut random)
+    };
+    world.walk(random, coverage)
+}
+
+// ---- the mistakes that the search must find
+
+/// Fails unless each mutant breaks its rule in this world.
+fn must_find(world: &World, mutants: &[(Mutant, Rule)]) {
+    let mut missed = Vec::new();
+    for &(mutant, rule) in mutants {
+        let world = World {
+            mutant: Some(mutant),
+            ..world.clone()
+        };
+        match world.explore(Some(rule)) {
+            Ok(_) => missed.push((mutant, rule)),
+            Err(Violation { way, .. }) => println!("{mutant:?} breaks {rule:?}: {way:?}"),
+        }
+    }
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
+#[test]
+fn random_walks_find_mistakes_that_need_a_rare_order() {
+    for mutant in [
+        Mutant::NoTurnKey,
+        Mutant::LeavesInDoubt,
+        Mutant::DropsARestingSeat,
+        Mutant::TrustsAKill,
+    ] {
+        let seed = (0..20_000).find(|seed| walk(*seed, Some(mutant), &mut Coverage::default()).is_err());
+        println!(
+            "{mutant:?}: seed {}",
+            seed.unwrap_or_else(|| panic!("no walk finds {mutant:?}"))
+        );
+    }
+}
+
+#[test]
+fn a_transaction_that_tests_too_little_is_found() {
+    must_find(
+        &worlds::three_holders(),
+        &[
+            (Mutant::NoTestOfOthers, Rule::Promise),
+            (Mutant::NoTestOfTheMark, Rule::MarksRise),
+            (Mutant::NoTestOfAnOffer, Rule::MarksRise),
+            (Mutant::NoTestOfTheWant, Rule::MarksRise),
+        ],
+    );
+    must_find(
+        &worlds::lift(),
+        &[(Mutant::LiftTrustsItsView, Rule::AdmitsTheMark)],
+    );
+}
+
+#[test]
+fn a_gate_that_sends_without_a_use_is_found() {
+    must_find(
+        &worlds::three_holders(),
+        &[
+            (Mutant::LeavesBeforeTheDrain, Rule::Promise),
+            (Mutant::OpensWithoutAUse, Rule::Promise),
+        ],
+    );
+    must_find(&worlds::first_token(), &[(Mutant::LeavesInDoubt, Rule::Promise)]);
+}
+
+#[test]
+fn a_wrong_handling_of_a_transaction_without_an_answer_is_found() {
+    must_find(
+        &worlds::late_transactions(),
+        &[
+            (Mutant::NoTurnKey, Rule::Promise),
+            (Mutant::SeesAfterARefusal, Rule::NothingIsLeft),
+            (Mutant::NoFail, Rule::NothingIsLeft),
+        ],
+    );
+}
+
+#[test]
+fn a_wait_that_is_too_short_is_found() {
+    must_find(
+        &worlds::retirement(true),
+        &[
+            (Mutant::UseHasALease, Rule::Promise),
+            (Mutant::NoWaitAfterRetiring, Rule::Promise),
+            (Mutant::WaitsOnlyForWrites, Rule::Promise),
+            (Mutant::SendsWithoutValidity, Rule::Promise),
+        ],
+    );
+    must_find(&worlds::held(), &[(Mutant::IgnoresTheHold, Rule::Hold)]);
+}
+
+#[test]
+fn a_false_proof_is_found() {
+    must_find(
+        &worlds::proof(),
+        &[
+            (Mutant::TimeOverridesProof, Rule::Promise),
+            (Mutant::TrustsAKill, Rule::Promise),
+            (Mutant::RecordsWhileRetired, Rule::Promise),
+            (Mutant::ProofBeforeRetiring, Rule::Promise),
+        ],
+    );
+}
+
+#[test]
+fn a_reset_that_happens_twice_or_not_at_all_is_found() {
+    must_find(
+        &worlds::reset_and_raise(),
+        &[
+            (Mutant::NoAudit, Rule::ResetOnce),
+            (Mutant::DropsARestingSeat, Rule::ResetOnce),
+        ],
+    );
+    must_find(
+        &worlds::two_resets(),
+        &[
+            (Mutant::ReadsWithoutTheTurnKey, Rule::ResetOnce),
+            (Mutant::KeepsTheResetOfARetiredGate, Rule::Finishes),
+            (Mutant::ClearingUpLeavesResets, Rule::NothingIsLeft),
+        ],
+    );
+}
+
+#[test]
+fn a_forgotten_mark_that_lets_a_lower_token_in_is_found() {
+    must_find(
+        &worlds::forgetting(),
+        &[
+            (Mutant::NoTestOfTheFloors, Rule::MarksRise),
+            (Mutant::ForgetsWithoutFloor, Rule::MarksRise),
+            (Mutant::ForgetsInUse, Rule::AdmitsTheMark),
+            (Mutant::IgnoresTheFloor, Rule::Finishes),
+        ],
+    );
+}
+
+#[test]
+fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
+    must_find(
+        &worlds::retirement(false),
+        &[
+            (Mutant::NoWant, Rule::Finishes),
+            (Mutant::IgnoresNews, Rule::Finishes),
+            (Mutant::NoClear, Rule::Finishes),
+            (Mutant::NoClearingUp, Rule::NothingIsLeft),
+            (Mutant::OrphansStay, Rule::NothingIsLeft),
+        ],
+    );
+}

@@ -1,0 +1,50 @@
+//! What gates do without a seat and outside their turn, as in `src/ledger/etcd/all/outside.rs` and `retiring.rs`.
+
+use fencegate::base::Token;
+use fencegate::crew::{Act, Test, Want};
+
+use super::mutants::Mutant;
+use super::world::{NOBODY, Part, State, Transaction, World, id, level};
+
+impl World {
+    /// Plans to raise the highest token of a resource by `step`, as for a holder that is gone. With zero, it only
+    /// finishes a want that has no users.
+    pub fn lift(&self, state: &State, resource: usize, step: u128) -> Option<Transaction> {
+        let view = state.store.resources[resource].view(NOBODY);
+        let highest = match (view.want, view.mark) {
+            (Some((Want::Raise(level), _)), _) | (None, Some((level, _))) => level.token,
+            (Some((Want::Reset(..), _)), _) | (None, None) => return None,
+        };
+        let level = level(Token(highest.0 + step));
+        let mut tests = vec![
+            Test::MarkIs(view.mark.map(|mark| mark.1).unwrap_or_default()),
+            Test::WantIs(view.want.map(|want| want.1).unwrap_or_default()),
+        ];
+        let then = if view.others.is_empty() && !state.store.is_held {
+            tests.extend((!self.breaks(Mutant::LiftTrustsItsView)).then_some(Test::NoOthers));
+            (step > 0 || view.want.is_some()).then(|| vec![Act::Mark(level), Act::Unwant])
+        } else {
+            (step > 0).then(|| vec![Act::Want(Want::Raise(level))])
+        };
+        let acts = vec![Act::If(tests, then?, Vec::new())];
+        let audit = None;
+        Some(Transaction {
+            parts: vec![Part {
+                resource,
+                acts,
+                audit,
+            }],
+            floor: None,
+        })
+    }
+
+    /// Deletes the uses and the resets of a gate that has settled.
+    pub fn clear_up(&self, state: &mut State, gate: usize) {
+        for resource in &mut state.store.resources {
+            resource.users[gate] = false;
+            if !self.breaks(Mutant::ClearingUpLeavesResets) {
+                (resource.want).take_if(|(want, _)| matches!(want, Want::Reset(_, by) if *by == id(gate)));
+            }
+        }
+    }
+}

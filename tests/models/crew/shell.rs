@@ -1,0 +1,166 @@
+//! The shell around the seats of one gate, as in `src/ledger/etcd/all`: it takes the keeper's commands, sends the
+//! plans to the store, and passes on the answers and the news of wants.
+
+use fencegate::crew::{Around, GateId, Plan, Seat, Standing, Want};
+use fencegate::owner::Revision;
+
+use super::mutants::Mutant;
+use super::world::{Answer, Callback, Command, Part, State, Transaction, World, id, index};
+
+impl World {
+    /// Applies the commands that have waited, unless a transaction is under way.
+    pub fn take_commands(&self, state: &mut State, gate: usize) {
+        let gate = &mut state.gates[gate];
+        if gate.answer.is_some() {
+            return;
+        }
+        for place in gate.places.iter_mut().filter(|place| place.seat.is_empty()) {
+            (place.seat, place.audit) = (Seat::default(), None);
+        }
+        for (resource, command) in gate.commands.drain(..) {
+            let place = &mut gate.places[resource];
+            match command {
+                Command::Join(offer) => {
+                    place.seat.join(offer);
+                    place.callback = Some(Callback::Joined);
+                }
+                Command::Leave => place.seat.leave(),
+                Command::Announce(level) => place.seat.announce(level),
+                Command::Conclude(own, audit) => {
+                    place.seat.conclude(own);
+                    (place.callback, place.audit) = (Some(Callback::Durable), audit);
+                }
+            }
+        }
+    }
+
+    fn around<T>(&self, state: &State, gate: usize, call: impl FnOnce(&Around<'_>) -> T) -> T {
+        let is_retired = |other: GateId| {
+            state.gates[index(other)].retired_for.is_some()
+                && !self.breaks(Mutant::KeepsTheResetOfARetiredGate)
+        };
+        call(&Around {
+            me: id(gate),
+            floor: state.gates[gate].floor,
+            is_held: state.store.is_held && !self.breaks(Mutant::IgnoresTheHold),
+            is_retired: &is_retired,
+            is_settled: &|other| self.is_settled(&state.gates[index(other)]),
+        })
+    }
+
+    fn plan(&self, state: &State, gate: usize, resource: usize) -> Plan {
+        let seat = &state.gates[gate].places[resource].seat;
+        self.around(state, gate, |around| seat.plan(around))
+    }
+
+    /// The resources that the gate's next transaction can have, as bits.
+    pub fn due(&self, state: &State, gate: usize) -> u8 {
+        let own = &state.gates[gate];
+        let is_due = |resource: &usize| match self.plan(state, gate, *resource) {
+            _ if own.answer.is_some() => false,
+            Plan::Rest => false,
+            Plan::Wait => own.retired_for.is_none() || self.breaks(Mutant::ReadsWithoutTheTurnKey),
+            // Retiring has deleted the turn key.
+            Plan::Do(_) => own.retired_for.is_none(),
+        };
+        (0..own.places.len()).filter(is_due).map(|at| 1 << at).sum()
+    }
+
+    fn transaction(&self, state: &State, gate: usize, resources: u8) -> Transaction {
+        let own = &state.gates[gate];
+        let part = |resource: usize| Part {
+            resource,
+            acts: match self.plan(state, gate, resource) {
+                Plan::Do(acts) => acts,
+                Plan::Rest | Plan::Wait => Vec::new(),
+            },
+            audit: own.places[resource].audit,
+        };
+        let resources = (0..own.places.len()).filter(|at| resources & 1 << at != 0);
+        Transaction {
+            parts: resources.map(part).collect(),
+            floor: own.floor,
+        }
+    }
+
+    /// The gate plans for these resources, and the store carries that out.
+    pub fn transact(&self, state: &mut State, gate: usize, resources: u8) {
+        let transaction = self.transaction(state, gate, resources);
+        let only_reads = transaction.is_read_only() && !state.gates[gate].is_unsure;
+        if only_reads || self.take_turn(state, gate) {
+            self.execute(state, gate, &transaction);
+        } else if !self.breaks(Mutant::SeesAfterARefusal) {
+            return;
+        }
+        let view = |part: &Part| (part.resource, state.store.resources[part.resource].view(gate));
+        let views = transaction.parts.iter().map(view).collect();
+        let floor = state.store.floor;
+        state.gates[gate].answer = Some(Answer { views, floor });
+        if !self.has_slow_answers {
+            self.receive(state, gate);
+        }
+    }
+
+    pub fn receive(&self, state: &mut State, gate: usize) {
+        let answer = state.gates[gate].answer.take().expect("an answer is on its way");
+        state.gates[gate].floor = answer.floor;
+        for (resource, view) in answer.views {
+            let mut seat = std::mem::take(&mut state.gates[gate].places[resource].seat);
+            let (standing, rests) = self.around(state, gate, |around| {
+                (seat.see(view, around), seat.plan(around) == Plan::Rest)
+            });
+            let want = seat.view().want.filter(|_| seat.is_here());
+            if !(self.breaks(Mutant::DropsARestingSeat) && rests && !seat.is_here()) {
+                state.gates[gate].places[resource].seat = seat;
+            }
+            if standing.is_some() {
+                self.tell(state, gate, resource, standing);
+            }
+            if let Some((want, _)) = want {
+                self.wanted(state, gate, resource, want);
+            }
+        }
+    }
+
+    /// The gate plans for these resources, and gets no answer.
+    pub fn time_out(&self, state: &mut State, gate: usize, resources: u8) {
+        let transaction = self.transaction(state, gate, resources);
+        for part in &transaction.parts {
+            if !self.breaks(Mutant::NoFail) {
+                state.gates[gate].places[part.resource].seat.fail();
+            }
+            self.tell(state, gate, part.resource, None);
+        }
+        let own = &mut state.gates[gate];
+        if own.is_unsure || !transaction.is_read_only() {
+            own.is_unsure = true;
+            own.late.extend((!own.has_old_turn).then_some(transaction));
+        }
+    }
+
+    /// Calls the keeper back. No standing is an error.
+    fn tell(&self, state: &mut State, gate: usize, resource: usize, standing: Option<Standing>) {
+        match state.gates[gate].places[resource].callback.take() {
+            Some(Callback::Joined) => self.joined(state, gate, resource, standing),
+            Some(Callback::Durable) => self.durable(state, gate, resource, standing),
+            None => {}
+        }
+    }
+
+    pub fn hear(&self, state: &mut State, gate: usize, resource: usize, (want, revision): (Want, Revision)) {
+        let seat = &mut state.gates[gate].places[resource].seat;
+        if !seat.hear(want, revision) || self.breaks(Mutant::IgnoresNews) {
+            return;
+        }
+        if self.breaks(Mutant::LeavesBeforeTheDrain) {
+            seat.leave();
+        }
+        self.wanted(state, gate, resource, want);
+    }
+}
+
+impl Transaction {
+    fn is_read_only(&self) -> bool {
+        self.parts.iter().all(|part| part.acts.is_empty())
+    }
+}

@@ -1,0 +1,318 @@
+//! What can happen in a state, and what follows from it.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use fencegate::base::Token;
+use fencegate::fence::Step;
+use fencegate::owner::Revision;
+
+use super::checks::Rule;
+use super::mutants::Mutant;
+use super::world::{
+    Command, Flight, Gate, NOBODY, Order, Phase, Place, Rank, Resource, Session, State, Store, World, level,
+};
+
+/// One step. A lone number is the index of a request, a reset or a gate. A gate comes before its resource.
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    Request(usize),
+    ArriveAgain(usize),
+    GiveUp(usize),
+    Answer(usize),
+    LoseAnswer(usize),
+    Prove(usize),
+    Reset(usize),
+    /// With the resources as bits.
+    Transact(usize, u8),
+    /// With the resources as bits.
+    TimeOut(usize, u8),
+    Receive(usize),
+    /// With the index among the gate's late transactions.
+    Land(usize, usize),
+    Retry(usize, usize),
+    Announce(usize),
+    Hear(usize, usize),
+    /// With the index among the resource's old wants.
+    HearOld(usize, usize, usize),
+    LeaveIdle(usize, usize),
+    /// Another gate deletes the keys of this one.
+    ClearUp(usize),
+    /// With the resource.
+    FinishOrphan(usize),
+    /// With the resource.
+    PlanLift(usize),
+    LandLift,
+    /// With the resource.
+    Forget(usize),
+    Crash(usize),
+    RetireCrashed(usize),
+    RetireWrongly(usize),
+    LookForSessions(usize),
+    EndSession(usize),
+    Tick,
+}
+
+/// Whether one can count on an action.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// It comes soon.
+    Progress,
+    /// It comes only when a gate is idle, or after a long time.
+    Chore,
+    /// It may never come.
+    Chance,
+}
+
+impl World {
+    pub fn first_state(&self) -> State {
+        let resource = |mark: &Option<u128>| Resource {
+            mark: mark.map(|token| (level(Token(token)), Revision(1))),
+            revision: Revision(1),
+            last: Rank {
+                resets: 0,
+                token: mark.map(Token),
+            },
+            ..Resource::default()
+        };
+        let gate = Gate {
+            places: vec![Place::default(); self.marks.len()],
+            ..Gate::default()
+        };
+        let mut state = State {
+            store: Store {
+                resources: self.marks.iter().map(resource).collect(),
+                floor: None,
+                is_held: self.is_held,
+            },
+            gates: vec![gate; self.gates],
+            flights: vec![Flight::default(); self.requests.len()],
+            orders: vec![Order::default(); self.resets.len()],
+            lift: None,
+            faults_left: self.faults,
+            broken: 0,
+            admitted: 0,
+        };
+        for &(gate, resource) in &self.users {
+            state.gates[gate].commands.push((resource, Command::Join(None)));
+            self.take_commands(&mut state, gate);
+            self.transact(&mut state, gate, 1 << resource);
+            if self.has_slow_answers {
+                self.receive(&mut state, gate);
+            }
+        }
+        state
+    }
+
+    /// The actions that may change the state.
+    pub fn actions(&self, state: &State) -> Vec<(Action, Kind)> {
+        let mut all = Actions {
+            list: Vec::new(),
+            has_chores: self.has_early_chores || state.is_quiet(),
+        };
+        self.actions_of_clients(state, &mut all);
+        for gate in 0..self.gates {
+            self.actions_on(state, gate, &mut all);
+            if state.gates[gate].is_up() {
+                self.actions_of(state, gate, &mut all);
+            }
+        }
+        for (at, resource) in state.store.resources.iter().enumerate() {
+            let may_forget = state.faults_left.forgettings > 0 && self.may_forget(resource);
+            all.chance(may_forget, Action::Forget(at));
+            all.chance(state.faults_left.lifts > 0, Action::PlanLift(at));
+            all.chore(
+                resource.want.is_some() && !self.breaks(Mutant::OrphansStay),
+                Action::FinishOrphan(at),
+            );
+        }
+        all.chance(state.lift.is_some(), Action::LandLift);
+        let has_timer = state.store.is_held
+            || state.flights.iter().any(|flight| flight.phase == Phase::InDoubt)
+            || state.gates.iter().any(|gate| gate.retired_for.is_some());
+        all.progress(has_timer, Action::Tick);
+        all.list
+    }
+
+    fn actions_of_clients(&self, state: &State, all: &mut Actions) {
+        for (at, flight) in state.flights.iter().enumerate() {
+            let is_up = state.gates[self.requests[at].gate].is_up();
+            match flight.phase {
+                Phase::New => all.chance(true, Action::Request(at)),
+                Phase::Waiting => {
+                    all.progress(true, Action::ArriveAgain(at));
+                    all.chance(state.faults_left.give_ups > 0, Action::GiveUp(at));
+                }
+                Phase::Sent => {
+                    all.progress(true, Action::Answer(at));
+                    all.chance(state.faults_left.lost_answers > 0, Action::LoseAnswer(at));
+                }
+                Phase::InDoubt => all.progress(self.needs_proof && is_up, Action::Prove(at)),
+                Phase::Ended => {}
+            }
+        }
+        for (at, order) in state.orders.iter().enumerate() {
+            all.chance(order.phase == Phase::New, Action::Reset(at));
+        }
+    }
+
+    /// What can happen to a gate, also after its end.
+    fn actions_on(&self, state: &State, gate: usize, all: &mut Actions) {
+        let (own, faults) = (&state.gates[gate], state.faults_left);
+        let is_member = own.retired_for.is_none();
+        all.chance(
+            own.is_up() && is_member && faults.crashes > 0,
+            Action::Crash(gate),
+        );
+        all.chance(
+            own.is_up() && is_member && faults.wrong_retirements > 0,
+            Action::RetireWrongly(gate),
+        );
+        all.progress(!own.is_up() && is_member, Action::RetireCrashed(gate));
+        all.progress(self.may_look(own), Action::LookForSessions(gate));
+        all.progress(own.session == Session::Killed, Action::EndSession(gate));
+        all.chore(
+            self.is_settled(own) && !self.breaks(Mutant::NoClearingUp),
+            Action::ClearUp(gate),
+        );
+        for at in 0..own.late.len() {
+            all.chance(true, Action::Land(gate, at));
+        }
+    }
+
+    /// What a running gate can do.
+    fn actions_of(&self, state: &State, gate: usize, all: &mut Actions) {
+        let (own, faults) = (&state.gates[gate], state.faults_left);
+        let due = self.due(state, gate);
+        for resources in (1..=due).filter(|resources| resources & !due == 0) {
+            all.progress(true, Action::Transact(gate, resources));
+            all.chance(faults.store_failures > 0, Action::TimeOut(gate, resources));
+        }
+        all.progress(own.answer.is_some(), Action::Receive(gate));
+        all.progress(!own.announcements.is_empty(), Action::Announce(gate));
+        for (at, (place, resource)) in own.places.iter().zip(&state.store.resources).enumerate() {
+            let is_unstored = matches!(place.fence.core.step(), Step::Unstored { .. });
+            all.progress(is_unstored, Action::Retry(gate, at));
+            all.chore(place.seat.is_here(), Action::LeaveIdle(gate, at));
+            if place.seat.is_empty() {
+                continue;
+            }
+            let is_news = resource.want.is_some() && resource.want != place.seat.view().want;
+            all.progress(is_news, Action::Hear(gate, at));
+            for old in 0..resource.old_wants.len() {
+                all.chance(true, Action::HearOld(gate, at, old));
+            }
+        }
+    }
+
+    /// The state after an action.
+    pub fn next(&self, state: &State, action: Action) -> State {
+        let mut next = state.clone();
+        let step = AssertUnwindSafe(|| {
+            self.apply(&mut next, action);
+            (0..self.gates).for_each(|gate| self.take_commands(&mut next, gate));
+        });
+        if catch_unwind(step).is_err() {
+            next = state.clone();
+            next.require(Rule::Assertions, false);
+        }
+        next.require(Rule::Promise, next.keeps_the_promise());
+        next
+    }
+
+    fn apply(&self, state: &mut State, action: Action) {
+        state.count(action);
+        match action {
+            Action::Request(at) | Action::ArriveAgain(at) => self.arrive(state, at),
+            Action::GiveUp(at) => state.flights[at] = Flight::ENDED,
+            Action::Answer(at) => self.settle(state, at),
+            Action::LoseAnswer(at) => self.lose(state, at),
+            Action::Prove(at) => self.prove(state, at),
+            Action::Reset(at) => self.reset(state, at),
+            Action::Transact(gate, resources) => self.transact(state, gate, resources),
+            Action::TimeOut(gate, resources) => self.time_out(state, gate, resources),
+            Action::Receive(gate) => self.receive(state, gate),
+            Action::Land(gate, at) => self.land(state, gate, at),
+            Action::Retry(gate, resource) => self.retry(state, gate, resource),
+            Action::Announce(gate) => {
+                let (resource, level) = state.gates[gate].announcements.remove(0);
+                state.gates[gate]
+                    .commands
+                    .push((resource, Command::Announce(level)));
+            }
+            Action::Hear(gate, resource) => {
+                self.hear(
+                    state,
+                    gate,
+                    resource,
+                    state.store.resources[resource].want.unwrap(),
+                );
+            }
+            Action::HearOld(gate, resource, at) => {
+                self.hear(
+                    state,
+                    gate,
+                    resource,
+                    state.store.resources[resource].old_wants[at],
+                );
+                if state.faults_left.old_news == 0 {
+                    (state.store.resources.iter_mut()).for_each(|resource| resource.old_wants.clear());
+                }
+            }
+            Action::LeaveIdle(gate, resource) => self.leave_unused(state, gate, resource),
+            Action::ClearUp(gate) => self.clear_up(state, gate),
+            Action::FinishOrphan(resource) => {
+                if let Some(lift) = self.lift(state, resource, 0) {
+                    self.execute(state, NOBODY, &lift);
+                }
+            }
+            Action::PlanLift(resource) => state.lift = self.lift(state, resource, 1),
+            Action::LandLift => {
+                let lift = state.lift.take().unwrap();
+                self.execute(state, NOBODY, &lift);
+            }
+            Action::Forget(resource) => self.forget(state, resource),
+            Action::Crash(gate) => self.stop(state, gate),
+            Action::RetireCrashed(gate) | Action::RetireWrongly(gate) => self.retire(state, gate),
+            Action::LookForSessions(gate) => self.look(&mut state.gates[gate]),
+            Action::EndSession(gate) => self.end_session(state, gate),
+            Action::Tick => self.tick(state),
+        }
+    }
+}
+
+impl State {
+    fn count(&mut self, action: Action) {
+        let left = &mut self.faults_left;
+        *match action {
+            Action::GiveUp(_) => &mut left.give_ups,
+            Action::LoseAnswer(_) => &mut left.lost_answers,
+            Action::TimeOut(..) => &mut left.store_failures,
+            Action::HearOld(..) => &mut left.old_news,
+            Action::Forget(_) => &mut left.forgettings,
+            Action::PlanLift(_) => &mut left.lifts,
+            Action::Crash(_) => &mut left.crashes,
+            Action::RetireWrongly(_) => &mut left.wrong_retirements,
+            _ => return,
+        } -= 1;
+    }
+}
+
+struct Actions {
+    list: Vec<(Action, Kind)>,
+    has_chores: bool,
+}
+
+impl Actions {
+    fn progress(&mut self, is_possible: bool, action: Action) {
+        self.list.extend(is_possible.then_some((action, Kind::Progress)));
+    }
+
+    fn chore(&mut self, is_possible: bool, action: Action) {
+        self.list
+            .extend((is_possible && self.has_chores).then_some((action, Kind::Chore)));
+    }
+
+    fn chance(&mut self, is_possible: bool, action: Action) {
+        self.list.extend(is_possible.then_some((action, Kind::Chance)));
+    }
+}

@@ -1,0 +1,155 @@
+//! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
+
+use fencegate::crew::{Act, Level, Test, View};
+use fencegate::owner::Revision;
+
+use super::checks::Rule;
+use super::mutants::Mutant;
+use super::world::{Rank, Resource, State, Transaction, World, id, index};
+
+impl World {
+    /// Compares and rewrites the gate's turn key. False if the gate knows an old revision; then it learns the new one.
+    pub fn take_turn(&self, state: &mut State, gate: usize) -> bool {
+        let gate = &mut state.gates[gate];
+        gate.is_unsure = false;
+        if !self.breaks(Mutant::NoTurnKey) {
+            gate.late.clear();
+        }
+        !std::mem::take(&mut gate.has_old_turn)
+    }
+
+    /// A transaction that was given up reaches the store. The others have the same turn, so they never will.
+    pub fn land(&self, state: &mut State, gate: usize, at: usize) {
+        let transaction = state.gates[gate].late.remove(at);
+        if !self.breaks(Mutant::NoTurnKey) {
+            state.gates[gate].late.clear();
+            state.gates[gate].has_old_turn = true;
+        }
+        self.execute(state, gate, &transaction);
+    }
+
+    pub fn execute(&self, state: &mut State, gate: usize, transaction: &Transaction) {
+        let knows_floors = transaction.floor == state.store.floor;
+        for part in &transaction.parts {
+            let resource = &mut state.store.resources[part.resource];
+            let mut chosen = Vec::new();
+            self.choose(&part.acts, resource, gate, knows_floors, &mut chosen);
+            if chosen
+                .iter()
+                .any(|act| matches!(act, Act::Mark(_) | Act::Want(_)))
+            {
+                resource.revision.0 += 1;
+            }
+            let is_reset = chosen.contains(&&Act::Audit);
+            for act in chosen {
+                match act {
+                    Act::Mark(level) => write_mark(state, part.resource, *level, is_reset),
+                    Act::Audit if self.breaks(Mutant::NoAudit) => {}
+                    Act::Audit => {
+                        let order = part.audit.expect("a reset comes with its entry");
+                        state.orders[order].audits += 1;
+                        state.require(Rule::ResetOnce, state.orders[order].audits == 1);
+                    }
+                    _ => self.write(state, gate, part.resource, act),
+                }
+            }
+        }
+    }
+
+    /// Makes all tests before any write, as etcd does.
+    fn choose<'a>(
+        &self,
+        acts: &'a [Act],
+        resource: &Resource,
+        gate: usize,
+        knows_floors: bool,
+        chosen: &mut Vec<&'a Act>,
+    ) {
+        for act in acts {
+            if let Act::If(tests, then, otherwise) = act {
+                let holds = |test: &Test| self.holds(*test, resource, gate, knows_floors);
+                let branch = if tests.iter().all(holds) { then } else { otherwise };
+                self.choose(branch, resource, gate, knows_floors, chosen);
+            } else if !(matches!(act, Act::Want(_)) && self.breaks(Mutant::NoWant)) {
+                chosen.push(act);
+            }
+        }
+    }
+
+    fn holds(&self, test: Test, resource: &Resource, gate: usize, knows_floors: bool) -> bool {
+        let Resource { mark, want, .. } = resource;
+        let (holds, mutant) = match test {
+            Test::MarkIs(revision) => (
+                mark.map_or(Revision(0), |mark| mark.1) == revision,
+                Mutant::NoTestOfTheMark,
+            ),
+            Test::MarkBetween(_, least, above) => (
+                mark.is_some_and(|mark| (least..above).contains(&mark.0.token)),
+                Mutant::NoTestOfAnOffer,
+            ),
+            Test::WantIs(revision) => (
+                want.map_or(Revision(0), |want| want.1) == revision,
+                Mutant::NoTestOfTheWant,
+            ),
+            Test::NoOthers => (resource.others(gate).next().is_none(), Mutant::NoTestOfOthers),
+            Test::FloorsAreKnown => (knows_floors, Mutant::NoTestOfTheFloors),
+        };
+        holds || self.breaks(mutant)
+    }
+
+    fn write(&self, state: &mut State, gate: usize, resource: usize, act: &Act) {
+        let resource = &mut state.store.resources[resource];
+        let before = resource.want;
+        match act {
+            Act::Use => resource.users[gate] = true,
+            Act::Unuse => resource.users[gate] = false,
+            Act::Clear(_) if self.breaks(Mutant::NoClear) => {}
+            Act::Clear(other) => resource.users[index(*other)] = false,
+            Act::Want(want) => resource.want = Some((*want, resource.revision)),
+            Act::Unwant => resource.want = None,
+            Act::If(..) | Act::Mark(_) | Act::Audit => unreachable!("the caller has done it"),
+        }
+        if resource.want != before && state.faults_left.old_news > 0 {
+            resource.old_wants.extend(before);
+        }
+    }
+
+    pub fn may_forget(&self, resource: &Resource) -> bool {
+        let is_unused = resource.users == [false; 3] || self.breaks(Mutant::ForgetsInUse);
+        resource.mark.is_some() && resource.want.is_none() && is_unused
+    }
+
+    pub fn forget(&self, state: &mut State, resource: usize) {
+        let mark = state.store.resources[resource].mark.take();
+        if !self.breaks(Mutant::ForgetsWithoutFloor) {
+            state.store.floor = state.store.floor.max(mark.map(|mark| mark.0.token));
+        }
+    }
+}
+
+fn write_mark(state: &mut State, resource: usize, level: Level, is_reset: bool) {
+    let resource = &mut state.store.resources[resource];
+    let rank = Rank {
+        resets: resource.last.resets + u8::from(is_reset),
+        token: Some(level.token),
+    };
+    let rises = rank >= resource.last;
+    (resource.mark, resource.last) = (Some((level, resource.revision)), rank);
+    state.require(Rule::MarksRise, rises);
+    state.require(Rule::Hold, !state.store.is_held);
+}
+
+impl Resource {
+    pub fn view(&self, gate: usize) -> View {
+        View {
+            mark: self.mark,
+            want: self.want,
+            others: self.others(gate).map(id).collect(),
+            is_user: self.users.get(gate) == Some(&true),
+        }
+    }
+
+    fn others(&self, gate: usize) -> impl Iterator<Item = usize> {
+        (0..self.users.len()).filter(move |other| *other != gate && self.users[*other])
+    }
+}

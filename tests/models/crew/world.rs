@@ -1,0 +1,310 @@
+//! What is fixed in a model (the [`World`]), and what changes (the [`State`]).
+//!
+//! There is no clock. A tick lasts as long as `settle_after` and as `owner_ttl`, and each timer counts its own ticks.
+//! A gate is paused whenever other steps, also ticks, come before its next one.
+
+use std::hash::{Hash, Hasher};
+
+use fencegate::base::{Token, TokenFormat};
+use fencegate::crew::{Act, GateId, Level, Offer, Own, Seat, View, Want};
+use fencegate::fence::{Claim, Core, Door};
+use fencegate::owner::Revision;
+
+use super::mutants::Mutant;
+
+/// The gates, the clients, and what may go wrong.
+#[derive(Clone, Debug, Default)]
+pub struct World {
+    pub gates: usize,
+    /// The first mark of each resource. All resources have the same floor.
+    pub marks: Vec<Option<u128>>,
+    /// The gates that have joined at the start, each with the resource.
+    pub users: Vec<(usize, usize)>,
+    pub requests: Vec<Request>,
+    pub resets: Vec<Reset>,
+    pub faults: Faults,
+    /// No time bounds a write, so only proof settles it.
+    pub needs_proof: bool,
+    /// A run that has recorded no uses may write until the first tick.
+    pub is_held: bool,
+    /// Other steps come between a transaction and its answer.
+    pub has_slow_answers: bool,
+    /// Other commands of the keeper overtake an announcement.
+    pub has_slow_announcements: bool,
+    /// Gates leave and tidy up at any time, and not only while nothing waits.
+    pub has_early_chores: bool,
+    pub mutant: Option<Mutant>,
+}
+
+impl World {
+    pub fn breaks(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+}
+
+/// One request of a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub gate: usize,
+    /// By resource.
+    pub claims: [Option<Claim>; 2],
+    pub is_write: bool,
+    /// Whether its join may raise the mark, if it names one resource.
+    pub may_offer: bool,
+}
+
+impl Request {
+    pub fn claimed(&self) -> impl Iterator<Item = (usize, Claim)> + use<> {
+        let claims = self.claims.into_iter().enumerate();
+        claims.filter_map(|(resource, claim)| Some((resource, claim?)))
+    }
+}
+
+/// One order of an operator.
+#[derive(Clone, Copy, Debug)]
+pub struct Reset {
+    pub gate: usize,
+    pub resource: usize,
+    pub token: u128,
+}
+
+/// How often each thing may happen. Crashes and wrong retirements must leave one gate.
+#[derive(Clone, Copy, Hash, Debug, Default)]
+pub struct Faults {
+    pub crashes: u8,
+    pub wrong_retirements: u8,
+    /// The backend's answer to a write is lost.
+    pub lost_answers: u8,
+    /// A transaction gets no answer. It lands at once, late or never.
+    pub store_failures: u8,
+    /// A gate hears of a want that has gone.
+    pub old_news: u8,
+    /// A request stops waiting.
+    pub give_ups: u8,
+    pub forgettings: u8,
+    /// A gate shuts out a holder that is gone.
+    pub lifts: u8,
+}
+
+#[derive(Clone, Hash, Debug)]
+pub struct State {
+    pub store: Store,
+    pub gates: Vec<Gate>,
+    /// One for each request.
+    pub flights: Vec<Flight>,
+    /// One for each reset.
+    pub orders: Vec<Order>,
+    /// A lift that is on its way to the store.
+    pub lift: Option<Transaction>,
+    pub faults_left: Faults,
+    /// The rules that the last step has broken, as bits. The search takes them out.
+    pub broken: u8,
+    /// The same for the requests that it has admitted.
+    pub admitted: u32,
+}
+
+/// What etcd has.
+#[derive(Clone, Hash, Debug)]
+pub struct Store {
+    pub resources: Vec<Resource>,
+    pub floor: Option<Token>,
+    pub is_held: bool,
+}
+
+#[derive(Clone, Hash, Debug, Default)]
+pub struct Resource {
+    pub mark: Option<(Level, Revision)>,
+    pub want: Option<(Want, Revision)>,
+    /// By gate.
+    pub users: [bool; 3],
+    /// Each resource counts by itself, so that the order among resources makes no new states.
+    pub revision: Revision,
+    /// The wants that have gone, while news of them can still come.
+    pub old_wants: Vec<(Want, Revision)>,
+    /// For the checks: the last mark, also if it was forgotten.
+    pub last: Rank,
+    /// For the checks: the highest token that any gate has admitted.
+    pub admitted: Rank,
+}
+
+/// The order of tokens. A token after a reset is newer than all tokens before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Rank {
+    pub resets: u8,
+    pub token: Option<Token>,
+}
+
+/// One run of a gate, and what others have of it.
+#[derive(Clone, Hash, Debug, Default)]
+pub struct Gate {
+    /// By resource. Empty after a crash, and after the validity of a retired gate has ended.
+    pub places: Vec<Place>,
+    /// The floor that the gate knows.
+    pub floor: Option<Token>,
+    /// Commands that wait for the end of a transaction, each with its resource.
+    pub commands: Vec<(usize, Command)>,
+    pub announcements: Vec<(usize, Level)>,
+    /// The answer that is on its way from the store.
+    pub answer: Option<Answer>,
+    /// Transactions that were given up, and may still land.
+    pub late: Vec<Transaction>,
+    /// The turn key has another revision than the gate knows.
+    pub has_old_turn: bool,
+    /// The last transaction has failed, so the next one must rewrite the turn key.
+    pub is_unsure: bool,
+    /// The ticks since the gate was retired.
+    pub retired_for: Option<u8>,
+    pub session: Session,
+    /// Another gate has seen that no recorded session of this retired gate is left.
+    pub has_proof: bool,
+}
+
+impl Gate {
+    pub fn is_up(&self) -> bool {
+        !self.places.is_empty()
+    }
+}
+
+/// A gate's recorded session at the backend.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum Session {
+    #[default]
+    None,
+    Open,
+    /// The backend has answered a kill. Writes of the session can still take effect.
+    Killed,
+}
+
+/// What one gate has for one resource.
+#[derive(Clone, Hash, Debug, Default)]
+pub struct Place {
+    pub fence: Fence,
+    pub seat: Seat,
+    /// The keeper's callback that the shell holds.
+    pub callback: Option<Callback>,
+    /// The reset whose entry [`Act::Audit`] writes.
+    pub audit: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Callback {
+    Joined,
+    Durable,
+}
+
+/// The keeper's part of a place.
+#[derive(Clone, Debug)]
+pub struct Fence {
+    pub door: Door,
+    pub core: Core,
+    pub is_joining: bool,
+    /// The highest token came from a request at this gate.
+    pub is_raised_here: bool,
+    /// The reset that was ordered at this gate.
+    pub order: Option<usize>,
+}
+
+impl Fence {
+    pub fn is_away(&self) -> bool {
+        self.core.is_away(&self.door)
+    }
+}
+
+impl Default for Fence {
+    /// A fence that is away.
+    fn default() -> Fence {
+        let door = Door::new(None);
+        assert!(!door.leave() && door.leave());
+        Fence {
+            core: Core::at_rest(&door),
+            door,
+            is_joining: false,
+            is_raised_here: false,
+            order: None,
+        }
+    }
+}
+
+// Without the door's generation. A request here commits in the step that admits it, so it never meets another one.
+impl Hash for Fence {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (&self.core, self.door.committed(), self.is_away()).hash(hasher);
+        (self.is_joining, self.is_raised_here, self.order).hash(hasher);
+    }
+}
+
+/// A call of the keeper to the shell.
+#[derive(Clone, Copy, Hash, Debug)]
+pub enum Command {
+    Join(Option<Offer>),
+    Leave,
+    Announce(Level),
+    /// With the index of the reset, if it is one.
+    Conclude(Option<Own>, Option<usize>),
+}
+
+#[derive(Clone, Hash, Debug)]
+pub struct Transaction {
+    pub parts: Vec<Part>,
+    /// The floor that the plans rest on.
+    pub floor: Option<Token>,
+}
+
+#[derive(Clone, Hash, Debug)]
+pub struct Part {
+    pub resource: usize,
+    pub acts: Vec<Act>,
+    pub audit: Option<usize>,
+}
+
+#[derive(Clone, Hash, Debug)]
+pub struct Answer {
+    /// Each with its resource.
+    pub views: Vec<(usize, View)>,
+    pub floor: Option<Token>,
+}
+
+#[derive(Clone, Copy, Hash, Debug, Default)]
+pub struct Flight {
+    pub phase: Phase,
+    /// By resource: the rank of a write that can still take effect.
+    pub may_land: [Option<Rank>; 2],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum Phase {
+    #[default]
+    New,
+    Waiting,
+    Sent,
+    /// Only for a write: no answer will come.
+    InDoubt,
+    Ended,
+}
+
+/// How far a reset is.
+#[derive(Clone, Copy, Hash, Debug, Default)]
+pub struct Order {
+    pub phase: Phase,
+    /// Its entries in the audit trail.
+    pub audits: u8,
+}
+
+/// In the place of a gate, for a transaction that counts all users as others.
+pub const NOBODY: usize = usize::MAX;
+
+pub fn level(token: Token) -> Level {
+    Level {
+        token,
+        format: TokenFormat::Integer,
+        is_vacant: false,
+    }
+}
+
+pub fn id(gate: usize) -> GateId {
+    GateId(gate as u64)
+}
+
+pub fn index(gate: GateId) -> usize {
+    usize::try_from(gate.0).unwrap()
+}

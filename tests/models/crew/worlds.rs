@@ -1,0 +1,319 @@
+//! The worlds. Each small one has few faults, so that all its states can be explored.
+
+use fencegate::base::Token;
+use fencegate::fence::Claim;
+
+use super::search::Random;
+use super::world::{Faults, Request, Reset, World};
+
+/// A write to the first resource.
+fn write(gate: usize, token: u128) -> Request {
+    Request {
+        gate,
+        claims: [Some(Claim::Token(Token(token))), None],
+        is_write: true,
+        may_offer: true,
+    }
+}
+
+fn read(gate: usize, token: u128) -> Request {
+    Request {
+        is_write: false,
+        ..write(gate, token)
+    }
+}
+
+fn write_without_token(gate: usize, until_fenced: bool) -> Request {
+    Request {
+        claims: [Some(Claim::Without { until_fenced }), None],
+        ..write(gate, 0)
+    }
+}
+
+fn with_tokens(request: Request, tokens: [Option<u128>; 2]) -> Request {
+    Request {
+        claims: tokens.map(|token| token.map(|token| Claim::Token(Token(token)))),
+        ..request
+    }
+}
+
+fn reset(gate: usize, token: u128) -> Reset {
+    Reset {
+        gate,
+        resource: 0,
+        token,
+    }
+}
+
+/// Two gates, and one resource with the mark 1. The first gate has joined it.
+fn pair(requests: Vec<Request>, faults: Faults) -> World {
+    World {
+        gates: 2,
+        marks: vec![Some(1)],
+        users: vec![(0, 0)],
+        requests,
+        faults,
+        ..World::default()
+    }
+}
+
+fn faults(set: impl FnOnce(&mut Faults)) -> Faults {
+    let mut faults = Faults::default();
+    set(&mut faults);
+    faults
+}
+
+/// The old holder writes at one gate, and two new holders come to the others.
+pub fn three_holders() -> World {
+    World {
+        gates: 3,
+        ..pair(vec![write(0, 1), write(1, 2), read(2, 3)], Faults::default())
+    }
+}
+
+/// The first token of a resource meets a write without a token. Gates leave at any time.
+pub fn first_token() -> World {
+    let requests = vec![write_without_token(0, true), write(1, 2), read(0, 1)];
+    World {
+        marks: vec![None],
+        users: Vec::new(),
+        has_early_chores: true,
+        has_slow_answers: true,
+        ..pair(requests, faults(|most| most.lost_answers = 1))
+    }
+}
+
+/// Transactions get no answer, and land late.
+pub fn late_transactions() -> World {
+    World {
+        has_early_chores: true,
+        ..pair(
+            vec![write(0, 1), read(1, 2)],
+            faults(|most| most.store_failures = 2),
+        )
+    }
+}
+
+/// A gate crashes, or is retired although it runs.
+pub fn retirement(is_wrong: bool) -> World {
+    let faults = faults(|most| {
+        (most.crashes, most.wrong_retirements) = (u8::from(!is_wrong), u8::from(is_wrong));
+    });
+    pair(
+        vec![write(0, 1), write_without_token(0, false), read(1, 2)],
+        faults,
+    )
+}
+
+/// The same at a backend that may take any time for a write.
+pub fn proof() -> World {
+    let faults = faults(|most| (most.wrong_retirements, most.lost_answers) = (1, 1));
+    World {
+        needs_proof: true,
+        ..pair(vec![write(0, 1), write(1, 2)], faults)
+    }
+}
+
+/// A reset meets a raise at another gate. The store fails, and a gate crashes.
+pub fn reset_and_raise() -> World {
+    let faults = faults(|most| (most.store_failures, most.crashes) = (1, 1));
+    World {
+        resets: vec![reset(0, 0)],
+        ..pair(vec![write(1, 1), read(1, 2)], faults)
+    }
+}
+
+/// Two operators reset at two gates, and one of the gates is retired.
+pub fn two_resets() -> World {
+    World {
+        marks: vec![Some(3)],
+        resets: vec![reset(0, 1), reset(1, 2)],
+        ..pair(vec![write(0, 3)], faults(|most| most.wrong_retirements = 1))
+    }
+}
+
+/// Two requests need both resources, and come to different gates.
+pub fn two_resources() -> World {
+    let both = |request, first, second| with_tokens(request, [Some(first), Some(second)]);
+    World {
+        marks: vec![Some(1), Some(1)],
+        users: vec![(0, 0), (1, 1)],
+        ..pair(
+            vec![both(write(0, 0), 1, 2), both(write(1, 0), 2, 2)],
+            Faults::default(),
+        )
+    }
+}
+
+/// A mark is forgotten while a lower token is on its way.
+pub fn forgetting() -> World {
+    let faults = faults(|most| (most.forgettings, most.old_news) = (1, 1));
+    World {
+        marks: vec![None],
+        users: Vec::new(),
+        has_early_chores: true,
+        ..pair(vec![write(0, 1), read(1, 2)], faults)
+    }
+}
+
+/// The gates follow a run that has recorded no uses. Announcements come late.
+pub fn held() -> World {
+    World {
+        is_held: true,
+        has_slow_announcements: true,
+        ..pair(vec![write(0, 1), read(0, 2), read(1, 3)], Faults::default())
+    }
+}
+
+/// A gate shuts out a holder that is gone, while that holder still writes. An operator resets the mark.
+pub fn lift() -> World {
+    World {
+        users: Vec::new(),
+        resets: vec![reset(1, 1)],
+        ..pair(vec![write(0, 1), read(1, 2)], faults(|most| most.lifts = 1))
+    }
+}
+
+/// Three gates share two resources. One request needs both, and one gate is retired although it runs.
+pub fn three_gates_and_two_resources() -> World {
+    let requests = vec![
+        write(0, 1),
+        with_tokens(write(1, 0), [None, Some(1)]),
+        with_tokens(read(2, 0), [Some(2), Some(2)]),
+    ];
+    World {
+        gates: 3,
+        marks: vec![Some(1), Some(1)],
+        users: vec![(0, 0), (1, 1)],
+        ..pair(requests, faults(|most| most.wrong_retirements = 1))
+    }
+}
+
+/// The small worlds, each with its name.
+pub fn small() -> Vec<(&'static str, World)> {
+    vec![
+        ("three holders", three_holders()),
+        ("first token", first_token()),
+        ("late transactions", late_transactions()),
+        ("crash", retirement(false)),
+        ("wrong retirement", retirement(true)),
+        ("proof", proof()),
+        ("reset and raise", reset_and_raise()),
+        ("two resets", two_resets()),
+        ("two resources", two_resources()),
+        ("forgetting", forgetting()),
+        ("held", held()),
+        ("lift", lift()),
+        ("three gates and two resources", three_gates_and_two_resources()),
+    ]
+}
+
+/// Worlds with more gates and more faults at once.
+pub fn large() -> Vec<(&'static str, World)> {
+    let more = |mut world: World, change: fn(&mut World)| {
+        change(&mut world);
+        world
+    };
+    vec![
+        (
+            "three holders, slow answers",
+            more(three_holders(), |world| world.has_slow_answers = true),
+        ),
+        (
+            "three holders, a crash and a late transaction",
+            more(three_holders(), |world| {
+                (world.faults.crashes, world.faults.store_failures) = (1, 1);
+            }),
+        ),
+        (
+            "three holders, proof",
+            more(three_holders(), |world| {
+                (
+                    world.needs_proof,
+                    world.faults.wrong_retirements,
+                    world.faults.lost_answers,
+                ) = (true, 1, 1);
+            }),
+        ),
+        (
+            "three gates and two resources, a late transaction",
+            more(three_gates_and_two_resources(), |world| {
+                (world.faults.wrong_retirements, world.faults.store_failures) = (0, 1);
+            }),
+        ),
+        (
+            "two resets, late transactions and old news",
+            more(two_resets(), |world| {
+                (world.faults.store_failures, world.faults.old_news) = (2, 1);
+            }),
+        ),
+        (
+            "reset and raise, slow answers and announcements",
+            more(reset_and_raise(), |world| {
+                (world.has_slow_answers, world.has_slow_announcements) = (true, true);
+            }),
+        ),
+        (
+            "forgetting, a reset and a late transaction",
+            more(forgetting(), |world| {
+                (world.resets, world.faults.store_failures) = (vec![reset(0, 1)], 1);
+            }),
+        ),
+    ]
+}
+
+/// Three gates, two resources, and all kinds of faults.
+pub fn random(random: &mut Random) -> World {
+    let mut below = |limit: u8| u8::try_from(random.below(limit.into())).unwrap();
+    let request = |at: u8| {
+        let resources = [1, 1, 2, 3][usize::from(below(4))];
+        let mut claim = |bit: u8| {
+            (resources & bit != 0).then(|| match below(12) {
+                until_fenced @ (0 | 1) => Claim::Without {
+                    until_fenced: until_fenced == 1,
+                },
+                other => Claim::Token(Token((at / 3 + other % 3).into())),
+            })
+        };
+        Request {
+            claims: [claim(1), claim(2)],
+            gate: below(3).into(),
+            is_write: below(4) > 0,
+            may_offer: below(3) > 0,
+        }
+    };
+    let requests = (0..16).map(request).collect();
+    let resets = (0..below(4)).map(|_| Reset {
+        gate: below(3).into(),
+        resource: usize::from(below(3) == 0),
+        token: below(4).into(),
+    });
+    let resets = resets.collect();
+    let crashes = below(4) / 2;
+    World {
+        gates: 3,
+        marks: (0..2).map(|_| (below(3) > 0).then_some(1)).collect(),
+        users: (0..6)
+            .filter(|_| below(2) == 0)
+            .map(|at| (at / 2, at % 2))
+            .collect(),
+        requests,
+        resets,
+        faults: Faults {
+            crashes,
+            wrong_retirements: below(4) / 2,
+            lost_answers: below(3),
+            store_failures: below(6),
+            old_news: below(4),
+            give_ups: below(3),
+            forgettings: below(3),
+            lifts: below(3),
+        },
+        needs_proof: below(3) == 0,
+        is_held: below(8) == 0,
+        has_slow_answers: below(3) > 0,
+        has_slow_announcements: below(3) == 0,
+        has_early_chores: below(3) > 0,
+        mutant: None,
+    }
+}
