@@ -183,6 +183,8 @@ impl StoreKeys {
     }
 
     fn etcd(self, reader: &mut Reader) -> Option<EtcdStore> {
+        // `Config::are_all_active` reads it from the shown values.
+        let (Active::One | Active::All) = self.active;
         let endpoints = self.endpoints(reader)?;
         let user = self.user(reader)?;
         let tls = match &self.tls {

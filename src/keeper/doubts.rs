@@ -39,6 +39,8 @@ pub(super) struct LostSession {
     pub(super) doubts: Vec<(Key, Moment)>,
     /// The end of each doubt.
     pub(super) ends: Vec<Moment>,
+    /// Whether other gates were asked to look for it.
+    pub(super) is_shared: bool,
 }
 
 impl Doubts {
@@ -144,6 +146,7 @@ impl Keeper {
             Wait::Until(_) | Wait::Proof => false,
         };
         let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
+        lost.iter_mut().for_each(|lost| self.share(lost));
         let has_lost = lost.iter().any(|lost| !lost.doubts.is_empty());
         self.doubts.has_lost.store(has_lost, Ordering::SeqCst);
         drop(lost);
@@ -204,7 +207,34 @@ impl Keeper {
         ends.push(until);
     }
 
-    pub(super) fn add_lost(&self, session: LostSession) {
+    /// Asks the other gates to look for a session, if this one can't.
+    fn share(&self, lost: &mut LostSession) {
+        let Presence::Shared(crew) = self.ledger.footprint().presence else {
+            return;
+        };
+        let waits_for_time = matches!(
+            lost.case.wait(self.docket(), Instant::now()),
+            Wait::Until(_) | Wait::Unlooked
+        );
+        if waits_for_time
+            && !lost.is_shared
+            && !lost.doubts.is_empty()
+            && lost.case.session.identity.is_some()
+        {
+            lost.is_shared = true;
+            crew.lose(lost.number, lost.case.session.clone());
+        }
+    }
+
+    pub(super) fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
+        let lost = self.doubts.lost.lock();
+        lost.iter()
+            .find(|lost| lost.number == number)
+            .map(|lost| Arc::clone(&lost.case))
+    }
+
+    pub(super) fn add_lost(&self, mut session: LostSession) {
+        self.share(&mut session);
         let mut lost = self.doubts.lost.lock();
         self.doubts
             .has_lost

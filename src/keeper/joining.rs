@@ -14,7 +14,7 @@ use crate::fence::{Claim, Comparison, Effects, Key};
 use crate::ledger::{Floors, Presence, Resident, StoreError, Tidings};
 use crate::observe::events::Actor;
 use crate::observe::{events, paced};
-use crate::proof::{Docket, NameId};
+use crate::proof::{Docket, Finding, NameId};
 
 /// The joins that one request waits for.
 #[derive(Debug, Default)]
@@ -387,6 +387,10 @@ impl Resident for Keeper {
     fn forgotten(&self, names: &[Arc<str>]) {
         self.metrics.forgetting.marks.inc_by(names.len() as u64);
         names.iter().for_each(|name| self.note_forgotten(name));
+    }
+
+    fn found(self: Arc<Self>, number: u64, finding: Finding) {
+        self.report(self.lost_case(number).map(|case| (case, finding)));
     }
 
     fn docket(&self) -> &Docket {

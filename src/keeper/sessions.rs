@@ -115,6 +115,7 @@ impl Drop for Recorded {
             case: keeper.docket().open(session, until, self.settle_after),
             doubts: std::mem::take(&mut self.doubts),
             ends: std::mem::take(&mut self.ends),
+            is_shared: false,
         });
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
 use crate::crew::{Level, Offer, Own, Standing, Want};
-use crate::proof::{Docket, Left, NameId, Reach, Session};
+use crate::proof::{Docket, Finding, Left, NameId, Reach, Session};
 use crate::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
@@ -105,6 +105,9 @@ pub(crate) trait Crew: Send + Sync {
     /// From now on marks go by these rules.
     fn forget_by(&self, rules: Arc<Forgetting>);
 
+    /// Asks the other gates to look for a recorded session whose answer is lost.
+    fn lose(&self, number: u64, session: Session);
+
     /// A case has a new finding.
     fn reconsider(&self);
 
@@ -128,6 +131,9 @@ pub(crate) trait Resident: Send + Sync {
 
     /// This gate has deleted these marks.
     fn forgotten(&self, names: &[Arc<str>]);
+
+    /// Another gate has looked for a session of [`Crew::lose`].
+    fn found(self: Arc<Self>, number: u64, finding: Finding);
 
     fn docket(&self) -> &Docket;
 }

@@ -83,7 +83,7 @@ fn each_gate_serves_each_holder_and_the_present_token_costs_no_write_to_etcd() {
 #[test]
 fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
     let (etcd, _stub, [mut gate]) = crew::<1>(|setup| Setup {
-        rules: rule_with(RULE, "max_step: 10"),
+        rules: RULE.replace("Fencing-Token", "Fencing-Token, max_step: 10"),
         ..setup
     });
     gate.send(put("/warm/1", 1)).is_ok();

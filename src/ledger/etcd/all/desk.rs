@@ -1,7 +1,7 @@
 //! Carries out this gate's transactions, one at a time. All that is due at one moment shares a transaction: the
 //! acts of many seats, the records of sessions, and the gate's own record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -16,11 +16,11 @@ use super::acts::{self, Subject};
 use super::entering::{Entered, Unentered, compare_rules};
 use super::link::{Declared, Order, Teller};
 use super::membership::Membership;
-use super::outside;
 use super::record::Record;
 use super::seats::Seats;
 use super::turn::{Answers, Missed, RETIRED, Turn};
 use super::values::{ABOUT, ALIVE, GATE, State, TURN, delete_below, mark_of, none_newer, revision_is};
+use super::{lost, outside};
 use crate::crew::{Act, Want};
 use crate::ledger::StoreError;
 use crate::ledger::etcd::batch::Caller;
@@ -41,7 +41,10 @@ pub(super) struct Desk {
     record: Record,
     /// The sessions to record, by their numbers.
     sessions: BTreeMap<u64, (Session, Caller)>,
-    erased: Vec<u64>,
+    /// The sessions that the other gates were told of.
+    lost: BTreeSet<u64>,
+    /// The keys to delete.
+    erased: Vec<String>,
     /// Work that nobody waits for begins no transaction before this moment.
     lazy_at: Instant,
     /// How many operations etcd takes side by side. The rest of its limit is for those inside them.
@@ -54,7 +57,7 @@ pub(super) struct Desk {
 struct Batch {
     seats: Vec<(NameId, Vec<Act>)>,
     sessions: Vec<(u64, (Session, Caller))>,
-    erased: Vec<u64>,
+    erased: Vec<String>,
 }
 
 impl Desk {
@@ -75,6 +78,7 @@ impl Desk {
             member,
             orders,
             sessions: BTreeMap::new(),
+            lost: BTreeSet::new(),
             erased: Vec::new(),
             lazy_at: Instant::now(),
             width: WIDTH_USUAL,
@@ -162,12 +166,23 @@ impl Desk {
             Order::Reconsider => self.member.has_to_reconsider.set(true),
             Order::Forget(rules) => *self.member.forgetting.borrow_mut() = rules,
             Order::Record(number, session, caller) => drop(self.sessions.insert(number, (session, caller))),
+            Order::Lose(number, session) => {
+                self.lost.insert(number);
+                spawn_local(lost::publish(Rc::clone(&self.member), number, session));
+            }
             Order::Erase(number) => {
                 if self.erased.is_empty() && !self.seats.has_leaving() {
                     self.lazy_at = Instant::now() + LAZY_PAUSE;
                 }
                 self.sessions.remove(&number);
-                self.erased.push(number);
+                let keys = &self.member.cluster.keys;
+                // The last goes first, and a lost session is published only while it is recorded.
+                self.erased.extend(
+                    self.lost
+                        .remove(&number)
+                        .then(|| keys.lost(self.member.id, number)),
+                );
+                self.erased.push(keys.session(self.member.id, number));
             }
             Order::Describe(reaches, reply) => {
                 self.record.describe(reaches);
@@ -266,18 +281,11 @@ impl Desk {
             }
             operations.push(subject.operation(acts));
         }
-        let session = |number: u64| format!("{}{number}", keys.sessions_of(me));
         let recorded = batch.sessions.iter();
-        operations
-            .extend(recorded.map(|(number, (value, _))| {
-                TxnOp::put(session(*number), values::write_session(value), None)
-            }));
-        operations.extend(
-            batch
-                .erased
-                .iter()
-                .map(|number| TxnOp::delete(session(*number), None)),
-        );
+        operations.extend(recorded.map(|(number, (value, _))| {
+            TxnOp::put(keys.session(me, *number), values::write_session(value), None)
+        }));
+        operations.extend(batch.erased.iter().map(|key| TxnOp::delete(key.as_str(), None)));
         operations.extend(self.record.writes(keys, me));
         Ok(operations)
     }

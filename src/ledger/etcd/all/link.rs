@@ -88,6 +88,7 @@ pub(super) enum Order {
     Reconsider,
     Forget(Arc<Forgetting>),
     Record(u64, Session, Caller),
+    Lose(u64, Session),
     Erase(u64),
     Describe(Vec<Reach>, Option<SyncSender<Result<(), StoreError>>>),
     Declare(Declared, SyncSender<Result<(), String>>),
@@ -156,6 +157,10 @@ impl Crew for Link {
 
     fn forget_by(&self, rules: Arc<Forgetting>) {
         self.send(Order::Forget(rules));
+    }
+
+    fn lose(&self, number: u64, session: Session) {
+        self.send(Order::Lose(number, session));
     }
 
     fn reconsider(&self) {

@@ -1,8 +1,9 @@
 //! The ledger in etcd if all instances are active. [`crate::crew`] has the protocol.
 //!
-//! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then four tasks
+//! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `desk.rs` carries out
-//! this gate's transactions, `retiring.rs` deals with gates that have ended, and `forgetting.rs` with idle marks.
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers, and
+//! `forgetting.rs` with idle marks.
 
 mod acts;
 mod desk;
@@ -10,6 +11,7 @@ mod entering;
 mod forgetting;
 mod heartbeat;
 mod link;
+mod lost;
 mod membership;
 mod outside;
 mod record;
@@ -73,6 +75,7 @@ impl Service {
             reason = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell)) => Written::Over(reason),
             written = Box::pin(self.desk.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
+            never = Box::pin(lost::run(&self.member)) => never,
             never = Box::pin(forgetting::run(&self.member)) => never,
         }
     }

@@ -15,7 +15,8 @@ use super::membership::Membership;
 use super::outside;
 use super::roster::Gate;
 use super::values::{
-    self, ABOUT, ALIVE, AboutValue, GATE, GateValue, SESSION, State, TURN, USE, delete_below, revision_is,
+    self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, SESSION, State, TURN, USE, delete_below,
+    revision_is,
 };
 use crate::crew::{GateId, Want};
 use crate::ledger::etcd::pages::{Unread, all_below};
@@ -182,8 +183,8 @@ async fn clear_up(member: &Membership, settled_since: &mut HashMap<GateId, Insta
                 ));
             }
         }
+        deletions.extend([keys.sessions_of(id), keys.of_gate(LOST, id)].map(delete_below));
         deletions.extend([ABOUT, GATE].map(|folder| TxnOp::delete(keys.of_gate(folder, id), None)));
-        deletions.insert(deletions.len() - 1, delete_below(keys.sessions_of(id)));
         for part in deletions.chunks(DELETIONS_MAX) {
             cluster.transact(&Txn::new().and_then(part)).await?;
         }

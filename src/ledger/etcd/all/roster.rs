@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use etcd_client::KeyValue;
 
-use super::values::{self, ALIVE, GATE, GateValue, State, WANT};
+use super::values::{self, ALIVE, GATE, GateValue, LostValue, State, WANT};
 use crate::crew::{GateId, Want};
 use crate::ledger::etcd::OpenError;
 use crate::ledger::etcd::values::Keys;
@@ -18,6 +18,8 @@ pub(super) struct Roster {
     pub gates: BTreeMap<GateId, Gate>,
     pub alive: BTreeSet<GateId>,
     pub wants: HashMap<NameId, Wanted>,
+    /// Each with the revision of its key.
+    pub lost: HashMap<(GateId, u64), (LostValue, i64)>,
     /// The resources whose want has changed since the desk has last looked.
     pub news: Vec<NameId>,
     /// The revision of the latest listing.
@@ -55,6 +57,7 @@ impl Roster {
                 .map(|(id, _)| id),
         );
         self.alive.clear();
+        self.lost.clear();
         self.listed_at = revision;
         all.iter().try_for_each(|kv| self.put(keys, kv))
     }
@@ -67,6 +70,8 @@ impl Roster {
         );
         if let Some(id) = inside(ALIVE).and_then(GateId::parse) {
             self.alive.insert(id);
+        } else if let Some(id) = keys.read_lost(kv.key()) {
+            self.lost.insert(id, (values::read(kv)?, revision));
         } else if let Some(id) = inside(GATE).and_then(GateId::parse)
             && self.gates.get(&id).is_none_or(|known| known.revision != revision)
         {
@@ -104,6 +109,8 @@ impl Roster {
     pub(super) fn delete(&mut self, keys: &Keys, key: &[u8]) {
         if let Some(id) = keys.inside(ALIVE, key).and_then(GateId::parse) {
             self.alive.remove(&id);
+        } else if let Some(id) = keys.read_lost(key) {
+            self.lost.remove(&id);
         } else if let Some(id) = keys.inside(GATE, key).and_then(GateId::parse) {
             self.gates.remove(&id);
         } else if let Some(id) = keys.inside(WANT, key).and_then(NameId::parse) {

@@ -13,7 +13,7 @@ use crate::crew::{GateId, Level, Want};
 use crate::ledger::etcd::OpenError;
 use crate::ledger::etcd::values::{self, FORMAT_ALL, Flaw, Keys};
 use crate::ledger::{Mark, ms_up};
-use crate::proof::{NameId, Reach};
+use crate::proof::{NameId, Reach, Session};
 
 // The colon keeps these folders apart from other stores whose prefixes begin with this one.
 /// What all gates watch.
@@ -21,6 +21,7 @@ pub(super) const WATCHED: &str = "all:";
 pub(super) const GATE: &str = "all:gate/";
 pub(super) const ALIVE: &str = "all:alive/";
 pub(super) const WANT: &str = "all:want/";
+pub(super) const LOST: &str = "all:lost/";
 pub(super) const ABOUT: &str = "about:";
 pub(super) const TURN: &str = "turn:";
 pub(super) const USE: &str = "use:";
@@ -49,6 +50,20 @@ impl Keys {
 
     pub(super) fn sessions_of(&self, gate: GateId) -> String {
         self.at(&format!("{SESSION}{gate}/"))
+    }
+
+    pub(super) fn session(&self, gate: GateId, number: u64) -> String {
+        format!("{}{number}", self.sessions_of(gate))
+    }
+
+    pub(super) fn lost(&self, gate: GateId, number: u64) -> String {
+        format!("{}/{number}", self.of_gate(LOST, gate))
+    }
+
+    /// The gate and the number in the key of a lost session.
+    pub(super) fn read_lost(&self, key: &[u8]) -> Option<(GateId, u64)> {
+        let (gate, number) = self.inside(LOST, key)?.split_once('/')?;
+        GateId::parse(gate).zip(number.parse().ok())
     }
 
     /// The rest of a key that lies in this folder.
@@ -149,6 +164,23 @@ pub(super) struct AboutValue {
     /// How the gate names resources, for other gates to compare.
     pub rules: String,
     pub reaches: Vec<Reach>,
+}
+
+/// The value of `all:lost/ID/NUMBER`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub(super) struct LostValue {
+    pub format: u32,
+    pub session: Session,
+    pub sighting: Option<Sighting>,
+}
+
+/// What another gate has last seen of a lost session.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Sighting {
+    Gone,
+    Alive,
+    OutOfSight,
 }
 
 /// The value of `all:want/HASH`.
