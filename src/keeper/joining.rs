@@ -215,7 +215,8 @@ impl Keeper {
             .table
             .get(key)
             .expect("a fence that joins stays in the table");
-        if answer.is_ok() {
+        // A ledger of one gate remembers a failed join too, until the gate leaves.
+        if answer.is_ok() || !self.is_one_of_several {
             self.note_use(key, &name);
         }
         let answer = answer.and_then(|told| self.check_kind(told, &name, format));

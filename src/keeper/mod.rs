@@ -133,6 +133,9 @@ impl Keeper {
         };
         let clock = Clock::new();
         let left = footprint.sessions.and_then(|sessions| sessions.left());
+        if let Some(sessions) = footprint.sessions.filter(|_| hold.is_zero()) {
+            sessions.drop_left();
+        }
         let keeper = Arc::new(Keeper {
             table,
             floors: KeptFloors::new(ledger.floors()),
