@@ -5,11 +5,15 @@
 //! a file that lacks the latest acknowledged commit is an error at the start, and the error says what to do.
 //! It also never acknowledges a change that the next start would not find, because the files were moved away.
 
+mod book;
 mod disk;
 mod folder;
+mod inbox;
+mod journal;
 mod offline;
 mod overlay;
 mod record;
+mod recording;
 mod slack;
 mod store;
 mod trouble;
@@ -20,13 +24,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
+use self::book::{Book, Note};
 pub use self::disk::VERSION as FORMAT;
 use self::disk::{Disk, Marker};
 use self::folder::Folder;
+use self::inbox::{Cover, Inbox};
 pub use self::offline::Offline;
 use self::record::Head;
 use self::slack::Slack;
@@ -35,9 +41,11 @@ pub use self::trouble::OpenError;
 use self::trouble::Trouble;
 use self::writer::{Job, Shared, Writer};
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Found, Ledger, Mark, NamedMarks, StoreError, ms_up,
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Mark, NamedMarks, Presence,
+    StoreError, ms_up,
 };
 use crate::owner::take_over;
+use crate::proof::Left;
 
 /// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
 /// start takes that for an unclean stop.
@@ -49,6 +57,7 @@ pub struct FileLedger {
     was_marked: bool,
     /// The floors at the start.
     floors: Floors,
+    left: Mutex<Option<Left>>,
 }
 
 impl FileLedger {
@@ -61,6 +70,9 @@ impl FileLedger {
     ///
     /// A full disk is no error: the marks are read, and each change is refused until there is room.
     ///
+    /// The resources in use are recorded once a keeper has asked for [`Ledger::footprint`]. After a crash before
+    /// that, all resources wait.
+    ///
     /// # Errors
     /// [`OpenError`]: another instance uses the folder, or the store can't be trusted.
     pub fn open(
@@ -69,16 +81,29 @@ impl FileLedger {
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         on_mark: &mut dyn FnMut(&str, Mark),
     ) -> Result<(FileLedger, Found), OpenError> {
+        FileLedger::open_as(false, path, settle_after, on_commit, on_mark)
+    }
+
+    /// The same. `is_for_keeper` promises that only a keeper lets writes through, so that a run that ends before
+    /// its keeper is made has used nothing.
+    pub(crate) fn open_as(
+        is_for_keeper: bool,
+        path: &Path,
+        settle_after: Duration,
+        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
+        on_mark: &mut dyn FnMut(&str, Mark),
+    ) -> Result<(FileLedger, Found), OpenError> {
         let folder = Folder::claim(path)?;
         let file = folder.marks();
         make_if_never_made(&folder)?;
-        let (writer, found, floors) =
-            begin(folder, settle_after, on_commit, on_mark).map_err(|trouble| trouble.at(&file))?;
+        let (writer, found, floors) = begin(folder, is_for_keeper, settle_after, on_commit, on_mark)
+            .map_err(|trouble| trouble.at(&file))?;
         writer
             .folder
             .stands(&writer.disk)
             .map_err(|trouble| trouble.at(path))?;
         let shared = writer.shared.clone();
+        let left = Mutex::new(writer.book.left().cloned());
         let (jobs, coming) = channel();
         let writer = std::thread::Builder::new()
             .name("ledger".into())
@@ -89,6 +114,7 @@ impl FileLedger {
             shared,
             jobs,
             floors,
+            left,
             writer: Some(writer),
         };
         Ok((ledger, found))
@@ -127,6 +153,14 @@ impl Ledger for FileLedger {
 
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         self.shared.read(|store| store.audit_trail(limit))
+    }
+
+    fn footprint(&self) -> Footprint<'_> {
+        self.begin_record();
+        Footprint {
+            sessions: Some(self),
+            presence: Presence::Alone(self),
+        }
     }
 
     /// True if this run began without its marker. Then nothing that is fenced may be sent until it has one,
@@ -180,6 +214,7 @@ fn make_if_never_made(folder: &Folder) -> Result<(), OpenError> {
 /// Also tells how the last run has ended, and gives the floors.
 fn begin(
     mut folder: Folder,
+    is_for_keeper: bool,
     settle_after: Duration,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     on_mark: &mut dyn FnMut(&str, Mark),
@@ -199,8 +234,16 @@ fn begin(
     };
     let (found, floors) = (store.left(&head)?, store.floors(&head)?);
     let marker = take_over(Some(found), settle_after).marker;
+    let now = Instant::now();
+    let mut book = Book::new(
+        (!found.clean).then(|| store.journal(&head, folder.vouches())),
+        now,
+    );
+    if is_for_keeper {
+        book.take(Note::Begin, now);
+    }
     let begun = match no_room {
-        None => write_marker(&store, &head.marked(marker)),
+        None => write_marker(&mut folder, &store, &head.marked(marker), &mut book),
         Some(trouble) => Err(Unfinished {
             trouble,
             attempted: None,
@@ -213,6 +256,7 @@ fn begin(
             marked: AtomicBool::new(true),
             gathering: RwLock::new(()),
             failing: AtomicBool::new(false),
+            inbox: Inbox::default(),
         }),
         folder,
         head,
@@ -220,6 +264,9 @@ fn begin(
         down: None,
         witness_pending: false,
         slack: Slack::default(),
+        book,
+        notes_due: None,
+        is_revoked: false,
         on_commit,
     };
     match begun {
@@ -230,16 +277,17 @@ fn begin(
     Ok((writer, found, floors))
 }
 
-fn write_marker(store: &Store, head: &Head) -> Result<Head, Unfinished> {
-    let head = store.commit(head, std::iter::empty())?;
+fn write_marker(
+    folder: &mut Folder,
+    store: &Store,
+    head: &Head,
+    book: &mut Book,
+) -> Result<Head, Unfinished> {
+    let head = store.commit(head, std::iter::empty(), None, &book.edit(Instant::now()))?;
+    let disk = store.disk();
+    let declared = recording::declare(folder, &disk, &head, book);
     // Carries the witness of this commit to the disk.
-    match store.disk().sync() {
-        Ok(()) => Ok(head),
-        Err(trouble) => Err(Unfinished {
-            trouble,
-            attempted: Some(Box::new(head)),
-        }),
-    }
+    Unfinished::after(head, declared.and_then(|()| disk.sync()))
 }
 
 /// Begins a run while the disk is full. The marks can be read, and the file has a place for the marker that
@@ -255,10 +303,16 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), Troub
     writer.shared.failing.store(true, Ordering::Relaxed);
     writer.go_down(full);
     let disk = writer.disk.again()?;
-    // If the last run has ended uncleanly with the same wait or a longer one, its marker is enough.
-    let is_marked =
-        !writer.head.clean && writer.head.settle_ms >= marker.settle_ms || disk.mark_unclean(marker).is_ok();
+    // If the last run has ended uncleanly with the same wait or a longer one, its marker is enough. But the
+    // journal must not count any more, because it won't have this run's uses.
+    let is_enough = !writer.head.clean && writer.head.settle_ms >= marker.settle_ms;
+    let is_marked = is_enough && writer.folder.retract().is_ok() || disk.mark_unclean(marker).is_ok();
     writer.disk = disk.again()?;
+    writer.is_revoked = is_marked;
+    writer.book.has_failed(Instant::now());
+    if is_marked {
+        writer.shared.inbox.pending.lock().cover = Cover::Everything;
+    }
     writer.shared.marked.store(is_marked, Ordering::Release);
     if is_marked {
         tracing::error!(%trouble, "the disk of the store is full: new holders get 503 until there is room");
@@ -267,3 +321,6 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), Troub
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

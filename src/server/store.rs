@@ -143,7 +143,7 @@ fn open_file(
     let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
     let (mut marks, mut misfits) = (Marks::default(), Misfits::default());
     let progress = Progress::start("checking and reading the marks", None);
-    let (ledger, found) = FileLedger::open(path, settle_after, on_commit, &mut |name, mark| {
+    let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
         progress.advance();
         misfits.look(kinds, name, mark.format);
         marks.load(name, mark.token)

@@ -62,6 +62,8 @@ fn a_raise_that_waits_after_a_crash_is_listed_once_in_its_place() {
         assert_eq!(gate.put(name, "1").status, 200);
     }
     gate.end(libc::SIGKILL);
+    // The record of the resources in use doesn't count without this file, so that new resources wait too.
+    std::fs::remove_file(gate.folder.path().join("marks/lock")).unwrap();
     gate.start_again();
     let ready = gate.get("/readyz").json();
     assert_eq!(

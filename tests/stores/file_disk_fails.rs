@@ -517,7 +517,7 @@ impl Drop for Mount {
 }
 
 /// The path of the library that makes system calls fail. It is built once.
-fn failing_disk_library() -> &'static Path {
+pub fn failing_disk_library() -> &'static Path {
     static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/harness/failing_disk.c");
         // Another run of these tests may build the library at the same time, so it is renamed only when it is

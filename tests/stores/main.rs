@@ -20,6 +20,7 @@ mod file_displaced;
 mod file_killed;
 mod forgetting;
 mod home_folder;
+mod in_use;
 mod keeper;
 mod ledger;
 mod released;

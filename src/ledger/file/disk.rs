@@ -8,7 +8,7 @@
 //! fsync.
 //!
 //! Our page also has a place for the marker of a run that began without room for a commit: see
-//! [`Disk::mark_unclean`].
+//! [`Disk::mark_unclean`]. Otherwise that place declares the journal: see [`Disk::declare`].
 //!
 //! The title gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
 //! whether there is a marker.
@@ -39,8 +39,8 @@ struct Opened {
     file: File,
     /// The first system call that failed.
     fault: Mutex<Option<Trouble>>,
-    /// Whether the marker in our page counts.
-    is_marked: AtomicBool,
+    /// The marker in our page, if it counts.
+    marker: Mutex<Option<Marker>>,
     /// Whether the title has [`VERSION_FLOORS`].
     has_floors: AtomicBool,
 }
@@ -62,6 +62,18 @@ pub(super) struct Marker {
     /// The latest commit at that time. The marker counts until there is a later one.
     pub(super) sequence: u64,
     pub(super) settle_ms: u64,
+}
+
+impl Marker {
+    /// Whether this is the declaration of the journal, which says nothing of a run's end.
+    pub(super) fn is_declaration(self) -> bool {
+        self.sequence == DECLARATION
+    }
+
+    /// Whether it declares the journal of a head with this wait.
+    pub(super) fn declares(self, settle_ms: u64) -> bool {
+        self.is_declaration() && self.settle_ms > settle_ms
+    }
 }
 
 impl Disk {
@@ -113,7 +125,7 @@ impl Disk {
         Disk(Arc::new(Opened {
             file,
             fault: Mutex::new(None),
-            is_marked: AtomicBool::new(false),
+            marker: Mutex::new(None),
             has_floors: AtomicBool::new(false),
         }))
     }
@@ -134,7 +146,7 @@ impl Disk {
             .read_exact_at(&mut page, 0)
             .map_err(|e| Trouble::from_read("read it", &e))?;
         let title = read_page(&page)?;
-        self.0.is_marked.store(title.marker.is_some(), Ordering::Relaxed);
+        *self.0.marker.lock() = title.marker;
         self.0.has_floors.store(title.has_floors, Ordering::Relaxed);
         Ok(title)
     }
@@ -149,7 +161,7 @@ impl Disk {
         if self.has_floors() {
             return Ok(());
         }
-        if !self.0.is_marked.load(Ordering::Relaxed) {
+        if self.marker().is_none() {
             self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?;
             self.sync()?;
         }
@@ -167,9 +179,9 @@ impl Disk {
     pub(super) fn witness(&self, sequence: u64) -> Result<(), Trouble> {
         let slot = SLOTS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
-        if self.0.is_marked.load(Ordering::Relaxed) {
+        if self.marker().is_some_and(|marker| !marker.is_declaration()) {
             // The commit holds the run's marker, so the one in our page doesn't count any more.
-            self.set_marked(false)?;
+            self.clear_marker()?;
         }
         Ok(())
     }
@@ -178,17 +190,38 @@ impl Disk {
     /// The marker counts until the next commit. Until then the file has another format, so that a version
     /// that doesn't know this place can't take the last run for cleanly ended.
     pub(super) fn mark_unclean(&self, marker: Marker) -> Result<(), Trouble> {
-        let numbers = [marker.sequence, marker.settle_ms];
-        self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
-        // The marker must be on the disk before the title says that it is there.
-        self.sync()?;
-        self.set_marked(true)?;
+        self.set_marker(marker)?;
         self.sync()
     }
 
-    /// Takes the marker in our page back, because its run has ended cleanly without any commit.
+    /// Says that the journal has all that the run has used. `settle_ms` is that of the head. Like the witness, this
+    /// reaches the disk later.
+    ///
+    /// An older version can run without any commit, if its disk is full. It even writes nothing if the head has its
+    /// wait already. So the declaration looks like a marker with a longer wait, which every version has to overwrite
+    /// or to clear before it lets a write through.
+    pub(super) fn declare(&self, settle_ms: u64) -> Result<(), Trouble> {
+        let marker = Marker {
+            sequence: DECLARATION,
+            settle_ms: settle_ms.saturating_add(1),
+        };
+        match self.marker() == Some(marker) {
+            true => Ok(()),
+            false => self.set_marker(marker),
+        }
+    }
+
+    /// Takes the declaration back, if there is one. This reaches the disk later.
+    pub(super) fn undeclare(&self) -> Result<(), Trouble> {
+        match self.marker().is_some_and(Marker::is_declaration) {
+            true => self.clear_marker(),
+            false => Ok(()),
+        }
+    }
+
+    /// Durably takes back the marker or the declaration in our page.
     pub(super) fn unmark(&self) -> Result<(), Trouble> {
-        self.set_marked(false)?;
+        self.clear_marker()?;
         self.sync()
     }
 
@@ -208,15 +241,28 @@ impl Disk {
         self.0.fault.lock().get_or_insert_with(|| trouble.clone());
     }
 
-    /// Says whether the marker in our page counts. One that begins to count must be on the disk already.
-    fn set_marked(&self, is_marked: bool) -> Result<(), Trouble> {
-        match (self.has_floors(), is_marked) {
-            (false, false) => self.write_page(0, &title_bytes(VERSION))?,
-            (false, true) => self.write_page(0, &title_bytes(VERSION_MARKED))?,
-            (true, false) => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
-            (true, true) => {}
+    fn marker(&self) -> Option<Marker> {
+        *self.0.marker.lock()
+    }
+
+    fn set_marker(&self, marker: Marker) -> Result<(), Trouble> {
+        let numbers = [marker.sequence, marker.settle_ms];
+        self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
+        if !self.has_floors() && self.marker().is_none() {
+            // The marker must be on the disk before the title says that it is there.
+            self.sync()?;
+            self.write_page(0, &title_bytes(VERSION_MARKED))?;
         }
-        self.0.is_marked.store(is_marked, Ordering::Relaxed);
+        *self.0.marker.lock() = Some(marker);
+        Ok(())
+    }
+
+    fn clear_marker(&self) -> Result<(), Trouble> {
+        match self.has_floors() {
+            true => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
+            false => self.write_page(0, &title_bytes(VERSION))?,
+        }
+        *self.0.marker.lock() = None;
         Ok(())
     }
 
@@ -367,6 +413,8 @@ const TITLE: usize = MAGIC.len() + 4 + 8;
 const SLOTS: [usize; 2] = [512, 1024];
 /// The marker, in a sector of its own.
 const MARKER: usize = 1536;
+/// In place of the number of a commit. To older versions, this is a marker that still counts.
+const DECLARATION: u64 = u64::MAX;
 const KIND_TITLE: u8 = 11;
 const KIND_WITNESS: u8 = 12;
 const KIND_MARKER: u8 = 13;

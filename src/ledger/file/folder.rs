@@ -1,5 +1,8 @@
 //! The store's folder: its lock, the sign that it was used before, and the names of its files. A file gets
 //! its final name only when it is complete and on the disk.
+//!
+//! One more byte after the sign *vouches* for the journal, which counts only with it. A full file system that can't
+//! even overwrite a page can still cut that byte off.
 
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,6 +17,7 @@ pub(super) struct Folder {
     path: PathBuf,
     lock: File,
     used_before: bool,
+    vouches: bool,
 }
 
 impl Folder {
@@ -34,6 +38,7 @@ impl Folder {
         let used_before = lock_sign(&lock, File::try_lock).map_err(|trouble| trouble.at(&file))?;
         let folder = Folder {
             path: fixed(path),
+            vouches: is_longer_than_sign(&lock).map_err(io)?,
             lock,
             used_before,
         };
@@ -117,6 +122,26 @@ impl Folder {
         Ok(())
     }
 
+    pub(super) fn vouches(&self) -> bool {
+        self.vouches
+    }
+
+    /// Adds or removes the byte. Nothing is lost if that fails, or doesn't reach the disk.
+    pub(super) fn vouch(&mut self, vouches: bool) {
+        if vouches != self.vouches && self.lock.set_len(SIGN.len() as u64 + u64::from(vouches)).is_ok() {
+            self.vouches = vouches;
+        }
+    }
+
+    /// Durably removes the byte.
+    pub(super) fn retract(&mut self) -> io::Result<()> {
+        if is_longer_than_sign(&self.lock)? {
+            self.lock.set_len(SIGN.len() as u64)?;
+        }
+        self.vouches = false;
+        self.lock.sync_all()
+    }
+
     pub(super) fn sync(&self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()
     }
@@ -129,6 +154,10 @@ fn lock_sign(lock: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Res
     metadata
         .map(|metadata| metadata.len() > 0)
         .map_err(|e| Trouble::from_read("read it", &e))
+}
+
+fn is_longer_than_sign(lock: &File) -> io::Result<bool> {
+    Ok(lock.metadata()?.len() > SIGN.len() as u64)
 }
 
 /// Whether the store's file exists. An error if it is gone from a folder that was used before: then marks are

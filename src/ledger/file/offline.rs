@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::disk::{Disk, VERSION, VERSION_FLOORS};
 use super::folder::Folder;
+use super::journal::Edit;
 use super::make_if_never_made;
 use super::record::Head;
 use super::store::Store;
@@ -91,8 +92,17 @@ impl Offline {
         let Offline { folder, store, head } = self;
         let progress = Progress::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
-        let result = match store.commit_with(&head.marked(marker), changes, of_floors.as_ref()) {
-            Ok(_) => folder.stands(&store.disk()).and(store.close()),
+        // The marks may come from a run that the journal knows nothing of. Its sessions still count.
+        let head = Head {
+            journal: None,
+            ..head.marked(marker)
+        };
+        let result = match store.commit(&head, changes, of_floors.as_ref(), &Edit::Keep) {
+            Ok(_) => store
+                .disk()
+                .undeclare()
+                .and(folder.stands(&store.disk()))
+                .and(store.close()),
             Err(unfinished) => {
                 store.abandon(&unfinished.trouble);
                 Err(unfinished.trouble)

@@ -42,6 +42,8 @@ pub(super) struct Head {
     pub(super) audits: Digest,
     /// The hash of the record with all floors, if there is one.
     pub(super) floors: Option<u128>,
+    /// The checksum of the journal. Older versions write none, so their commits outdate the journal.
+    pub(super) journal: Option<u64>,
     /// True if the run that wrote this head left nothing in flight.
     pub(super) clean: bool,
     pub(super) settle_ms: u64,
@@ -134,6 +136,8 @@ pub(super) fn seal_head(head: &Head) -> Vec<u8> {
     body.push(u8::from(head.clean));
     body.extend_from_slice(&head.settle_ms.to_le_bytes());
     body.extend(head.floors.into_iter().flat_map(u128::to_le_bytes));
+    // Shorter than the hash of the floors, so that no version takes it for that.
+    body.extend(head.journal.into_iter().flat_map(u64::to_le_bytes));
     seal(KIND_HEAD, b"", body).bytes
 }
 
@@ -147,6 +151,7 @@ pub(super) fn open_head(value: &[u8]) -> Result<Head, Trouble> {
         clean: take(body)? == [1],
         settle_ms: take_number(body)?,
         floors: take(body).ok().map(u128::from_le_bytes),
+        journal: take_number(body).ok(),
     })
 }
 
@@ -285,7 +290,14 @@ mod tests {
             settle_ms: 9,
             ..Head::default()
         };
-        assert_eq!(open_head(&seal_head(&head)), Ok(head));
+        for (floors, journal) in [(None, None), (Some(3), None), (None, Some(4)), (Some(3), Some(4))] {
+            let head = Head {
+                floors,
+                journal,
+                ..head
+            };
+            assert_eq!(open_head(&seal_head(&head)), Ok(head));
+        }
     }
 
     #[test]

@@ -12,12 +12,14 @@ use redb::{Database, ReadTransaction, ReadableDatabase as _, ReadableTable, Stor
 use redb::{Table, TableDefinition, WriteTransaction};
 
 use super::disk::Disk;
+use super::journal::{self, Edit};
 use super::overlay::Overlay;
 use super::record::{Digest, Head, open_audit, open_floors, open_head, open_mark};
 use super::record::{seal_audit, seal_floors, seal_head, seal_mark};
 use super::trouble::Trouble;
 use crate::ledger::{Audit, AuditEntry, Change, FloorChange, Floors, Found, Mark, NamedMarks, scan_start};
 use crate::owner::take_over;
+use crate::proof::Left;
 
 /// An open store.
 pub(super) struct Store {
@@ -33,10 +35,20 @@ pub(super) struct Unfinished {
     pub(super) attempted: Option<Box<Head>>,
 }
 
+impl Unfinished {
+    /// The result of a commit that is durable, after its last step had this result.
+    pub(super) fn after(head: Head, last_step: Result<(), Trouble>) -> Result<Head, Unfinished> {
+        last_step.map(|()| head).map_err(|trouble| Unfinished {
+            trouble,
+            attempted: Some(Box::new(head)),
+        })
+    }
+}
+
 impl Store {
     /// Makes an empty store in a new file. Everything but the file's name is durable.
     pub(super) fn create(path: &Path, head: &Head) -> Result<Store, Trouble> {
-        Store::filled(path, head, &Floors::default(), |_, _| Ok(()))
+        Store::filled(path, head, &Floors::default(), |_| Ok(()))
     }
 
     /// Opens the store in the file `path`, as [`Store::read`] does.
@@ -78,7 +90,11 @@ impl Store {
     /// How the last run has ended. The `head` says so, unless that run had no room for a commit and left its
     /// marker in our page.
     pub(super) fn left(&self, head: &Head) -> Result<Found, Trouble> {
-        let marker = self.disk.title()?.marker;
+        let marker = self
+            .disk
+            .title()?
+            .marker
+            .filter(|marker| !marker.is_declaration());
         let Some(marker) = marker.filter(|marker| marker.sequence >= head.sequence) else {
             return Ok(head.marker());
         };
@@ -86,26 +102,28 @@ impl Store {
         Ok(take_over(Some(head.marker()), settle_after).marker)
     }
 
+    /// What the journal says of the runs before. If it can't be read, that is nothing.
+    pub(super) fn journal(&self, head: &Head, is_vouched_for: bool) -> Left {
+        let read = || {
+            let marker = self.disk.title()?.marker;
+            let is_declared = is_vouched_for && marker.is_some_and(|marker| marker.declares(head.settle_ms));
+            journal::read(&self.database.begin_read()?, head, is_declared)
+        };
+        entered(&self.disk, read).unwrap_or_default()
+    }
+
     /// The file that holds this store.
     pub(super) fn disk(&self) -> Disk {
         self.disk.clone()
     }
 
-    /// Makes the changes and the marker in `head` durable in one transaction.
+    /// Makes the marker in `head`, the changes, then the change of floors, and the edit durable in one transaction.
     pub(super) fn commit<'c>(
         &self,
         head: &Head,
         changes: impl Iterator<Item = &'c Change>,
-    ) -> Result<Head, Unfinished> {
-        self.commit_with(head, changes, None)
-    }
-
-    /// The same with a change of floors, which comes last.
-    pub(super) fn commit_with<'c>(
-        &self,
-        head: &Head,
-        changes: impl Iterator<Item = &'c Change>,
         of_floors: Option<&FloorChange>,
+        edit: &Edit,
     ) -> Result<Head, Unfinished> {
         let mut attempted = None;
         let result = entered(&self.disk, || {
@@ -117,6 +135,7 @@ impl Store {
                 self.disk.allow_floors()?;
                 apply_floors(&txn, &mut next, &self.floors(head)?, change)?;
             }
+            journal::write(&txn, &mut next, edit)?;
             put_head(&txn, &next)?;
             attempted = Some(Box::new(next));
             txn.commit()?;
@@ -138,7 +157,8 @@ impl Store {
 
     /// Copies all records, one by one, to a new file. Everything but the file's name is durable.
     pub(super) fn copy_to(&self, path: &Path, head: &Head) -> Result<Store, Trouble> {
-        Store::filled(path, head, &self.floors(head)?, |marks, audits| {
+        Store::filled(path, head, &self.floors(head)?, |txn| {
+            let (mut marks, mut audits) = (txn.open_table(MARKS)?, txn.open_table(AUDITS)?);
             let copy_mark = |name: &[u8], value: &[u8], _| {
                 marks.insert(name, value)?;
                 Ok(())
@@ -147,7 +167,9 @@ impl Store {
                 audits.insert(at, value)?;
                 Ok(())
             };
-            read_all(&self.database.begin_read()?, head, copy_mark, copy_audit)
+            let from = self.database.begin_read()?;
+            read_all(&from, head, copy_mark, copy_audit)?;
+            journal::copy(&from, txn)
         })
     }
 
@@ -208,14 +230,15 @@ impl Store {
         path: &Path,
         head: &Head,
         floors: &Floors,
-        fill: impl FnOnce(&mut Table<&[u8], &[u8]>, &mut Table<u64, &[u8]>) -> Result<(), Trouble>,
+        fill: impl FnOnce(&WriteTransaction) -> Result<(), Trouble>,
     ) -> Result<Store, Trouble> {
         let disk = Disk::create(path)?;
         let database = attach(&disk, disk.clone())?;
         let store = Store { database, disk };
         entered(&store.disk, || {
             let txn = store.database.begin_write()?;
-            fill(&mut txn.open_table(MARKS)?, &mut txn.open_table(AUDITS)?)?;
+            drop((txn.open_table(MARKS)?, txn.open_table(AUDITS)?));
+            fill(&txn)?;
             if head.floors.is_some() {
                 store.disk.allow_floors()?;
                 put_floors(&txn, floors)?;

@@ -16,9 +16,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 
+use super::book::Book;
 use super::disk::{Disk, forget_cache};
 use super::folder::Folder;
+use super::inbox::Inbox;
+use super::journal::Edit;
 use super::record::Head;
+use super::recording::declare;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
 use super::trouble::{Trouble, WAY_OUT};
@@ -35,6 +39,7 @@ pub(super) struct Shared {
     pub(super) failing: AtomicBool,
     /// Shared by those who are submitting changes for one commit.
     pub(super) gathering: RwLock<()>,
+    pub(super) inbox: Inbox,
 }
 
 impl Shared {
@@ -55,6 +60,8 @@ impl Shared {
 /// queue.
 pub(super) enum Job {
     Change(Change, Done),
+    /// The inbox has its first note, or the first one that a caller waits for.
+    Notes,
     Floors(FloorChange, Done),
     Settle(Duration, SyncSender<Result<(), StoreError>>),
     Close(bool, SyncSender<Result<(), StoreError>>),
@@ -76,6 +83,11 @@ pub(super) struct Writer {
     /// Whether the latest commit's witness is written and not yet synced.
     pub(super) witness_pending: bool,
     pub(super) slack: Slack,
+    pub(super) book: Book,
+    /// When the notes are taken that nobody waits for.
+    pub(super) notes_due: Option<Instant>,
+    /// Whether it is durable that the journal is not declared.
+    pub(super) is_revoked: bool,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
@@ -99,20 +111,11 @@ impl Writer {
         let mut next = None;
         loop {
             match next.take().or_else(|| self.wait(jobs)) {
-                Some(Job::Change(change, done)) => {
-                    drop(self.shared.gathering.try_write_for(GATHERING_MAX));
-                    let mut batch = vec![(change, done)];
-                    while next.is_none() && batch.len() < BATCH_MAX {
-                        match jobs.try_recv() {
-                            Ok(Job::Change(change, done)) => batch.push((change, done)),
-                            Ok(other) => next = Some(other),
-                            Err(_) => break,
-                        }
-                    }
-                    self.batch(batch);
-                }
+                Some(Job::Change(change, done)) => next = self.gather(vec![(change, done)], jobs),
+                Some(Job::Notes) if self.has_waiting_notes() => next = self.gather(Vec::new(), jobs),
+                Some(Job::Notes) => {}
                 Some(Job::Floors(change, done)) => {
-                    let result = self.commit_with(self.marker, &[], Some(&change));
+                    let result = self.commit(self.marker, &[], Some(&change));
                     self.answer([done], &result);
                     // Only after a commit is the head sure to have the marker of this run.
                     if result.is_ok() {
@@ -126,14 +129,31 @@ impl Writer {
                     let _ = reply.send(self.close(clean));
                 }
                 Some(Job::Stop) => break,
-                None if self.needs_commit() => self.batch(Vec::new()),
+                None if self.is_journal_due() || self.needs_commit() => self.batch(Vec::new()),
                 None => self.carry_witness(),
             }
         }
+        self.close_inbox();
         // Without a close, the marker still says that this run is not cleanly ended.
         if let Some(store) = self.shared.take(StoreError::Closed) {
             let _ = store.close();
         }
+    }
+
+    /// Commits the batch together with all that has come since. Returns the first job that can't share the commit.
+    fn gather(&mut self, mut batch: Vec<(Change, Done)>, jobs: &Receiver<Job>) -> Option<Job> {
+        drop(self.shared.gathering.try_write_for(GATHERING_MAX));
+        let mut next = None;
+        while next.is_none() && batch.len() < BATCH_MAX {
+            match jobs.try_recv() {
+                Ok(Job::Change(change, done)) => batch.push((change, done)),
+                Ok(Job::Notes) => {}
+                Ok(other) => next = Some(other),
+                Err(_) => break,
+            }
+        }
+        self.batch(batch);
+        next
     }
 
     /// Whether the thread has to try a commit without waiting for a raise: to mark this run, or to open the
@@ -148,6 +168,8 @@ impl Writer {
             RETRY_PAUSE
         } else if self.witness_pending {
             QUIET
+        } else if let Some(due) = self.journal_due() {
+            due.saturating_duration_since(Instant::now())
         } else {
             return Some(jobs.recv().unwrap_or(Job::Stop));
         };
@@ -159,17 +181,12 @@ impl Writer {
     }
 
     fn batch(&mut self, batch: Vec<(Change, Done)>) {
-        let result = self.commit(self.marker, &batch);
+        let result = self.commit(self.marker, &batch, None);
         self.answer(batch.into_iter().map(|(_, done)| done), &result);
     }
 
     fn answer(&mut self, callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
-        for done in callers {
-            let result = result.clone();
-            if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
-                tracing::error!("a callback of the ledger panicked; this is a bug");
-            }
-        }
+        tell(callers, result);
         // If the disk is full, the store was only closed, and can be opened again for reading. And files that
         // were moved away may be back.
         if self.down.as_ref().is_some_and(|down| !down.remake) {
@@ -197,6 +214,8 @@ impl Writer {
                 if let Ok(old) = old {
                     old.abandon(&Trouble::Broken("replaced by a new file".into()));
                 }
+                // That commit declares the journal in the new file.
+                self.book.rewrite_soon(Instant::now());
             }
             Err((trouble, true)) => {
                 tracing::warn!(%trouble, "the store's file could not be made smaller, and stays as it is");
@@ -217,16 +236,17 @@ impl Writer {
             settle_after,
             ..self.marker
         };
-        self.commit(marker, &[])?;
+        self.commit(marker, &[], None)?;
         self.marker = marker;
         Ok(())
     }
 
     fn close(&mut self, clean: bool) -> Result<(), StoreError> {
+        self.close_inbox();
         // The store must come back now, because there is no later attempt.
         let mut result = self.come_back(true);
         if clean && result.is_ok() {
-            result = self.commit(Found { clean, ..self.marker }, &[]);
+            result = self.commit(Found { clean, ..self.marker }, &[], None);
         }
         if clean && matches!(result, Err(StoreError::Full(_))) && self.head.clean {
             // The last commit is the clean end of an earlier run. Only our page says that a run has begun
@@ -243,39 +263,55 @@ impl Writer {
         result
     }
 
-    /// Makes the changes and the marker durable in one transaction.
-    fn commit(&mut self, marker: Found, batch: &[(Change, Done)]) -> Result<(), StoreError> {
-        self.commit_with(marker, batch, None)
-    }
-
-    fn commit_with(
+    /// Makes the marker, the changes and the notes durable in one transaction, if there is anything new.
+    fn commit(
         &mut self,
         marker: Found,
         batch: &[(Change, Done)],
         of_floors: Option<&FloorChange>,
     ) -> Result<(), StoreError> {
-        let changes = batch.iter().map(|(change, _)| change);
-        self.come_back(false)?;
+        let is_asked_for =
+            !batch.is_empty() || of_floors.is_some() || marker != self.marker || self.needs_commit();
+        let is_open = self.come_back(false);
+        let (turn, started) = (self.begin_turn(batch), Instant::now());
+        let edit = if marker.clean { &Edit::Delete } else { &turn.edit };
+        let is_needed = is_asked_for || !matches!(edit, Edit::Keep);
+        let result = is_open.and_then(|()| match is_needed {
+            true => self.write(marker, batch, of_floors, edit),
+            false => Ok(()),
+        });
+        if result.is_ok() && (is_asked_for || is_needed && turn.has_requests) {
+            (self.on_commit)(started.elapsed());
+        }
+        self.end_turn(turn.waiting, &result);
+        result
+    }
+
+    fn write(
+        &mut self,
+        marker: Found,
+        batch: &[(Change, Done)],
+        of_floors: Option<&FloorChange>,
+        edit: &Edit,
+    ) -> Result<(), StoreError> {
         if let Err(trouble) = self.folder.stands(&self.disk) {
             let attempted = None;
             return Err(self.go_down(Unfinished { trouble, attempted }));
         }
-        let started = Instant::now();
+        let changes = batch.iter().map(|(change, _)| change);
         let result = match &*self.shared.store.read() {
-            Ok(store) => store.commit_with(&self.head.marked(marker), changes, of_floors),
+            Ok(store) => store.commit(&self.head.marked(marker), changes, of_floors, edit),
             Err(error) => return Err(error.clone()),
         };
-        // Checked again after the fsync: if the files were moved meanwhile, the next start won't find this
-        // commit.
-        let result = result.and_then(|next| match self.folder.stands(&self.disk) {
-            Ok(()) => Ok(next),
-            Err(trouble) => Err(Unfinished {
-                trouble,
-                attempted: Some(Box::new(next)),
-            }),
+        let result = result.and_then(|next| {
+            // Checked again after the fsync: if the files were moved meanwhile, the next start won't find this
+            // commit.
+            let stands = self.folder.stands(&self.disk);
+            self.is_revoked &= stands.is_err();
+            let declared = stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, &self.book));
+            Unfinished::after(next, declared)
         });
         self.head = result.map_err(|unfinished| self.go_down(unfinished))?;
-        (self.on_commit)(started.elapsed());
         self.witness_pending = true;
         self.shared.marked.store(true, Ordering::Release);
         if self.shared.failing.swap(false, Ordering::Relaxed) {
@@ -318,6 +354,11 @@ impl Writer {
             pause: PAUSE_MIN,
         });
         error
+    }
+
+    /// Whether the store is away, and has to go on in a new file.
+    pub(super) fn needs_new_file(&self) -> bool {
+        self.down.as_ref().is_some_and(|down| down.remake)
     }
 
     /// Makes sure that the store is open. If it needs a new file, the attempts have growing pauses between
@@ -364,6 +405,15 @@ impl Writer {
         };
         *self.shared.store.write() = Err(error.clone());
         Err(error)
+    }
+}
+
+pub(super) fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
+    for done in callers {
+        let result = result.clone();
+        if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
+            tracing::error!("a callback of the ledger panicked; this is a bug");
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use redb::ReadableTable as _;
 
-use super::{HEAD, Head, MARKS, Store, Trouble, put_head, seal_mark};
+use super::{Edit, HEAD, Head, MARKS, Store, Trouble, put_head, seal_mark};
 use crate::base::{Token, TokenFormat};
 use crate::ledger::{Change, Mark};
 
@@ -23,7 +23,10 @@ fn two_marks(path: &Path) -> (Store, Head) {
         name: name.into(),
         mark: mark(token),
     });
-    let head = store.commit(&Head::default(), raises.iter()).ok().unwrap();
+    let head = store
+        .commit(&Head::default(), raises.iter(), None, &Edit::Keep)
+        .ok()
+        .unwrap();
     (store, head)
 }
 
