@@ -18,7 +18,7 @@ use super::standby::{Seen, Unseen, Won, look, stand};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
 use super::writer::{Writer, Written};
-use super::{EtcdLedger, Event, OpenError, Role, Status, version};
+use super::{EtcdLedger, Event, OpenError, Role, Status, sessions, version};
 
 use crate::owner::Turn;
 
@@ -167,6 +167,10 @@ impl Life {
             settle_after: Cell::new(won.written.settle_after),
         };
         let mut writer = Writer::new(self.cluster.clone(), tenure.clone(), self.on_commit.clone());
+        let load = Box::pin(async {
+            let marks = writer.load(won.found.is_none()).await?;
+            Ok((marks, sessions::begin(&self.cluster, &tenure).await))
+        });
         let loaded = tokio::select! {
             reason = &mut renewing => Err(reason),
             () = stopped(&mut stop) => {
@@ -174,7 +178,7 @@ impl Life {
                 let _known = marker.resign(found.clean).await;
                 return false;
             }
-            loaded = writer.load(won.found.is_none()) => Ok(loaded),
+            loaded = load => Ok(loaded),
         };
         let written = match loaded {
             Err(reason) => Written::Over(reason),
@@ -183,7 +187,7 @@ impl Life {
                 self.fatal(error);
                 return false;
             }
-            Ok(Ok(marks)) => {
+            Ok(Ok((marks, (sessions, session_writer)))) => {
                 if won.found.is_none() {
                     tracing::warn!(
                         prefix = self.cluster.settings.prefix,
@@ -197,6 +201,7 @@ impl Life {
                         tenure: tenure.clone(),
                         floors: writer.floors(),
                         jobs,
+                        sessions,
                     }),
                     marks,
                     found,
@@ -214,6 +219,7 @@ impl Life {
                         return false;
                     }
                     written = writer.run(&mut queue, &marker) => written,
+                    never = Box::pin(session_writer.run()) => match never {},
                 }
             }
         };

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnResponse};
+use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnResponse};
 
 use super::cluster::{Cluster, keys_read};
 use super::failure::Failure;
@@ -67,9 +67,16 @@ impl MarkerWriter<'_> {
 
     async fn release(&self, marker: Marker) -> Result<(), StoreError> {
         let keys = &self.cluster.keys;
+        let mut writes = vec![self.put(marker), TxnOp::delete(keys.owner(), None)];
+        if marker.clean {
+            writes.push(TxnOp::delete(
+                keys.sessions(),
+                Some(DeleteOptions::new().with_prefix()),
+            ));
+        }
         let transaction = Txn::new()
             .when([self.still_owner()])
-            .and_then([self.put(marker), TxnOp::delete(keys.owner(), None)])
+            .and_then(writes)
             .or_else([TxnOp::get(keys.marker(), None)]);
         let answer = self.insist(&transaction).await?;
         if answer.succeeded() || self.write_without_key(marker, &answer).await? || !marker.clean {

@@ -18,6 +18,7 @@ mod life;
 mod marker;
 mod pages;
 mod pause;
+mod sessions;
 mod settings;
 mod standby;
 mod tenure;
@@ -42,12 +43,15 @@ use self::cluster::Cluster;
 use self::failure::Failure;
 use self::leases::Leases;
 use self::life::Life;
+use self::sessions::OwnSessions;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_FLOORS};
 use self::writer::Job;
-use super::{AuditEntry, Change, Done, FloorChange, Floors, Found, Ledger, NamedMarks, StoreError};
+use super::{
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, StoreError,
+};
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -235,6 +239,8 @@ fn spawn<F: Future<Output = ()>>(
     let runtime = new_runtime()?;
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
+        // The futures of etcd's client are so large that a debug build nearly fills the usual stack.
+        .stack_size(8 << 20)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
@@ -252,6 +258,7 @@ pub struct EtcdLedger {
     /// The floors at the beginning of the tenure.
     floors: Floors,
     jobs: UnboundedSender<Job>,
+    sessions: OwnSessions,
 }
 
 impl EtcdLedger {
@@ -303,6 +310,13 @@ impl Ledger for EtcdLedger {
 
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         self.ask(|reply| Job::AuditTrail(limit, reply))
+    }
+
+    fn footprint(&self) -> Footprint<'_> {
+        Footprint {
+            sessions: Some(&self.sessions),
+            ..Footprint::default()
+        }
     }
 
     fn is_leased(&self) -> bool {

@@ -175,6 +175,16 @@ pub(super) async fn all_marks(cluster: &Cluster, at_least: i64) -> Result<Vec<St
     }
 }
 
+/// All keys that start with `prefix`. The pages may be of different revisions.
+pub(super) async fn all_below(cluster: &Cluster, prefix: &str) -> Result<Vec<KeyValue>, Failure> {
+    let range = (prefix.into(), after_all_that_start_with(prefix.as_bytes()));
+    let (mut pages, mut found) = (Pages::new(cluster, range, usize::MAX, 0), Vec::new());
+    while let Some(page) = pages.next().await? {
+        found.extend(page);
+    }
+    Ok(found)
+}
+
 async fn latest(cluster: &Cluster) -> Result<i64, Failure> {
     Ok(cluster.get(cluster.keys.marker(), None).await?.origin()?.revision)
 }

@@ -58,6 +58,11 @@ impl Keys {
         format!("{}floors", self.prefix)
     }
 
+    /// The beginning of the keys of all sessions.
+    pub fn sessions(&self) -> String {
+        format!("{}session/", self.prefix)
+    }
+
     /// The mark of the resource `name`. With the beginning of a name, this is where the keys of such names
     /// begin.
     pub fn mark(&self, name: &str) -> String {
