@@ -21,7 +21,7 @@ fn raise(fence: &Held<'_, ()>) {
     fence.door.shut();
     fence
         .door
-        .open(Token(fence.door.mark().map_or(1, |mark| mark.0 + 1)));
+        .open(Some(Token(fence.door.mark().map_or(1, |mark| mark.0 + 1))), true);
 }
 
 #[test]
