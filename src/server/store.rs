@@ -119,10 +119,16 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
         }
     };
     let hold = hold_of(found, settle_after);
-    if !hold.is_zero() {
-        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
-    }
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
+    if !hold.is_zero() {
+        let waits = !keeper.hold_left().is_zero();
+        let hold = if waits { hold } else { Duration::ZERO };
+        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
+        if !waits {
+            // That run used nothing, so its `settle_after` doesn't count any more.
+            let _only_a_longer_wait = keeper.note_settle_after(settle_after);
+        }
+    }
     metrics
         .events
         .ownership(Role::Active, "the store belongs to this instance alone");

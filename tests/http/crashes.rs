@@ -227,6 +227,15 @@ fn a_run_that_outlives_its_wait_leaves_its_own() {
     assert!(waited < Duration::from_millis(5500), "{waited:?}");
 }
 
+#[test]
+fn a_run_that_has_used_nothing_leaves_no_wait() {
+    let (_stub, mut gate) = settling("60s");
+    gate.kill();
+    gate.setup.settle_after = "200ms".into();
+    start_waits_for_nothing(&mut gate, 33);
+    start_waits(&mut gate, 34, Duration::from_millis(200));
+}
+
 // ---- S10: stops
 
 #[test]
