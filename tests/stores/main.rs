@@ -11,6 +11,7 @@ mod etcd_away;
 mod etcd_chaos;
 mod etcd_leases;
 mod etcd_pages;
+mod etcd_sessions;
 mod etcd_trouble;
 mod export_spellings;
 mod file;
