@@ -17,6 +17,7 @@ use crate::base::Idle;
 use crate::config::Listener;
 use crate::net::Watched;
 use crate::observe::Decisions;
+use crate::proof::{self, Case};
 use crate::rules::{Mode, Renaming, RuleTerms, Rules};
 use crate::upstream::{Amiss, Finding};
 
@@ -87,6 +88,21 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn finding(&self) -> Option<Finding> {
         None
     }
+    /// See [`Protocol::records_sessions`].
+    #[doc(hidden)]
+    fn records_sessions(&self) -> bool {
+        false
+    }
+    /// See [`Protocol::proves_alone`].
+    #[doc(hidden)]
+    fn proves_alone(&self) -> bool {
+        false
+    }
+    /// See [`Protocol::prove`].
+    #[doc(hidden)]
+    fn prove<'a>(&'a self, _cases: &'a [Arc<Case>]) -> Proving<'a> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
     /// of `rivals`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
@@ -102,6 +118,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
         0
     }
 }
+
+type Proving<'a> = Pin<Box<dyn Future<Output = Vec<proof::Finding>> + Send + 'a>>;
 
 /// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
 pub trait Part: Debug + Send {
@@ -205,6 +223,18 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn finding(&self) -> Option<Finding> {
         self.following.as_ref()?.finding()
+    }
+
+    fn records_sessions(&self) -> bool {
+        P::records_sessions(&self.settings)
+    }
+
+    fn proves_alone(&self) -> bool {
+        P::proves_alone(&self.settings)
+    }
+
+    fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {
+        Box::pin(P::prove(self, cases))
     }
 
     fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, rivals: &[&dyn AnyGate]) -> usize {

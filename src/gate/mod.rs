@@ -41,6 +41,7 @@ use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Sect
 use crate::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
+use crate::proof::{Case, Finding};
 use crate::rules::{Mode, Rules, take_over_all};
 use crate::upstream::{self, Amiss, Following, Guide, Pool, Route, Search, Slots};
 
@@ -130,6 +131,27 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         None
     }
 
+    /// Whether each connection of such a listener is recorded before its first fenced write.
+    #[doc(hidden)]
+    fn records_sessions(_settings: &Self::Settings) -> bool {
+        false
+    }
+
+    /// Whether [`Protocol::prove`] is worth a call: the gate can look for sessions without a client's login.
+    #[doc(hidden)]
+    fn proves_alone(_settings: &Self::Settings) -> bool {
+        false
+    }
+
+    /// Ends the sessions of these cases, which belong to the gate's upstream, and gives one finding for each, in
+    /// their order. It need not wait for a session to go: it is called again while one is alive. It runs on a
+    /// thread that serves no clients, and is dropped after `PROOF_MAX`.
+    #[doc(hidden)]
+    fn prove(_gate: &Gate<Self>, cases: &[Arc<Case>]) -> impl Future<Output = Vec<Finding>> + Send {
+        let finding = Finding::Unprovable("its protocol has no sessions".into());
+        std::future::ready(vec![finding; cases.len()])
+    }
+
     /// Whether the open connections of `gate` fall under `new`, the listener's next gate, with their next
     /// request.
     fn follows(_gate: &Gate<Self>, _new: &Gate<Self>) -> bool {
@@ -145,6 +167,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Closes all idle connections, at the end of the process.
     fn end(_core: &Self::Core) {}
 }
+
+/// How long one call of [`Protocol::prove`] may take. After that its cases count as unprovable.
+pub(crate) const PROOF_MAX: Duration = Duration::from_secs(10);
 
 /// The line of a protocol in the table.
 #[must_use]

@@ -11,7 +11,7 @@ use super::Session;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// The server that had the session says that it is gone.
     Gone,
     /// The session is still there. Raises wait until there is another finding.
@@ -44,7 +44,7 @@ impl Wait {
 
 /// One session in question.
 #[derive(Debug)]
-pub(crate) struct Case {
+pub struct Case {
     pub(crate) session: Session,
     settle_after: Duration,
     state: Mutex<State>,

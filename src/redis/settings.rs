@@ -81,6 +81,9 @@ section! {
         /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
         credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
+        /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
+        /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
+        proof: Flag = "true",
         ..shared: UpstreamKeys,
         ..sentinels: SentinelKeys,
     }
