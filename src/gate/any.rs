@@ -64,6 +64,18 @@ pub trait Settings: Debug + Send + Sync {
     /// See [`Protocol::credentials`].
     fn credentials(&self) -> Option<Arc<dyn Watched>>;
 
+    /// See [`Protocol::records_sessions`].
+    #[doc(hidden)]
+    fn records_sessions(&self) -> bool {
+        false
+    }
+
+    /// See [`Protocol::proves_alone`].
+    #[doc(hidden)]
+    fn proves_alone(&self) -> bool {
+        false
+    }
+
     /// The protocol's own type of settings.
     fn as_any(&self) -> &dyn Any;
 }
@@ -87,16 +99,6 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     #[doc(hidden)]
     fn finding(&self) -> Option<Finding> {
         None
-    }
-    /// See [`Protocol::records_sessions`].
-    #[doc(hidden)]
-    fn records_sessions(&self) -> bool {
-        false
-    }
-    /// See [`Protocol::proves_alone`].
-    #[doc(hidden)]
-    fn proves_alone(&self) -> bool {
-        false
     }
     /// See [`Protocol::prove`].
     #[doc(hidden)]
@@ -187,6 +189,14 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         P::credentials(&self.0)
     }
 
+    fn records_sessions(&self) -> bool {
+        P::records_sessions(&self.0)
+    }
+
+    fn proves_alone(&self) -> bool {
+        P::proves_alone(&self.0)
+    }
+
     fn as_any(&self) -> &dyn Any {
         &*self.0
     }
@@ -223,14 +233,6 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn finding(&self) -> Option<Finding> {
         self.following.as_ref()?.finding()
-    }
-
-    fn records_sessions(&self) -> bool {
-        P::records_sessions(&self.settings)
-    }
-
-    fn proves_alone(&self) -> bool {
-        P::proves_alone(&self.settings)
     }
 
     fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {

@@ -124,7 +124,13 @@ impl Keeper {
     /// Takes what looks at a store have shown, and lets the raises go on that have waited for it.
     pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
         let now = Instant::now();
-        let is_news = |(case, finding): (Arc<Case>, Finding)| case.note(finding, now);
+        let is_news = |(case, finding): (Arc<Case>, Finding)| {
+            let is_news = case.note(finding.clone(), now);
+            if is_news {
+                self.metrics.count_finding(&finding);
+            }
+            is_news
+        };
         if findings
             .into_iter()
             .map(is_news)

@@ -43,6 +43,7 @@ use self::refusals::{Raises, Refusals};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use self::upstreams::UpstreamMetrics;
 use crate::base::Reason;
+use crate::proof::Finding;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -190,6 +191,7 @@ pub struct Metrics {
     /// The latest refusals and hand-overs.
     pub recent: RecentActivity,
     pub(crate) forgetting: ForgettingMetrics,
+    findings: Family<Labels<1>, Counter>,
     refusals: Mutex<Refusals>,
     raises: Mutex<Raises>,
     /// Log lines that could not be written.
@@ -275,6 +277,11 @@ impl Metrics {
             locks: LockHealth::register(&mut registry),
             upstreams: UpstreamMetrics::register(&mut registry),
             forgetting: ForgettingMetrics::register(&mut registry),
+            findings: register(
+                &mut registry,
+                "proof_findings",
+                "What stores have said about old sessions",
+            ),
             raises: Mutex::default(),
             events: Events::default(),
             recent: RecentActivity::default(),
@@ -282,6 +289,9 @@ impl Metrics {
             registry: Mutex::new(registry),
         };
         metrics.reloaded(true);
+        for finding in Finding::WORDS {
+            metrics.findings_of(finding);
+        }
         metrics
     }
 
@@ -301,6 +311,17 @@ impl Metrics {
                 .get_or_create(&[listener.clone(), rule.clone(), mode.clone()])
                 .clone(),
         }
+    }
+
+    /// Counts a finding that is news.
+    pub(crate) fn count_finding(&self, finding: &Finding) {
+        self.findings_of(finding.word()).inc();
+    }
+
+    fn findings_of(&self, word: &str) -> Counter {
+        self.findings
+            .get_or_create(&[("finding", word.to_owned())])
+            .clone()
     }
 
     /// Notes whether the latest configuration was accepted.

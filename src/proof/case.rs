@@ -20,6 +20,20 @@ pub enum Finding {
     Unprovable(Arc<str>),
 }
 
+impl Finding {
+    /// The values of the label `finding`.
+    pub(crate) const WORDS: [&str; 3] = ["gone", "alive", "unprovable"];
+
+    pub(crate) fn word(&self) -> &'static str {
+        let [gone, alive, unprovable] = Finding::WORDS;
+        match self {
+            Finding::Gone => gone,
+            Finding::Alive => alive,
+            Finding::Unprovable(_) => unprovable,
+        }
+    }
+}
+
 /// How long a raise has to wait. Of two waits, the larger one counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Wait {

@@ -222,21 +222,29 @@ impl Control {
         }
     }
 
-    /// Asks on the open connection. If that fails, it asks again on a new one: a server may close a
-    /// connection that was idle.
     async fn exchange(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
+        let [answer] = self.ask_all([question]).await?;
+        Ok(answer)
+    }
+
+    /// Asks on the open connection. If that fails, it asks again on a new one: a server may close a
+    /// connection that was idle. All answers come from one connection.
+    pub(super) async fn ask_all<const N: usize>(
+        &self,
+        questions: [&[&[u8]]; N],
+    ) -> Result<[Value; N], ControlError> {
         self.in_time(async {
             let mut held = self.connection.lock().await;
             if let Some(mut connection) = held.take()
-                && let Ok(answer) = exchange(&mut connection.conn, question).await
+                && let Ok(answers) = exchange_all(&mut connection.conn, questions).await
             {
                 *held = Some(connection);
-                return Ok(answer);
+                return Ok(answers);
             }
             let mut connection = self.open().await?;
-            let answer = exchange(&mut connection.conn, question).await?;
+            let answers = exchange_all(&mut connection.conn, questions).await?;
             *held = Some(connection);
-            Ok(answer)
+            Ok(answers)
         })
         .await
     }
@@ -296,6 +304,14 @@ async fn is_alive(conn: &mut Conn) -> bool {
         tokio::time::timeout(PING_MAX, exchange(conn, &[b"PING"])).await,
         Ok(Ok(_))
     )
+}
+
+async fn exchange_all<const N: usize>(conn: &mut Conn, questions: [&[&[u8]]; N]) -> io::Result<[Value; N]> {
+    let mut answers = [const { Value::Null }; N];
+    for (answer, question) in answers.iter_mut().zip(questions) {
+        *answer = exchange(conn, question).await?;
+    }
+    Ok(answers)
 }
 
 async fn exchange(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Value> {

@@ -14,7 +14,9 @@ mod error_reply;
 mod explain;
 mod follow;
 mod keys;
+mod link;
 mod nodes;
+mod proof;
 mod sentinel;
 mod session;
 mod settings;
@@ -30,6 +32,7 @@ use tokio::net::TcpStream;
 use self::control::Control;
 pub use self::credentials::User;
 use self::error_reply::ErrorReply;
+use self::proof::Survey;
 use self::session::{Connection, Resource, Session};
 pub use self::settings::{RedisKeys, Settings};
 use crate::admission;
@@ -40,6 +43,7 @@ use crate::keeper::Keeper;
 use crate::net::Watched;
 use crate::observe::statement::Stated;
 use crate::observe::{Decision, events};
+use crate::proof::{Case, Finding};
 use crate::rules::Sender;
 use crate::rules::redis::RedisRules;
 use crate::rules::verdict::Claims;
@@ -88,6 +92,7 @@ impl Protocol for Redis {
             pool: gate.pool(),
             spare: gate.pool().into_spare(),
             control: Control::new(&gate.listener, &gate.settings, patience).along(gate.route()),
+            survey: Survey::default(),
         }
     }
 
@@ -141,6 +146,18 @@ impl Protocol for Redis {
 
     fn search(guide: Guide, settings: &Settings) -> Option<Search> {
         Some(follow::search(guide, settings))
+    }
+
+    fn records_sessions(settings: &Settings) -> bool {
+        settings.keys.upstream.proof
+    }
+
+    fn proves_alone(settings: &Settings) -> bool {
+        settings.keys.upstream.proof
+    }
+
+    async fn prove(gate: &Gate, cases: &[Arc<Case>]) -> Vec<Finding> {
+        proof::prove(&gate.listener.upstream, gate.route(), &gate.settings, cases).await
     }
 
     fn end(core: &Core) {
@@ -229,6 +246,7 @@ pub struct Core {
     /// See `session/room.rs`.
     spare: Pool,
     control: Control,
+    survey: Survey,
 }
 
 /// The client, as the rules see it.

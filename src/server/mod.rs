@@ -16,6 +16,7 @@ mod files;
 mod listeners;
 mod overtime;
 mod probe;
+mod proof;
 mod reload;
 mod running;
 mod signals;

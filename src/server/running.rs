@@ -16,6 +16,7 @@ use super::files::{self, Shares};
 use super::listeners::Listeners;
 use super::overtime::{LONG, Overtime};
 use super::probe;
+use super::proof::Proof;
 use super::reload::{self, Watch};
 use super::signals::{Intent, Signals};
 use super::store::{Closer, Opened};
@@ -44,6 +45,7 @@ pub struct Running {
     systemd: Systemd,
     cores: Cores,
     listeners: Listeners,
+    proof: Arc<Proof>,
     watcher: Watcher,
     config: Config,
     source: Source,
@@ -107,13 +109,16 @@ impl Running {
             cores.clone(),
             shares.clients,
         );
+        let proof = Proof::start(&current_keeper, &config.listeners)?;
         listeners.replace(&config.listeners, config.shutdown_timeout, false)?;
+        proof.serve(&config.listeners, listeners.gates(), false);
         current_keeper.forget_by(Forgetting::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
         let tenures = shared.map(|(_, events)| {
             let tenures = Tenures {
                 current_keeper: Arc::clone(&current_keeper),
+                proof: Arc::clone(&proof),
                 cores: cores.clone(),
                 metrics: Arc::clone(&metrics),
                 effective: Arc::clone(&effective),
@@ -144,6 +149,7 @@ impl Running {
         }));
         let mut tasks = JoinSet::new();
         tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
+        tasks.spawn(Arc::clone(&proof).pursue());
         tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
@@ -159,6 +165,7 @@ impl Running {
             systemd,
             cores,
             listeners,
+            proof,
             watcher,
             config,
             source,
@@ -259,10 +266,15 @@ impl Running {
         let watcher = watcher
             .transpose()
             .map_err(|error| NotReloaded(error.to_string()))?;
+        self.proof
+            .prepare(&config.listeners, forget_old_names)
+            .map_err(|error| NotReloaded(format!("the new backends can't be recorded: {error}")))?;
         let old_names = self
             .listeners
             .replace(&config.listeners, config.shutdown_timeout, forget_old_names)
             .map_err(|failure| NotReloaded(failure.to_string()))?;
+        self.proof
+            .serve(&config.listeners, self.listeners.gates(), forget_old_names);
         let ended_sessions = self.listeners.end_outdated_sessions(&config.listeners);
         if let Some(watcher) = watcher {
             watcher.start();
@@ -360,7 +372,8 @@ impl Running {
             let is_unused = self.cores.connections() == 0;
             let is_settled = keeper.is_settled();
             // A doubt that outlasts the deadline makes the stop unclean in any case.
-            let is_hopeless = keeper.in_flight() == 0 && now + keeper.settles_in() > deadline;
+            let is_hopeless =
+                keeper.in_flight() == 0 && now + keeper.settles_in() > deadline && !self.proof.is_coming();
             if is_settled || is_hopeless {
                 if is_unused {
                     return;

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinHandle;
 
 use super::core::{Cores, Message};
+use super::proof::Proof;
 use super::{Failure, end_hold, hold_of};
 use crate::admin::Effective;
 use crate::keeper::{CurrentKeeper, Keeper, Marks};
@@ -22,6 +23,7 @@ use crate::rules::Misfits;
 /// What a tenure needs, and what it changes.
 pub struct Tenures {
     pub current_keeper: Arc<CurrentKeeper>,
+    pub proof: Arc<Proof>,
     pub cores: Cores,
     pub metrics: Arc<Metrics>,
     /// The present configuration: its rules must be able to read the stored marks.
@@ -98,8 +100,7 @@ impl Tenures {
             Arc::clone(&keeper),
             self.settle_after.clone(),
         )));
-        self.current_keeper.replace(keeper);
-        Ok(())
+        self.proof.replace_keeper(keeper)
     }
 
     fn end(&mut self, why: &str) {

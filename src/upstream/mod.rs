@@ -38,7 +38,7 @@ pub(crate) use self::writable::{Standing, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
 use crate::base::Buf;
-use crate::config::{Target, Upstream};
+use crate::config::{Target, Upstream, Url};
 use crate::keeper::{Cut, Flight};
 use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
 pub use QueuedRequest as Ride;
@@ -335,6 +335,11 @@ impl Conn {
     #[must_use]
     pub fn stream(&self) -> &Stream {
         &self.stream
+    }
+
+    /// The server that it leads to, if its backend can be several.
+    pub(crate) fn server(&self) -> Option<&Url> {
+        self.tether.as_ref().map(|tether| &tether.server)
     }
 
     /// Makes it ready for another request of the client that it belongs to. False where it can't be used any

@@ -241,8 +241,9 @@ fn a_new_token_on_the_same_connection_waits_for_its_own_older_writes() {
 }
 
 #[test]
-fn a_lost_reply_is_in_doubt_for_settle_after() {
+fn without_proof_a_lost_reply_is_in_doubt_for_settle_after() {
     let rules = setup(RULES)
+        .upstream("proof: false")
         .settle_after("1500ms")
         .upstream("response_timeout: 1500ms");
     let (server, gate) = start_with(rules);
@@ -265,8 +266,8 @@ fn a_lost_reply_is_in_doubt_for_settle_after() {
 }
 
 #[test]
-fn after_kill_9_of_the_gate_a_new_holder_waits_out_what_was_on_its_way() {
-    let (server, mut gate) = start_with(setup(RULES).settle_after("1500ms"));
+fn without_proof_a_new_holder_waits_out_what_was_on_its_way_at_a_kill_9() {
+    let (server, mut gate) = start_with(setup(RULES).settle_after("1500ms").upstream("proof: false"));
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("SET orders:1 a"), "+OK");
     server.pause();

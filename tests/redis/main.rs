@@ -15,6 +15,7 @@ mod late_writes;
 mod lock_names;
 mod pipelines;
 mod plain;
+mod proof;
 mod random_holders;
 mod several_rules;
 mod transactions;

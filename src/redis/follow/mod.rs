@@ -12,8 +12,9 @@ use tokio::task::JoinSet;
 
 use self::choice::{Choice, Memory, TOO_FEW, View};
 use self::sentinel::Sentinel;
-use self::server::{OwnUser, Server};
+use self::server::Server;
 use super::credentials::User;
+use super::link::OwnUser;
 use super::settings::Settings;
 use crate::config::{SentinelAccess, Several, Upstream, Url};
 use crate::observe::UpstreamState;

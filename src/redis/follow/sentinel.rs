@@ -7,10 +7,11 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::choice::View;
-use super::server::{Link, OwnUser, refusal};
+use super::server::refusal;
 use crate::base::url::Host;
 use crate::config::{Upstream, Url};
 use crate::redis::credentials::User;
+use crate::redis::link::{Link, OwnUser};
 use crate::upstream::{Member, Unheard};
 use crate::wire::resp::Value;
 

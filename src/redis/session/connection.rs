@@ -1,12 +1,15 @@
 //! Decides about commands that change the connection, so that the gate itself has to understand them: names
 //! and tokens, transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
 
+use std::sync::Arc;
+
 use super::Session;
 use super::commands::{Decision, NotSent};
 use super::pending::{Naming, ReplyKind};
 use super::resource::Resources;
 use crate::base::Reason;
 use crate::keeper::Flight;
+use crate::redis::User;
 use crate::redis::command::{ConnectionCommand, lower};
 use crate::redis::error_reply::ErrorReply;
 use crate::rules::Policy;
@@ -35,9 +38,9 @@ impl<'a> Session<'a> {
                 return Err(ErrorReply::new(Reason::UnmatchedWrite, detail).into());
             }
             ConnectionCommand::Sync => ReplyKind::Sync,
-            ConnectionCommand::SetName(name) => self.naming(None, Some(name), false)?,
-            ConnectionCommand::Auth(user) => self.naming(Some(user), None, false)?,
-            ConnectionCommand::Hello { user, name } => self.naming(user, name, true)?,
+            ConnectionCommand::SetName(name) => self.naming(None, Some(name), false, None)?,
+            ConnectionCommand::Auth(user) => self.naming(Some(user), None, false, self.login_in(words))?,
+            ConnectionCommand::Hello { user, name } => self.naming(user, name, true, self.login_in(words))?,
             ConnectionCommand::Multi => {
                 // The server refuses a second `MULTI` and goes on. It may come from the next user of a pool.
                 if self.profile.identity.is_of_transaction() {
@@ -72,6 +75,11 @@ impl<'a> Session<'a> {
             self.is_ending = true;
             return Err(not_sent);
         }
+        if matches!(kind, ReplyKind::Multi) {
+            self.identify().await?;
+        } else if is_caching(words) {
+            self.identify_before_prefix().await?;
+        }
         Ok(Decision::Send(kind, Flight::unfenced(), Resources::new()))
     }
 
@@ -82,6 +90,7 @@ impl<'a> Session<'a> {
         user: Option<&[u8]>,
         name: Option<&[u8]>,
         hello: bool,
+        login: Option<Arc<User>>,
     ) -> Result<ReplyKind, NotSent> {
         let mut changes = Vec::new();
         for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
@@ -99,7 +108,11 @@ impl<'a> Session<'a> {
             }
             changes.push(change);
         }
-        Ok(ReplyKind::Naming(Box::new(Naming { changes, hello })))
+        Ok(ReplyKind::Naming(Box::new(Naming {
+            changes,
+            hello,
+            login,
+        })))
     }
 
     /// `CLIENT REPLY`. The server doesn't get this command and always replies. The gate drops the replies
@@ -143,4 +156,8 @@ impl<'a> Session<'a> {
         self.end_transaction();
         Ok(Decision::Answer(answer))
     }
+}
+
+fn is_caching(words: &[&[u8]]) -> bool {
+    matches!(words, [first, second, ..] if first.eq_ignore_ascii_case(b"client") && second.eq_ignore_ascii_case(b"caching"))
 }

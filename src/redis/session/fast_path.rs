@@ -112,7 +112,7 @@ impl Session<'_> {
             }
             // Refusals have to be logged, also those of a rule that only observes.
             Verdict::Refuse(_) | Verdict::Observe => false,
-            Verdict::Compare if claims.is_observed() => false,
+            Verdict::Compare if claims.is_observed() || write && !self.record.is_done() => false,
             Verdict::Compare if claims.all().len() == 1 => self.admit_one(place, write),
             Verdict::Compare => self.admit_several(place, write),
         }

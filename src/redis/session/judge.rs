@@ -114,6 +114,7 @@ impl<'a> Session<'a> {
             false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),
         };
         if name == "asking" {
+            self.identify_before_prefix().await?;
             self.prepare_asking();
         }
         let writes_now = write && self.profile.transaction.is_none();
@@ -237,7 +238,10 @@ impl<'a> Session<'a> {
             while self.relay()? {}
             let outcome = match self.arrive_with_next(admission.as_mut(), &resources, behind) {
                 Poll::Ready(outcome) => Some(outcome),
-                Poll::Pending => self.drive(WakeOn::Hangup, admission).await?,
+                Poll::Pending => {
+                    let _loan = self.lend_login();
+                    self.drive(WakeOn::Hangup, admission).await?
+                }
             };
             let Some(outcome) = outcome else {
                 // This frees its `max_waiting` place. The text goes to the log only.
@@ -249,6 +253,10 @@ impl<'a> Session<'a> {
             admitted.flight
         };
         drop(asks);
+        // After the admission, so that a refused client costs no record. No raise waits for the flight meanwhile.
+        if flight.is_fenced_write() && !self.record.is_done() {
+            Box::pin(self.record(&resources, drain_timeout)).await?;
+        }
         let settle_after = gate.listener.upstream.settle_after;
         Ok((flight.settles_after(settle_after), resources))
     }

@@ -6,6 +6,7 @@
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
 //! one step for the usual commands, and `calm.rs` is the loop around that step. `ahead.rs` starts the
 //! raises of a pipeline together. `room.rs` lets a new holder in while all connections are in use.
+//! `record.rs` records the connection before its first fenced write.
 
 mod ahead;
 mod calm;
@@ -19,6 +20,7 @@ mod fence;
 mod judge;
 mod login;
 mod pending;
+mod record;
 mod replies;
 mod resource;
 mod room;
@@ -35,6 +37,7 @@ use std::time::Instant;
 use self::ahead::RaisedAhead;
 use self::client::{Client, Profile, Progress};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
+use self::record::Record;
 pub use self::resource::Resource;
 use self::room::Room;
 use self::server::Server;
@@ -67,6 +70,8 @@ pub struct Session<'a> {
     profile: Profile,
     pending: PendingReplies<'a>,
     server: Server,
+    /// It stands behind `server`, so that the connection is closed first.
+    record: Record,
     room: Room,
     alarm: Alarm,
     /// What the rules have said about the command that was judged last.
@@ -88,6 +93,8 @@ pub struct Connection {
     client: Client,
     profile: Profile,
     server: Server,
+    /// It stands behind `server`, so that the connection is closed first.
+    record: Record,
     room: Room,
     alarm: Alarm,
 }
@@ -99,6 +106,7 @@ impl Connection {
             client: Client::new(client),
             profile: Profile::default(),
             server: Server::default(),
+            record: Record::default(),
             room: Room::default(),
             alarm: Alarm::default(),
         }
@@ -134,6 +142,7 @@ impl<'a> Session<'a> {
     ) -> Self {
         let rules = &serving.gate.settings.rules;
         connection.profile.identity.read_again(rules);
+        connection.record.come_under(&serving.gate.settings);
         Session {
             current_gate,
             serving,
@@ -147,6 +156,7 @@ impl<'a> Session<'a> {
             profile: connection.profile,
             pending: PendingReplies::default(),
             server: connection.server,
+            record: connection.record,
             room: connection.room,
             alarm: connection.alarm,
             notes: Notes::default(),
@@ -174,6 +184,7 @@ impl<'a> Session<'a> {
                 client: self.client,
                 profile: self.profile,
                 server: self.server,
+                record: self.record,
                 room: self.room,
                 alarm: self.alarm,
             });
@@ -181,10 +192,15 @@ impl<'a> Session<'a> {
         // The server's connection is closed before the flights end, so that no rest of a write is sent after
         // that.
         self.server.close(end == End::Order && self.pending.is_empty());
-        self.pending.give_up(match end {
+        let reason = match end {
             End::Order | End::Gone | End::Replaced => "given-up",
             End::Lost(reason) => reason.as_str(),
-        });
+        };
+        let mut recorded = self.record.into_recorded();
+        self.pending.give_up(reason, recorded.as_mut());
+        if let Some(recorded) = recorded {
+            recorded.ended();
+        }
         match end {
             End::Order if self.is_ending => self.client.linger(&mut self.alarm).await,
             End::Order | End::Replaced => self.client.stream.close(),

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
 use super::resource::Resources;
-use crate::keeper::{Flight, LapseWaiter, Lost, Watch, Work};
+use crate::keeper::{Flight, LapseWaiter, Lost, Recorded, Watch, Work};
 use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
 use crate::upstream::QueuedRequest;
@@ -380,10 +380,10 @@ impl<'a> PendingReplies<'a> {
     }
 
     /// Gives all replies up. Each write that was sent to the server is in doubt from now on.
-    pub fn give_up(self, reason: &'static str) {
+    pub(super) fn give_up(self, reason: &'static str, mut session: Option<&mut Recorded>) {
         for reply in self.row {
             let (gate, resources) = (reply.gate, &reply.resources);
-            reply.request.flight.lose_known(&Lost {
+            let lost = Lost {
                 reason,
                 listener: &gate.listener.name,
                 rule: resources.first().map(|first| gate.rule_name(first.rule())),
@@ -391,7 +391,11 @@ impl<'a> PendingReplies<'a> {
                     let ask = resources.get(index)?.ask();
                     Some((ask.name, ask.format))
                 },
-            });
+            };
+            match &mut session {
+                Some(session) => reply.request.flight.lose_in(session, &lost),
+                None => reply.request.flight.lose_known(&lost),
+            }
         }
     }
 }

@@ -150,6 +150,9 @@ impl<'a> Session<'a> {
                 for change in &naming.changes {
                     self.profile.identity.apply(change);
                 }
+                if naming.login.is_some() {
+                    self.server.state.login.clone_from(&naming.login);
+                }
                 if naming.hello {
                     self.server.state.is_resp3 = frame.kind() == b'%';
                 }

@@ -171,6 +171,7 @@ impl Session<'_> {
         let admission = keeper.admit(&asks, &gate.wait_limit, write, Actor::Client(self.peer.ip));
         let admission = admission.described(&stated, |index| resources[index].access());
         let admission = admission::wait(keeper, admission, &asks, drain_timeout, &mut alarm, pending());
+        let _loan = self.lend_login();
         let raised = match self.drive(WakeOn::Hangup, admission).await?.ok_or(End::Gone)? {
             Ok(admitted) => admitted.raised,
             Err(refusal) => return Err(error_reply(refusal, resources).into()),

@@ -121,6 +121,17 @@ impl Session<'_> {
         }
     }
 
+    /// Waits until the server has replied to all commands.
+    pub(super) async fn await_replies(&mut self) -> Result<(), End> {
+        loop {
+            while self.relay()? {}
+            if !self.pending.awaits_server() {
+                return Ok(());
+            }
+            self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
+        }
+    }
+
     /// Waits until something can be moved, until `also` is ready, or until the time `until`. No byte is lost
     /// by that, because nothing is read here.
     async fn pause<T>(

@@ -1,10 +1,11 @@
 //! One pending reply: where it comes from, and what it changes.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
 use crate::redis::session::resource::Resources;
+use crate::redis::{Gate, User};
 use crate::rules::redis::Change;
 use crate::upstream::QueuedRequest;
 use crate::wire::resp::addresses::{Awaited, Listing};
@@ -44,6 +45,8 @@ pub enum ReplyKind {
     AuthProbe,
     /// The same, to the gate's `AUTH` after a `RESET`.
     Login,
+    /// The same, to a question whose whole answer the gate keeps.
+    Question,
     Multi,
     Exec,
     Discard,
@@ -78,6 +81,8 @@ pub struct Naming {
     pub changes: Vec<Change>,
     /// It was `HELLO`, which also sets the protocol's version.
     pub hello: bool,
+    /// The login, if the gate keeps it for proof.
+    pub login: Option<Arc<User>>,
 }
 
 impl ReplyKind {
@@ -114,7 +119,11 @@ impl PendingReply<'_> {
     /// Whether the client gets the server's reply.
     pub fn is_for_client(&self, is_error: bool) -> bool {
         let hidden = match self.kind {
-            ReplyKind::Ignored | ReplyKind::ClientId | ReplyKind::AuthProbe | ReplyKind::Login => true,
+            ReplyKind::Ignored
+            | ReplyKind::ClientId
+            | ReplyKind::AuthProbe
+            | ReplyKind::Login
+            | ReplyKind::Question => true,
             ReplyKind::ShardSubscriptions { confirmed, failed } => confirmed || failed || !is_error,
             // The gate tells the client why its command was ended.
             ReplyKind::Blocking { unblocking } => unblocking.is_some() && is_error,

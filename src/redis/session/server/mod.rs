@@ -15,6 +15,7 @@ use std::time::Instant;
 use self::subscriptions::Subscriptions;
 use super::pending::{PendingReply, ReplyKind};
 use crate::base::Buf;
+use crate::redis::User;
 use crate::redis::command::SubscriptionKind;
 use crate::rules::redis::Table;
 use crate::upstream::{Conn, QueuedRequest, Sent, Slot};
@@ -35,6 +36,8 @@ pub struct Server {
     /// The recipient of the reply that is being read.
     recipient: Option<Recipient>,
     pub state: ConnectionState,
+    /// The replies to [`ReplyKind::Question`] that were not taken yet.
+    pub answers: Vec<Vec<u8>>,
     /// When bytes of a reply came last, or a request was sent to a server that had nothing to do.
     pub heard_at: Option<Instant>,
     /// When the socket took bytes last, or a request was put into an empty outbox.
@@ -60,6 +63,8 @@ pub struct ConnectionState {
     pub client_id: Option<Option<i64>>,
     /// Where the last `ASKING` stands among all bytes for the server.
     pub asking_at: Option<u64>,
+    /// The client's login, if the gate keeps it for proof.
+    pub login: Option<Arc<User>>,
 }
 
 /// Where bytes from the server go.
@@ -90,6 +95,8 @@ pub enum Reply {
 
 /// How many bytes may wait for a server that takes nothing.
 const OUTBOX_BYTES_MAX: usize = 128 * 1024;
+/// The rest of a longer answer to the gate's question is dropped, so the answer can't be read.
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 impl Server {
     // ---- the connection
@@ -101,6 +108,10 @@ impl Server {
     /// Whether the connection is open, and no byte from it or for it waits.
     pub fn is_calm(&self) -> bool {
         self.plain_replies().is_some_and(<[u8]>::is_empty) && !self.has_requests()
+    }
+
+    pub fn conn(&self) -> Option<&Conn> {
+        self.conn.as_ref()
     }
 
     pub fn connect(&mut self, conn: Conn) {
@@ -256,6 +267,15 @@ impl Server {
                 give(piece);
             }
         })?;
+        if asked.is_some_and(|asked| matches!(asked.kind, ReplyKind::Question)) {
+            if self.recipient.is_none() {
+                self.answers.push(Vec::new());
+            }
+            let answer = self.answers.last_mut();
+            if let Some(answer) = answer.filter(|answer| answer.len() < ANSWER_BYTES_MAX) {
+                answer.extend_from_slice(&bytes[..taken]);
+            }
+        }
         conn.inbox.consume(taken);
         self.recipient = Some(recipient).filter(|_| !ended);
         Ok(match (ended, recipient) {
