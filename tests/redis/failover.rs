@@ -58,6 +58,25 @@ fn forced_failover_closes_all_connections_and_lets_no_stale_write_in() {
 }
 
 #[test]
+fn after_a_failover_the_former_primary_gives_proof() {
+    let all = Sentinels::start(RedisMember::debian());
+    let gate = setup(RULES).url(&all.url(&[0, 1, 2])).settle_after("1h").start(0);
+    wait_for_upstream(&gate, "primary", Some(all.servers[0].port), "");
+    let mut blocked = Client::holder(&gate, 1);
+    blocked.send("BLPOP orders:1 0");
+    wait_until("BLPOP", || {
+        all.servers[0].ask("INFO clients").contains("blocked_clients:1")
+    });
+    wait_until("the failover", || {
+        all.sentinels[0].ask("SENTINEL FAILOVER main") == "+OK"
+    });
+    wait_until("the promotion", || all.primary() != 0);
+    wait_for_upstream(&gate, "primary", Some(all.servers[all.primary()].port), "");
+    assert_eq!(Client::holder(&gate, 2).ask("SET orders:1 new"), "+OK");
+    gate.wait_for_log("confirms that old sessions are gone");
+}
+
+#[test]
 fn killed_primary_is_replaced_and_a_lone_sentinel_does_not_lead_back() {
     let mut all = Sentinels::start(RedisMember::debian());
     all.sentinels[0].freeze();

@@ -110,7 +110,7 @@ fn each_subscription_is_over_with_its_last_confirmation() {
 #[test]
 fn the_first_write_of_a_connection_asks_nobody_but_the_server() {
     let (server, gate) = start();
-    let mut client = Client::of(gate.port);
+    let mut client = Client::holder(&gate, 1);
     assert_eq!(client.ask("SELECT 0"), "+OK");
     let mut monitor = server.client();
     assert_eq!(monitor.ask("MONITOR"), "+OK");

@@ -142,27 +142,43 @@ fn the_gate_learns_who_a_connection_is_in_every_state_and_the_client_notices_not
         .start(trap.port);
     let (auth, set) = ("AUTH secret", "SET orders:1 a");
     let openings: [(&[&str], &[&str]); 7] = [
-        (&[auth, "MULTI", set, "EXEC"], &["+OK", "+OK", "+QUEUED", "[+OK]"]),
-        (&[auth, "ECHO x", set, "ECHO y"], &["+OK", "x", "+OK", "y"]),
-        (&["HELLO 3 AUTH default secret", set], &["proto :3", "+OK"]),
+        (
+            &[auth, "MULTI", set, "EXEC"],
+            &["+OK", "+OK", "+QUEUED", "+QUEUED", "[+OK +OK]"],
+        ),
+        (&[auth, "ECHO x", set, "ECHO y"], &["+OK", "x", "+OK", "+OK", "y"]),
+        (&["HELLO 3 AUTH default secret", set], &["proto :3", "+OK", "+OK"]),
         (
             &[auth, "CLIENT REPLY OFF", set, "CLIENT REPLY ON"],
             &["+OK", "+OK"],
         ),
-        (&[auth, "CLIENT REPLY SKIP", set, "ECHO x"], &["+OK", "x"]),
-        (&["MULTI", set, auth, set], &["-NOAUTH", "-NOAUTH", "+OK", "+OK"]),
+        (&[auth, "CLIENT REPLY SKIP", set, "ECHO x"], &["+OK", "+OK", "x"]),
+        (
+            &["MULTI", set, auth, set],
+            &["-NOAUTH", "+OK", "-NOAUTH", "+OK", "+OK"],
+        ),
         (
             &[auth, "SUBSCRIBE c", set, "RESET", auth],
-            &["+OK", "subscribe", "-ERR Can't execute 'set'", "+RESET", "+OK"],
+            &[
+                "+OK",
+                "subscribe",
+                "+OK",
+                "-ERR Can't execute 'set'",
+                "+RESET",
+                "+OK",
+            ],
         ),
     ];
     for (token, (commands, replies)) in (1..).zip(openings) {
-        let mut client = Client::holder(&gate, token);
-        client.send_all(commands);
+        // The token comes just before the write, so that the gate has no reason to ask earlier.
+        let fence = format!("FENCE {token}");
+        let at = commands.iter().position(|command| *command == set).unwrap();
+        let mut client = Client::of(gate.port);
+        client.send_all(&[&commands[..at], &[&fence], &commands[at..]].concat());
         for reply in replies {
             says(&client.reply(), &[reply]);
         }
-        assert_eq!(client.ask(&format!("FENCE {token}")), "+OK");
+        assert_eq!(client.ask(&fence), "+OK");
         lose_a_write(client);
     }
     assert_eq!(holder(&gate, 9, &[auth]).ask(set), "+OK");
@@ -172,7 +188,9 @@ fn the_gate_learns_who_a_connection_is_in_every_state_and_the_client_notices_not
 fn the_gates_question_does_not_use_up_client_caching() {
     let server = Server::start();
     let gate = patient().start(server.port);
-    let mut client = holder(&gate, 1, &["HELLO 3", "CLIENT TRACKING on OPTIN"]);
+    let mut client = Client::of(gate.port);
+    says(&client.ask("HELLO 3"), &["proto :3"]);
+    assert_eq!(client.ask("CLIENT TRACKING on OPTIN"), "+OK");
     client.send_all(&["CLIENT CACHING yes", "MULTI", "GET other", "EXEC"]);
     assert_eq!(client.replies(4), ["+OK", "+OK", "+QUEUED", "[nil]"]);
     assert_eq!(server.client().ask("SET other x"), "+OK");
@@ -180,11 +198,10 @@ fn the_gates_question_does_not_use_up_client_caching() {
 }
 
 #[test]
-fn a_connection_without_fenced_writes_is_not_asked() {
+fn a_reader_without_a_token_is_not_asked() {
     let server = Server::start();
     let gate = patient().start(server.port);
-    assert_eq!(Client::holder(&gate, 2).ask("GET orders:1"), "nil");
-    says(&Client::holder(&gate, 1).ask("SET orders:1 a"), &["stale"]);
+    assert_eq!(Client::of(gate.port).ask("GET orders:1"), "nil");
     assert!(!server.client().ask("INFO commandstats").contains("client|id"));
 }
 
@@ -316,4 +333,42 @@ fn a_stop_waits_for_proof_and_is_clean() {
     gate.wait_for_log("stopping");
     server.go_on();
     assert_eq!(gate.wait().code(), Some(0));
+}
+
+#[test]
+fn after_kill_9_the_next_run_ends_the_old_session() {
+    let server = Server::start();
+    let trap = Trap::before(&server);
+    let mut gate = patient().start(trap.port);
+    // This run can't end the session itself.
+    assert_eq!(server.client().ask("ACL SETUSER default -client|kill"), "+OK");
+    lose_a_write(Client::holder(&gate, 1));
+    let mut open = Client::holder(&gate, 1);
+    assert_eq!(open.ask("SET orders:2 a"), "+OK");
+    gate.kill();
+    assert_eq!(server.client().ask("ACL SETUSER default +client|kill"), "+OK");
+    gate.start();
+    assert_eq!(
+        Client::holder(&gate, 2).ask("MSET orders:1 new orders:2 new"),
+        "+OK"
+    );
+    trap.deliver(&server);
+    assert_eq!(server.client().ask("GET orders:1"), "new");
+}
+
+#[test]
+fn after_kill_9_a_former_name_waits_for_the_upstream_that_has_served_it_last() {
+    let (first, second) = (Server::start(), Server::start());
+    let mut gate = patient().start(first.port);
+    gate.setup.url = format!("tcp://127.0.0.1:{}", second.port);
+    gate.setup.rules = RULES.replace("orders/{id}", "bills/{id}");
+    gate.reload();
+    let mut old = Client::holder(&gate, 1);
+    assert_eq!(old.ask("SET orders:1 a"), "+OK");
+    gate.kill();
+    assert_eq!(second.client().ask("ACL SETUSER default -client|kill"), "+OK");
+    gate.setup.rules = RULES.into();
+    gate.start();
+    gate.wait_for_log("+info +client|kill");
+    assert_waits(&gate, Client::holder(&gate, 2));
 }

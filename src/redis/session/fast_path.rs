@@ -32,6 +32,7 @@ impl Session<'_> {
             && self.profile.transaction.is_none()
             && self.profile.wants_all_replies()
             && self.ahead.is_empty()
+            && !self.is_unknown_holder()
             && !self.room.is_spare();
         if !is_usual {
             return false;

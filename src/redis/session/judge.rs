@@ -296,17 +296,21 @@ impl<'a> Session<'a> {
 
     /// The same. `logs_in`: the command gives a password or a name, so a token may follow.
     pub(super) async fn reach_for(&mut self, logs_in: bool) -> Result<(), NotSent> {
-        if self.server.is_connected() {
-            return Ok(());
+        if !self.server.is_connected() {
+            let conn = self.connect(logs_in).await?;
+            self.server.connect(conn);
+            // The table is read at once, so that the first write does not have to wait for it. If this fails,
+            // each command that needs the table asks again.
+            match self.table().await {
+                Err(NotSent::End(end)) => return Err(end.into()),
+                Err(_) => return Ok(()),
+                Ok(_) => {}
+            }
         }
-        let conn = self.connect(logs_in).await?;
-        self.server.connect(conn);
-        // The table is read at once, so that the first write does not have to wait for it. If this fails,
-        // each command that needs the table asks again.
-        match self.table().await {
-            Err(NotSent::End(end)) => Err(end.into()),
-            Ok(_) | Err(_) => Ok(()),
+        if !logs_in && self.is_unknown_holder() {
+            self.identify().await?;
         }
+        Ok(())
     }
 
     /// The server's command table. It is read once for each connection.

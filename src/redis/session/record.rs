@@ -1,7 +1,8 @@
 //! Records a connection before its first fenced write, so that it can be ended at the server later.
 //!
 //! The gate asks who the connection is on the connection itself, and the client gets none of the answers. A question
-//! would be queued in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it goes before these.
+//! would be queued in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it goes before these. A holder is
+//! asked before its first command: later the answer could be stuck behind replies that the client doesn't read yet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ pub(super) struct Record {
     is_done: bool,
     /// The last command counts for the server's next one, so no question may come between them.
     is_prefixed: bool,
+    /// There has been a chance to ask.
+    has_tried: bool,
     learned: Learned,
     recorded: Option<Box<(proof::Session, Recorded)>>,
 }
@@ -137,9 +140,16 @@ impl Session<'_> {
 
     // ---- who the connection is
 
+    /// Whether the server is to be asked before the next command, whatever that is.
+    #[inline]
+    pub(super) fn is_unknown_holder(&self) -> bool {
+        !self.record.is_done && !self.record.has_tried && self.profile.is_holder
+    }
+
     /// Learns who the connection is, if that is needed and possible now.
     pub(super) async fn identify(&mut self) -> Result<(), End> {
         let is_prefixed = std::mem::take(&mut self.record.is_prefixed);
+        self.record.has_tried = true;
         let is_needed = !self.record.is_done
             && matches!(self.record.learned, Learned::NotYet)
             && self
@@ -148,7 +158,7 @@ impl Session<'_> {
                 .rules
                 .terms()
                 .any(|rule| rule.mode == Mode::Enforce);
-        if is_needed && !is_prefixed && self.profile.transaction.is_none() {
+        if is_needed && !is_prefixed && self.profile.transaction.is_none() && !self.server.state.is_monitor {
             self.record.learned = Box::pin(self.learn()).await?;
         }
         Ok(())
