@@ -32,6 +32,7 @@ impl Session<'_> {
             && self.profile.transaction.is_none()
             && self.profile.wants_all_replies()
             && self.ahead.is_empty()
+            && !self.is_unknown_holder()
             && !self.room.is_spare();
         if !is_usual {
             return false;
@@ -112,7 +113,7 @@ impl Session<'_> {
             }
             // Refusals have to be logged, also those of a rule that only observes.
             Verdict::Refuse(_) | Verdict::Observe => false,
-            Verdict::Compare if claims.is_observed() => false,
+            Verdict::Compare if claims.is_observed() || write && !self.record.is_done() => false,
             Verdict::Compare if claims.all().len() == 1 => self.admit_one(place, write),
             Verdict::Compare => self.admit_several(place, write),
         }
