@@ -4,7 +4,7 @@ use crate::harness::etcd::{Control, Etcd};
 use crate::harness::gate::{Gate, Setup, ask, wait_until};
 use crate::harness::redis::{Client, RULES, Server, setup};
 
-const SESSIONS: &str = "/s/session/";
+const SESSIONS: &str = "/s/session:";
 
 fn start(etcd: &Etcd, server: &Server, owner_ttl: &str) -> Gate {
     let endpoints = etcd.endpoints();
@@ -62,8 +62,8 @@ fn the_next_owner_deletes_the_keys_of_all_earlier_runs_and_keeps_its_own() {
     let _old = writer(&gate);
     wait_for_keys(&control, 1);
     gate.kill();
-    control.put("/s/session/!/1", "no JSON");
-    control.put("/s/session/~/1", r#"{"format":1,"upstream":"x","identity":null}"#);
+    control.put("/s/session:!/1", "no JSON");
+    control.put("/s/session:~/1", r#"{"format":1,"upstream":"x","identity":null}"#);
     let gate = start(&etcd, &server, "10s");
     let new = writer(&gate);
     wait_for_keys(&control, 1);

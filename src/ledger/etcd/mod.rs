@@ -1,5 +1,5 @@
-//! The ledger in etcd, for marks that several instances share. One instance at a time owns the prefix, by a
-//! key with a lease, and only the owner may admit writes.
+//! The ledger in etcd, for marks that several instances share. Either all of them are active (`all/`), or one at a
+//! time owns the prefix, by a key with a lease, and only the owner may admit writes.
 //!
 //! An [`Agent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
 //! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
@@ -8,6 +8,7 @@
 //! below the prefix.
 
 mod adopt;
+mod all;
 mod batch;
 mod cluster;
 mod failure;
@@ -38,6 +39,8 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
+use self::all::{Board, Link};
+pub(crate) use self::all::{Member, MemberState, Objection};
 use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
@@ -50,7 +53,8 @@ pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_FLOORS};
 use self::writer::Job;
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, StoreError,
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, Sessions,
+    StoreError,
 };
 
 /// A change of the ownership. Events come in the order in which they happen.
@@ -159,6 +163,9 @@ pub struct Status {
 pub struct Agent {
     cluster: Arc<Cluster>,
     status: Arc<Mutex<Status>>,
+    /// Only if all instances are active.
+    board: Option<Arc<Board>>,
+    barred: Arc<Mutex<Option<String>>>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -175,7 +182,18 @@ impl Agent {
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<Event>,
     ) -> Result<Agent, OpenError> {
+        Agent::start_as(false, settings, on_commit, events)
+    }
+
+    /// The same for either mode. If all instances are active, this one serves only after [`Agent::declare`].
+    pub(crate) fn start_as(
+        are_all_active: bool,
+        settings: Settings,
+        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
+        events: UnboundedSender<Event>,
+    ) -> Result<Agent, OpenError> {
         settings.check()?;
+        let (board, barred) = (are_all_active.then(Arc::default), Arc::default());
         let cluster = Arc::new(Cluster::new(settings));
         let status = Arc::<Mutex<Status>>::default();
         let (stop, stopped) = watch::channel(false);
@@ -183,6 +201,8 @@ impl Agent {
             cluster: cluster.clone(),
             events,
             status: status.clone(),
+            board: board.clone(),
+            barred: Arc::clone(&barred),
             on_commit,
             stop: stopped,
             leases: Leases::default(),
@@ -194,6 +214,8 @@ impl Agent {
         Ok(Agent {
             cluster,
             status,
+            board,
+            barred,
             stop,
             thread: Mutex::new(Some(thread)),
         })
@@ -206,6 +228,27 @@ impl Agent {
             unreachable: self.cluster.trouble(),
             ..self.status.lock().clone()
         }
+    }
+
+    /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
+    pub(crate) fn members(&self) -> Option<Vec<Member>> {
+        Some(self.board.as_ref()?.members.lock().clone())
+    }
+
+    /// Why this instance stands by, if another one keeps it from serving in its own mode.
+    pub(crate) fn why_standing_by(&self) -> Option<String> {
+        self.barred.lock().clone()
+    }
+
+    /// Tells the other active gates how this one names resources. `objection` judges the rules of each of them. While
+    /// this gate serves, the call waits for etcd.
+    ///
+    /// # Errors
+    /// Why the rules must not be used.
+    pub(crate) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
+        self.board
+            .as_ref()
+            .map_or(Ok(()), |board| board.declare(rules, objection))
     }
 
     /// Ends the agent within some seconds. If this instance still owns the prefix, because [`Ledger::close`]
@@ -239,8 +282,8 @@ fn spawn<F: Future<Output = ()>>(
     let runtime = new_runtime()?;
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
-        // The futures of etcd's client are so large that a debug build nearly fills the usual stack.
-        .stack_size(8 << 20)
+        // A build without optimization keeps several copies of etcd's large client on the stack.
+        .stack_size(16 * 1024 * 1024)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
@@ -258,7 +301,13 @@ pub struct EtcdLedger {
     /// The floors at the beginning of the tenure.
     floors: Floors,
     jobs: UnboundedSender<Job>,
-    sessions: OwnSessions,
+    tracks: Tracks,
+}
+
+/// What keeps the ledger's [`Footprint`], by `store.active`.
+enum Tracks {
+    One(OwnSessions),
+    All(Link),
 }
 
 impl EtcdLedger {
@@ -313,10 +362,12 @@ impl Ledger for EtcdLedger {
     }
 
     fn footprint(&self) -> Footprint<'_> {
-        Footprint {
-            sessions: Some(&self.sessions),
-            ..Footprint::default()
-        }
+        let (sessions, presence): (&dyn Sessions, _) = match &self.tracks {
+            Tracks::One(sessions) => (sessions, Presence::Unrecorded),
+            Tracks::All(crew) => (crew, Presence::Shared(crew)),
+        };
+        let sessions = Some(sessions);
+        Footprint { sessions, presence }
     }
 
     fn is_leased(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The record of the one owner's sessions at its backends: a key `session/RUN/NUMBER` for each.
+//! The record of the one owner's sessions at its backends: a key `session:RUN/NUMBER` for each.
 //!
 //! The record is never complete, because holders go on while etcd is away. So it can only make the next owner wait
 //! longer: for as long as one of these sessions is alive. That owner deletes the keys when its wait is over, and a
@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -21,7 +20,7 @@ use super::failure::Failure;
 use super::pages::all_below;
 use super::pause::Pause;
 use super::tenure::Tenure;
-use super::values::{self, FORMAT, after_all_that_start_with};
+use super::values::{after_all_that_start_with, read_session, write_session};
 use crate::ledger::{Done, Sessions, StoreError};
 use crate::proof::{Left, Reach, Session};
 
@@ -36,14 +35,6 @@ enum Note {
     Record(u64, Session, Caller),
     Erase(u64),
     DropLeft,
-}
-
-/// The value of a key.
-#[derive(Serialize, Deserialize)]
-struct SessionValue {
-    format: u32,
-    #[serde(flatten)]
-    session: Session,
 }
 
 impl Sessions for OwnSessions {
@@ -112,11 +103,8 @@ pub(super) async fn begin<'t>(cluster: &'t Cluster, tenure: &'t Tenure) -> (OwnS
         }
     };
     // Without a value that can't be read, the wait is still as long as without any record.
-    let values = keys
-        .iter()
-        .map(|key| serde_json::from_slice::<SessionValue>(key.value()));
-    let sessions = values.flatten().filter(|value| value.format == FORMAT);
-    let left = (!keys.is_empty()).then(|| sessions.map(|value| value.session).collect());
+    let sessions = keys.iter().filter_map(|key| read_session(key.value()).ok());
+    let left = (!keys.is_empty()).then(|| sessions.collect());
     let (sender, notes) = unbounded_channel();
     let sessions = OwnSessions {
         notes: sender,
@@ -196,9 +184,7 @@ impl SessionWriter<'_> {
     fn take(&mut self, note: Note) {
         match note {
             Note::Record(number, session, mut caller) => {
-                let format = FORMAT;
-                self.unstored
-                    .insert(number, values::json(&SessionValue { format, session }));
+                self.unstored.insert(number, write_session(&session));
                 if self.is_behind || self.cluster.trouble().is_some() {
                     caller.tell(Ok(()));
                 } else {
