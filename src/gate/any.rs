@@ -17,6 +17,7 @@ use crate::base::Idle;
 use crate::config::Listener;
 use crate::net::Watched;
 use crate::observe::Decisions;
+use crate::proof::{self, Case};
 use crate::rules::{Mode, Renaming, RuleTerms, Rules};
 use crate::upstream::{Amiss, Finding};
 
@@ -63,6 +64,18 @@ pub trait Settings: Debug + Send + Sync {
     /// See [`Protocol::credentials`].
     fn credentials(&self) -> Option<Arc<dyn Watched>>;
 
+    /// See [`Protocol::records_sessions`].
+    #[doc(hidden)]
+    fn records_sessions(&self) -> bool {
+        false
+    }
+
+    /// See [`Protocol::proves_alone`].
+    #[doc(hidden)]
+    fn proves_alone(&self) -> bool {
+        false
+    }
+
     /// The protocol's own type of settings.
     fn as_any(&self) -> &dyn Any;
 }
@@ -87,6 +100,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn finding(&self) -> Option<Finding> {
         None
     }
+    /// See [`Protocol::prove`].
+    #[doc(hidden)]
+    fn prove<'a>(&'a self, _cases: &'a [Arc<Case>]) -> Proving<'a> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
     /// of `rivals`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
@@ -102,6 +120,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
         0
     }
 }
+
+type Proving<'a> = Pin<Box<dyn Future<Output = Vec<proof::Finding>> + Send + 'a>>;
 
 /// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
 pub trait Part: Debug + Send {
@@ -169,6 +189,14 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         P::credentials(&self.0)
     }
 
+    fn records_sessions(&self) -> bool {
+        P::records_sessions(&self.0)
+    }
+
+    fn proves_alone(&self) -> bool {
+        P::proves_alone(&self.0)
+    }
+
     fn as_any(&self) -> &dyn Any {
         &*self.0
     }
@@ -205,6 +233,10 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn finding(&self) -> Option<Finding> {
         self.following.as_ref()?.finding()
+    }
+
+    fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {
+        Box::pin(P::prove(self, cases))
     }
 
     fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, rivals: &[&dyn AnyGate]) -> usize {

@@ -11,13 +11,27 @@ use super::Session;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// The server that had the session says that it is gone.
     Gone,
     /// The session is still there. Raises wait until there is another finding.
     Alive,
     /// Nothing can be said, for this reason. Raises wait for `settle_after`.
     Unprovable(Arc<str>),
+}
+
+impl Finding {
+    /// The values of the label `finding`.
+    pub(crate) const WORDS: [&str; 3] = ["gone", "alive", "unprovable"];
+
+    pub(crate) fn word(&self) -> &'static str {
+        let [gone, alive, unprovable] = Finding::WORDS;
+        match self {
+            Finding::Gone => gone,
+            Finding::Alive => alive,
+            Finding::Unprovable(_) => unprovable,
+        }
+    }
 }
 
 /// How long a raise has to wait. Of two waits, the larger one counts.
@@ -44,7 +58,7 @@ impl Wait {
 
 /// One session in question.
 #[derive(Debug)]
-pub(crate) struct Case {
+pub struct Case {
     pub(crate) session: Session,
     settle_after: Duration,
     state: Mutex<State>,
