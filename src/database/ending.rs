@@ -4,7 +4,7 @@
 //! that it owes. If the server may be waiting for the client, the gate ends its side of the connection, and
 //! the flight is settled when the server has closed its side too. Every other end leaves a doubt (S6).
 
-use std::future::{pending, poll_fn, ready};
+use std::future::{poll_fn, ready};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::Dialect;
+use super::cancelling::{CANCEL_MAX, cancel_until, lapsed, overdue};
 use super::holder::Holder;
 use super::last_answers::LastAnswers;
 use super::link::{End, Link, send_server};
@@ -29,6 +30,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         dialect,
         mut holder,
         flight,
+        record,
         outbox,
         answer_len,
         link,
@@ -58,7 +60,10 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         is_broken,
     };
     match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
-        None => drain.close().await,
+        None => {
+            drain.close().await;
+            record.ended();
+        }
         Some(flight) => {
             // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no answer.
             let settled = tokio::select! {
@@ -72,12 +77,13 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     let _in_time = timeout(CANCEL_MAX, dialect.cancels_ended()).await;
                     drain.close().await;
                     flight.settle();
+                    record.ended();
                 }
                 Err(doubt) => {
                     let (reason, why) = doubt.words();
                     // The reset comes before the doubt begins, because the kernel could send bytes until then.
                     drop(drain);
-                    holder.lose(flight, reason);
+                    holder.lose(flight, record, reason);
                     let _in_time =
                         timeout(CANCEL_MAX, dialect.cancel(holder.gate(), doubt == Doubt::Broken)).await;
                     let detail = format!("{why}; {UNKNOWN}");
@@ -157,42 +163,20 @@ async fn give_up<D: Dialect>(
                 () = gate.phase.closed() => sleep(gate.session_patience()).await,
             }
         }
-        // A request to cancel stops one statement, and only if that has begun.
-        let repeating = || async {
-            for pause in pauses() {
-                sleep(pause).await;
-                let _in_time = timeout(CANCEL_MAX, dialect.cancel(&gate, false)).await;
-            }
-        };
         // Each statement of a pipeline gets the whole time. The server has only so many of them.
+        let never = Notify::new();
         loop {
             tokio::select! {
-                _ = timeout(gate.settings.response_timeout, repeating()) => {
-                    // A statement that was never cancelled could run on for longer than the doubt lasts.
-                    if !dialect.is_cancel_deferred() {
-                        return;
-                    }
-                }
+                _ = cancel_until(dialect, &gate, &never) => {}
+                () = overdue(dialect, &gate) => return,
                 () = progress.statement_failed.notified() => {}
             }
         }
     };
-    let lapsed = async {
-        match flight.lapse_waiter() {
-            Some(mut waiter) => poll_fn(|cx| waiter.poll_lapsed(cx)).await,
-            None => pending().await,
-        }
-    };
     tokio::select! {
         () = cancelling => Doubt::Silent,
-        () = lapsed => Doubt::Disowned,
+        () = lapsed(flight.lapse_waiter()) => Doubt::Disowned,
     }
-}
-
-/// The pause before each request to cancel.
-pub(super) fn pauses() -> impl Iterator<Item = Duration> {
-    let millis = (10..1000).step_by(10).chain(std::iter::repeat(1000));
-    millis.map(Duration::from_millis)
 }
 
 /// The server's side of a session that ends.
@@ -291,7 +275,6 @@ impl<C: Conversation> Drain<C> {
 }
 
 const UNKNOWN: &str = "the last statements may or may not have taken effect";
-pub(super) const CANCEL_MAX: Duration = Duration::from_secs(2);
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The same while the listener stops.

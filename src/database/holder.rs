@@ -1,5 +1,6 @@
 //! The client of a session as the fences see it: its rule, its resources and its tokens.
 
+mod record;
 mod scope;
 
 use std::net::SocketAddr;
@@ -9,7 +10,9 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::record::Record;
 use super::link::{ClientLink, End};
+use super::proof::Sight;
 use super::{Database, Dialect, Settings};
 use crate::admission::{self, Entrance, Refusal, ask, asks_of};
 use crate::base::{Buf, ClientCert, Reason};
@@ -17,7 +20,7 @@ use crate::fence::Claim;
 use crate::gate::{
     CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
 };
-use crate::keeper::{Busy, Cut, Flight, Keeper, Lost, SessionWatch, Work};
+use crate::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
 use crate::net::{Alarm, Stream};
 use crate::observe::Decisions;
 use crate::observe::events::{self, Actor};
@@ -33,6 +36,7 @@ use crate::wire::proxy::Header;
 pub struct Holder<'k, D: Dialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
+    pub(super) sight: Sight,
     current_gate: CurrentGate<Database<D>>,
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
@@ -77,6 +81,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         claims.object(Objection::new(fault, None));
         Holder {
             is_read_only: false,
+            sight: Sight::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open: serving.gate.sessions.open(),
             loose_before: None,
@@ -170,7 +175,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Ok(server)
     }
 
-    /// What decides whether the login may have a spare connection.
+    /// The core's part of the gate, the keeper, and what the session presents.
     pub(super) fn standing(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
         (&self.serving.core, self.keeper, &self.claims)
     }
@@ -431,14 +436,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Refusal::cut(cut, &asks_of(&self.claims), self.keeper)
     }
 
-    /// The flight ends without an answer, so it is in doubt from now on.
-    pub(super) fn lose(&self, flight: Flight<'_>, reason: Reason) {
-        flight.lose_known(&Lost {
-            reason: reason.as_str(),
-            listener: &self.gate().listener.name,
-            rule: self.rule().map(|rule| &*rule.name),
-            resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
-        });
+    /// Whether the session was admitted with its present tokens.
+    pub(super) fn is_admitted(&self) -> bool {
+        self.watch.is_some()
     }
 
     /// Counts and logs a refusal. Returns its text for the client.

@@ -4,7 +4,9 @@
 //! After the login, `session.rs` relays the messages. A session has a flight only while the server works for
 //! it. `holder.rs` gets these flights, and notices a newer holder. `ending.rs` then settles what is in
 //! flight, and tells the client why its session ends. `transaction/` is the relay for `scope: transaction`.
+//! `proof/` ends the sessions whose answers are lost.
 
+mod cancelling;
 mod ending;
 mod explain;
 mod harmless;
@@ -12,6 +14,7 @@ mod holder;
 mod last_answers;
 mod link;
 mod names;
+pub(crate) mod proof;
 pub(crate) mod room;
 mod session;
 mod settings;
@@ -21,6 +24,7 @@ use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use tokio::net::TcpStream;
 
@@ -33,6 +37,8 @@ pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
 use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
+use crate::keeper::Flight;
+use crate::proof::{Case, Finding};
 use crate::rules::database::DatabaseRules;
 use crate::upstream::{self, Amiss, Guide, Pool, Search};
 use crate::wire::conversation::Conversation;
@@ -58,6 +64,35 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn search(_guide: Guide, _options: &Self::Options) -> Option<Search> {
         None
+    }
+
+    /// See [`Protocol::records_sessions`].
+    #[doc(hidden)]
+    fn records_sessions(_options: &Self::Options) -> bool {
+        false
+    }
+
+    /// Whether the gate has a user of its own.
+    #[doc(hidden)]
+    fn has_user(_options: &Self::Options) -> bool {
+        false
+    }
+
+    /// See [`Protocol::prove`].
+    #[doc(hidden)]
+    fn prove(
+        _gate: &Gate<Database<Self>>,
+        _cases: &[Arc<Case>],
+    ) -> impl Future<Output = Vec<Finding>> + Send {
+        async { Vec::new() }
+    }
+
+    /// Admits a session that is outside a transaction, and whose tokens may be new.
+    #[doc(hidden)]
+    fn admit_anew<'k>(
+        session: &mut Session<'k, Self>,
+    ) -> impl Future<Output = Result<Flight<'k>, End>> + Send {
+        session.holder.admit(&session.link.client.stream)
     }
 
     /// Relays the login, and admits the session. `None` if the connection has ended.
@@ -122,6 +157,8 @@ pub struct Core {
     pool: Pool,
     /// See `room.rs`.
     spare: Pool,
+    /// The log has said why a session has no identity.
+    has_told_no_proof: AtomicBool,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -154,6 +191,7 @@ impl<D: Dialect> Protocol for Database<D> {
         Core {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
+            has_told_no_proof: AtomicBool::new(false),
         }
     }
 
@@ -168,6 +206,18 @@ impl<D: Dialect> Protocol for Database<D> {
 
     fn search(guide: Guide, settings: &Self::Settings) -> Option<Search> {
         D::search(guide, &settings.options)
+    }
+
+    fn records_sessions(settings: &Self::Settings) -> bool {
+        D::records_sessions(&settings.options)
+    }
+
+    fn proves_alone(settings: &Self::Settings) -> bool {
+        D::records_sessions(&settings.options) && D::has_user(&settings.options)
+    }
+
+    fn prove(gate: &Gate<Self>, cases: &[Arc<Case>]) -> impl Future<Output = Vec<Finding>> + Send {
+        D::prove(gate, cases)
     }
 
     async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {

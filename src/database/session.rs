@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use super::Dialect;
-use super::holder::Holder;
+use super::holder::{Holder, Record};
 use super::link::{End, Link};
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, Reason};
@@ -29,8 +29,12 @@ pub struct Session<'k, D: Dialect> {
     /// It stands before the flight, so that a dropped session resets the connection before its doubt begins.
     pub link: Link<D::Conversation>,
     pub flight: Option<Flight<'k>>,
+    /// It stands behind the link and the flight, for the same reason.
+    pub(super) record: Record,
     /// Bytes for the server. The conversation takes them for sent.
     pub outbox: Buf,
+    /// The server had answered everything before the messages in the outbox, and has got none of them.
+    was_at_rest: bool,
     /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
     pub answer_len: usize,
     /// The flight has carried only messages that change no data, so no token was compared for it.
@@ -83,7 +87,9 @@ impl<'k, D: Dialect> Session<'k, D> {
             holder,
             link,
             flight: None,
+            record: Record::default(),
             outbox: Buf::default(),
+            was_at_rest: false,
             answer_len: 0,
             is_harmless: false,
             wants_client: false,
@@ -201,8 +207,14 @@ impl<'k, D: Dialect> Session<'k, D> {
                         Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
                             let is_at_rest = !self.link.conversation.in_transaction();
-                            let admitted = self.holder.admit_as(&self.link.client.stream, is_at_rest);
-                            let flight = admitted.await?;
+                            let flight = match is_at_rest
+                                && !self.holder.is_admitted()
+                                && self.holder.has_token()
+                            {
+                                true => Box::pin(D::admit_anew(self)).await?,
+                                false => self.holder.admit_as(&self.link.client.stream, is_at_rest).await?,
+                            };
+                            self.holder.record(&flight, &mut self.record).await?;
                             self.fly(flight, false);
                         }
                     }
@@ -237,10 +249,24 @@ impl<'k, D: Dialect> Session<'k, D> {
     /// Moves the client's next `len` bytes to the outbox.
     #[inline]
     pub(super) fn queue(&mut self, len: usize) {
+        self.was_at_rest = self.is_server_at_rest();
         let piece = &self.link.client.inbox.filled()[..len];
         self.link.conversation.send(piece);
         self.outbox.end().extend_from_slice(piece);
         self.link.client.inbox.consume(len);
+    }
+
+    /// Whether the server has answered all that it has got. The outbox doesn't count.
+    #[inline]
+    pub(crate) fn is_server_at_rest(&self) -> bool {
+        let conversation = &self.link.conversation;
+        let is_idle = || conversation.activity() == Activity::Idle && !conversation.is_sending();
+        !conversation.is_receiving()
+            && if self.outbox.is_empty() {
+                is_idle()
+            } else {
+                self.was_at_rest
+            }
     }
 
     /// An open transaction is admitted at once, so that a newer holder can end it.
@@ -267,6 +293,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         if !has_fences {
+            self.holder.record(&flight, &mut self.record).await?;
             // The server has messages already, so a raise has to wait for their answers.
             flight.go_on().map_err(|cut| self.holder.cut(cut))?;
             self.holder.note_flight(Some(&flight));
@@ -289,6 +316,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         let Some(flight) = &mut self.flight else {
             return Ok(());
         };
+        self.was_at_rest = false;
         match self.link.server.carry(flight, &mut self.outbox) {
             Sent::All | Sent::Part | Sent::Blocked => Ok(()),
             Sent::Cut(cut) => Err(self.holder.cut(cut).into()),

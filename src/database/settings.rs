@@ -49,12 +49,15 @@ section! {
         /// The server's address: tcp://HOST:PORT or unix:/PATH. For several servers of which one takes writes:
         /// postgres://HOST:PORT,HOST:PORT or mysql://HOST:PORT,HOST:PORT, with a username.
         url: DatabaseUrl => "tcp://127.0.0.1:5432",
-        /// How long statements may still take effect after their connection is lost. It must cover your
-        /// longest statement.
+        /// How long statements may still take effect after their connection is lost, where the server gives no
+        /// proof. It must cover your longest statement.
         settle_after: Positive = "60s",
         /// How long fencegate waits for the answer to a statement that it has cancelled. Then it resets the
         /// connection, and settle_after begins. Other statements have no time limit.
         response_timeout: Positive = "60s",
+        /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
+        /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
+        proof: Flag = "true",
         ..shared: UpstreamKeys,
     }
 }

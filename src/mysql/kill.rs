@@ -1,15 +1,12 @@
 //! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
 //! connection before the statement has ended, so the gate would not learn when it has.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use parking_lot::Mutex;
-use tokio::time::timeout;
 
 use super::packets::Packets;
 use crate::base::Secret;
@@ -97,28 +94,8 @@ impl Drop for ServerSession {
     }
 }
 
-/// While a new holder waits, its idle connection to the server `url` stops the statements of older ones. The server
-/// has the time `patience` for each round.
-pub async fn while_waiting<T>(
-    admitting: impl Future<Output = Result<T, End>>,
-    (url, server): (&Url, &mut Conn),
-    login: &LoginPacket,
-    patience: Duration,
-) -> Result<T, End> {
-    let mut admitting = pin!(admitting);
-    loop {
-        match timeout(LOOK_AGAIN, &mut admitting).await {
-            Ok(admitted) => return admitted,
-            Err(_still_waits) => timeout(patience, kill_overtaken(url, server, login))
-                .await
-                .map_err(End::unreachable)??,
-        }
-    }
-}
-
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-
-async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+/// While a new holder waits, its idle connection to the server `url` stops the statements of older ones.
+pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
     let victims: Vec<_> = OVERTAKEN
         .lock()
         .iter()

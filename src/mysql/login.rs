@@ -5,11 +5,12 @@
 //! gate's host after `max_connect_errors` of them.
 
 use super::Mysql;
-use super::kill::{ServerSession, while_waiting};
+use super::kill::ServerSession;
 use super::packets::Packets;
 use super::password;
+use super::proof::Borrowed;
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, check_login, room, send_server};
+use crate::database::{ClientLink, End, Holder, Link, check_login, proof, room, send_server};
 use crate::upstream::Conn;
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
@@ -98,17 +99,25 @@ async fn open(
             .await?;
     }
     let at_server = ServerSession::new(server.same_server(upstream).url, greeting.connection_id);
-    let conversation = authenticate(holder, packets, (client, &mut server), login.clone()).await?;
+    let conversation = authenticate(
+        holder,
+        packets,
+        (client, &mut server),
+        login.clone(),
+        Some(greeting),
+    )
+    .await?;
     Ok((Mysql::new(holder, login, at_server), server, conversation))
 }
 
 /// Sends a login to the server, and relays the password check. The client gets the server's OK once the
-/// session is admitted.
+/// session is admitted. Only the first login of a connection has a `greeting`.
 pub async fn authenticate(
     holder: &mut Holder<'_, Mysql>,
     packets: &mut Packets,
     (client, server): (&mut ClientLink, &mut Conn),
     mut login: LoginPacket,
+    greeting: Option<&Greeting>,
 ) -> Result<MysqlConversation, End> {
     login.check_names()?;
     holder.present(&login.user, &login.database, login.attributes.clone());
@@ -121,7 +130,7 @@ pub async fn authenticate(
     let success = holder
         .in_time(relay_password_check(packets, (client, server), login.nonce()))
         .await?;
-    let admitted = match admit(holder, (client, server), &login).await {
+    let admitted = match admit(holder, (client, server), &login, greeting).await {
         Ok(()) => room::take_freed_place(holder, server).await,
         refused => refused,
     };
@@ -180,23 +189,31 @@ async fn admit(
     holder: &mut Holder<'_, Mysql>,
     (client, server): (&ClientLink, &mut Conn),
     login: &LoginPacket,
+    greeting: Option<&Greeting>,
 ) -> Result<(), End> {
     check_login(holder, RESERVED)?;
     room::take_free_place(holder, server).await?;
-    if holder.is_per_transaction() {
-        return Ok(());
-    }
-    if server.is_reserved() && !holder.has_token() {
+    if server.is_reserved() && !holder.has_token() && !holder.is_per_transaction() {
         return Err(End::new(
             Reason::Overloaded,
             "the last of max_connections are reserved for sessions with a token",
         ));
     }
-    let url = server.same_server(&holder.gate().listener.upstream).url;
-    let patience = holder.gate().settings.response_timeout;
-    while_waiting(holder.admit(&client.stream), (&url, server), login, patience)
-        .await
-        .map(drop)
+    let url = &server.same_server(&holder.gate().listener.upstream).url;
+    let line = &mut Borrowed {
+        server,
+        url,
+        login,
+        greeting,
+        is_free: true,
+    };
+    if greeting.is_some() {
+        proof::identify(holder, line, None).await?;
+    }
+    match holder.is_per_transaction() {
+        true => proof::glance(holder, line).await,
+        false => proof::admit(holder, &client.stream, line).await.map(drop),
+    }
 }
 
 /// The usual name of the token belongs to the gate, also if no rule reads it.

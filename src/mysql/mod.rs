@@ -5,8 +5,11 @@ mod kill;
 mod login;
 mod packets;
 mod password;
+mod proof;
 mod role;
 mod transaction;
+
+use std::sync::Arc;
 
 use self::kill::{Killer, ServerSession};
 use self::packets::Packets;
@@ -18,6 +21,7 @@ use crate::database::{
     SessionKeys, SessionNames, Settings, shown,
 };
 use crate::gate::Gate;
+use crate::proof::{Case, Finding};
 use crate::rules::database::Login;
 use crate::section;
 use crate::upstream::{Guide, Search};
@@ -52,13 +56,21 @@ section! {
     /// The server.
     pub struct MysqlServerKeys = "an upstream" {
         ..server: ServerKeys,
-        /// A user with which fencegate stops the statements of older holders, and asks whether a server takes
-        /// writes. If left out, fencegate uses the connection of the new holder, which can stop only statements
-        /// of the same user.
+        /// A user with which fencegate stops the statements and ends the sessions of older holders, and asks whether
+        /// a server takes writes. If left out, fencegate uses the connection of the new holder, which can do that
+        /// only for the same user.
         username: Optional<Text> => "gate",
         /// The file with that user's password.
         password_file: Optional<File> => "/run/secrets/mysql",
     }
+}
+
+/// The settings that only MySQL has.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Options {
+    killer: Option<Killer>,
+    proof: bool,
 }
 
 impl Dialect for Mysql {
@@ -66,10 +78,10 @@ impl Dialect for Mysql {
     const ABOUT: &'static str = "Clients speak the protocol of MySQL and MariaDB. Each command is fenced.";
 
     type Keys = MysqlKeys;
-    type Options = Option<Killer>;
+    type Options = Options;
     type Conversation = MysqlConversation;
 
-    fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Option<Killer>>>> {
+    fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Options>>> {
         let MysqlServerKeys {
             places: _,
             server,
@@ -83,12 +95,31 @@ impl Dialect for Mysql {
             (&keys.listener, &server, &keys.session),
             &keys.rules,
             &[],
-            killer,
+            Options {
+                killer,
+                proof: server.proof,
+            },
         )
     }
 
-    fn search(guide: Guide, user: &Option<Killer>) -> Option<Search> {
-        Some(role::search(guide, user.as_ref()?))
+    fn search(guide: Guide, options: &Options) -> Option<Search> {
+        Some(role::search(guide, options.killer.as_ref()?))
+    }
+
+    fn records_sessions(options: &Options) -> bool {
+        options.proof
+    }
+
+    fn has_user(options: &Options) -> bool {
+        options.killer.is_some()
+    }
+
+    async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
+        let Some(user) = &gate.settings.options.killer else {
+            return vec![Finding::Unprovable("there is no upstream.username".into()); cases.len()];
+        };
+        let open = |server: &_| role::open(user, server);
+        database::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, open).await
     }
 
     async fn log_in(
@@ -150,7 +181,7 @@ impl Dialect for Mysql {
         if !is_lost {
             // The session has the same server as the route. Otherwise its connection would be lost.
             let host = gate.route().and_then(|route| route.server());
-            let killer = gate.settings.options.as_ref().zip(host.as_ref());
+            let killer = gate.settings.options.killer.as_ref().zip(host.as_ref());
             self.at_server
                 .kill(killer.map(|(killer, host)| killer.for_host(host)).as_ref())
                 .await;
@@ -183,7 +214,7 @@ impl Mysql {
         let login = self.login.parse_change(command)?;
         (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
         link.conversation =
-            login::authenticate(holder, packets, (&mut link.client, &mut link.server), login).await?;
+            login::authenticate(holder, packets, (&mut link.client, &mut link.server), login, None).await?;
         Ok(())
     }
 }

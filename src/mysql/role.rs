@@ -5,6 +5,8 @@ use mysql_async::{Conn, Error, IoError, Opts};
 use tokio::task::JoinSet;
 
 use super::kill::Killer;
+use super::proof::Own;
+use crate::config::Url;
 use crate::locks::MysqlFacts;
 use crate::upstream::{Guide, Member, Search, Standing, Unheard, search_writable};
 
@@ -13,6 +15,12 @@ pub(super) fn search(guide: Guide, user: &Killer) -> Search {
     search_writable(guide, |upstream| {
         Server(user.for_host(&upstream.url).options(&upstream.url).into())
     })
+}
+
+/// Logs in at one server.
+pub(super) fn open(user: &Killer, url: &Url) -> impl Future<Output = Result<Own, Unheard>> + use<> {
+    let server = Server(user.for_host(url).options(url).into());
+    async move { server.open().await.map(Own) }
 }
 
 struct Server(Opts);

@@ -5,17 +5,17 @@
 //! otherwise send no `COMMIT` or `ROLLBACK`.
 
 use super::Mysql;
-use super::kill::while_waiting;
 use super::login::RESERVED;
+use super::proof::Borrowed;
 use crate::base::Reason;
 use crate::database::transaction::{
     Aside, Course, Failure, Move, Rest, Transaction, Transactional, put_before,
 };
-use crate::database::{End, Holder, Link};
+use crate::database::{End, Holder, Link, Session, proof};
 use crate::keeper::Flight;
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::mysql::{
-    COM_CHANGE_USER, ERR, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
+    COM_CHANGE_USER, COM_PING, ERR, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
 };
 use crate::wire::steps::{Message, Step};
 
@@ -137,20 +137,15 @@ impl Transactional for Mysql {
         message[HEADER] == COM_CHANGE_USER
     }
 
-    async fn admit<'k>(
-        &self,
-        holder: &mut Holder<'k, Self>,
-        link: &mut Link<MysqlConversation>,
-    ) -> Result<Flight<'k>, End> {
-        let patience = holder.gate().settings.response_timeout;
-        let admitting = holder.admit(&link.client.stream);
-        while_waiting(
-            admitting,
-            (self.at_server.url(), &mut link.server),
-            &self.login,
-            patience,
-        )
-        .await
+    async fn admit<'k>(session: &mut Session<'k, Self>, _: &Transaction) -> Result<Flight<'k>, End> {
+        let mut line = Borrowed {
+            is_free: session.is_server_at_rest(),
+            greeting: None,
+            server: &mut session.link.server,
+            url: session.dialect.at_server.url(),
+            login: &session.dialect.login,
+        };
+        proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
     }
 
     async fn come_to_rest(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
@@ -206,7 +201,6 @@ async fn insist(server: &mut Server<'_>, command: &[u8]) -> Result<(), End> {
 const BEGIN: &str = "START TRANSACTION";
 /// The words overrule `completion_type`.
 const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
-const COM_PING: u8 = 0x0E;
 /// The start of error 1317, which follows `KILL QUERY`.
 const INTERRUPTED: [u8; 3] = [ERR, 0x25, 0x05];
 const TOO_LATE: &str = "the transaction has taken its snapshot before the token came, so it could miss older writes; \

@@ -134,7 +134,7 @@ impl<'a> Authentication<'a> {
 }
 
 /// The type and the body of the server's next message.
-async fn from_server(server: &mut Conn) -> Result<(u8, Vec<u8>), End> {
+pub(super) async fn from_server(server: &mut Conn) -> Result<(u8, Vec<u8>), End> {
     let next = header(read_server(server, HEADER).await?).map_err(End::unreachable)?;
     let (kind, len) = next.expect("the header has come whole");
     let body = read_server(server, len).await?[HEADER..].to_vec();

@@ -4,10 +4,11 @@
 use super::Postgres;
 use super::authentication::Authentication;
 use super::cancel::{self, CancelKey};
+use super::proof::Borrowed;
 use super::set::{self, SessionSettings};
 use super::transaction::Pooled;
 use crate::base::Reason;
-use crate::database::{ClientLink, End, Holder, Link, check_login, read_server, room, send_server};
+use crate::database::{ClientLink, End, Holder, Link, check_login, proof, read_server, room, send_server};
 use crate::rules::database::Label;
 use crate::upstream::{Conn, Use};
 use crate::wire::Malformed;
@@ -150,10 +151,9 @@ async fn open(
     let key = holder
         .in_time(authentication.run(&startup, &mut conversation))
         .await?;
+    let pid = pid(key.as_deref(), &startup);
     let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
-    if holder.has_token()
-        && let Err(end) = admit(holder, client, &mut server).await
-    {
+    if let Err(end) = admit(holder, client, &mut server, pid).await {
         // Without this, the server would log a broken connection.
         let _best_effort = send_server(&mut server, PostgresConversation::QUIT).await;
         server.close();
@@ -168,10 +168,32 @@ async fn open(
     Ok((session, server, conversation))
 }
 
-async fn admit(holder: &mut Holder<'_, Postgres>, client: &ClientLink, server: &mut Conn) -> Result<(), End> {
+/// A session without a token is admitted with its first statement.
+async fn admit(
+    holder: &mut Holder<'_, Postgres>,
+    client: &ClientLink,
+    server: &mut Conn,
+    pid: Result<u64, &str>,
+) -> Result<(), End> {
+    let line = &mut Borrowed::at_login(server, pid.unwrap_or_default());
+    proof::identify(holder, line, pid.err()).await?;
+    if !holder.has_token() {
+        return proof::glance(holder, line).await;
+    }
     room::take_free_place(holder, server).await?;
-    holder.admit(&client.stream).await?.settle();
+    let line = &mut Borrowed::at_login(server, pid.unwrap_or_default());
+    proof::admit(holder, &client.stream, line).await?.settle();
     room::take_freed_place(holder, server).await
+}
+
+/// The process id in the session's key, or the reason not to ask the server about it.
+fn pid(key: Option<&[u8]>, startup: &Startup) -> Result<u64, &'static str> {
+    match key.and_then(<[u8]>::first_chunk).copied().map(u32::from_be_bytes) {
+        _ if startup.is_for_replication() => Err("it is a connection for replication"),
+        Some(pid @ ..=PID_MAX) => Ok(pid.into()),
+        // The question would wait for one of the pooler's connections, and older holders may have them all.
+        Some(_) | None => Err(proof::POOLER),
+    }
 }
 
 async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
@@ -191,3 +213,6 @@ async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
     server.inbox.consume(1);
     server.start_tls(tls).await.map_err(End::unreachable)
 }
+
+/// Linux has no larger process id. Poolers send random numbers.
+const PID_MAX: u32 = 1 << 22;

@@ -4,13 +4,16 @@
 mod authentication;
 mod cancel;
 mod login;
+mod proof;
 mod role;
 mod set;
 mod transaction;
 
 use std::ops::Deref;
+use std::sync::Arc;
 
 use self::cancel::CancelKey;
+use self::proof::Borrowed;
 use self::set::SessionSettings;
 use self::transaction::Pooled;
 use crate::base::{Reason, Secret};
@@ -20,6 +23,8 @@ use crate::database::{
     SessionKeys, Settings,
 };
 use crate::gate::Gate;
+use crate::keeper::Flight;
+use crate::proof::{Case, Finding};
 use crate::section;
 use crate::upstream::{Guide, Search};
 use crate::wire::postgres::PostgresConversation;
@@ -53,7 +58,9 @@ section! {
     /// The server.
     pub struct PostgresServerKeys = "an upstream" => PostgresServer {
         ..server: ServerKeys,
-        /// A user with which fencegate asks whether a server takes writes. It needs no rights but to log in.
+        /// A user with which fencegate ends old sessions, and asks whether a server takes writes. For the first it
+        /// needs pg_read_all_stats and pg_signal_backend. If left out, fencegate uses the connection of the new
+        /// holder, which can end only sessions of the same user.
         username: Optional<Text> => "gate",
         /// The file with that user's password.
         password_file: Optional<File> => "/run/secrets/postgres",
@@ -105,6 +112,27 @@ impl Dialect for Postgres {
             upstream.username.as_ref()?,
             upstream.password.as_ref(),
         ))
+    }
+
+    fn records_sessions(options: &PostgresKeys) -> bool {
+        options.upstream.proof
+    }
+
+    fn has_user(options: &PostgresKeys) -> bool {
+        options.upstream.username.is_some()
+    }
+
+    async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
+        let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
+        let user = keys.username.as_deref().unwrap_or_default();
+        let login = role::login(upstream, user, keys.password.as_ref());
+        let open = |server: &_| role::open(upstream.at(server), login.clone());
+        database::proof::prove::<Self, _, _>(upstream, cases, open).await
+    }
+
+    async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {
+        let (mut line, holder, client) = Borrowed::of(session, None);
+        database::proof::admit(holder, client, &mut line).await
     }
 
     async fn log_in(

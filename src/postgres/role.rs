@@ -1,17 +1,32 @@
-//! Asks a PostgreSQL server whether it takes writes, with the gate's own user.
+//! The connections of the gate's own user to a PostgreSQL server, and the question whether it takes writes.
 
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::base::{Buf, Secret};
 use crate::config::Upstream;
+use crate::database::End;
+use crate::database::proof::{Line, Unanswered};
 use crate::net::Duplex;
 use crate::upstream::{self, Guide, Member, Search, Standing, Timeline, Unheard, search_writable};
 use crate::wire::postgres::SSL_REQUEST;
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
-    let database = guide.listener.upstream.url.several().map(|several| several.name);
+    let login = login(&guide.listener.upstream, user, password);
+    search_writable(guide, |upstream| Server {
+        upstream,
+        login: login.clone(),
+    })
+}
+
+/// Logs in at one server.
+pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl Line, Unheard> {
+    Server { upstream, login }.open().await
+}
+
+pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&Secret>) -> Config {
+    let database = upstream.url.several().map(|several| several.name);
     let mut login = Config::new();
     login
         .user(user)
@@ -27,10 +42,7 @@ pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Sea
     if let Some(password) = password {
         login.password(password.reveal());
     }
-    search_writable(guide, |upstream| Server {
-        upstream,
-        login: login.clone(),
-    })
+    login
 }
 
 struct Server {
@@ -94,14 +106,18 @@ impl Member for Server {
 }
 
 impl Link {
-    async fn row(&mut self, question: &str) -> Result<Option<SimpleQueryRow>, Error> {
+    async fn rows(&mut self, question: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
         self.is_asking = true;
         let messages = self.client.simple_query(question).await;
         self.is_asking = false;
-        Ok(messages?.into_iter().find_map(|message| match message {
+        Ok(messages?.into_iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         }))
+    }
+
+    async fn row(&mut self, question: &str) -> Result<Option<SimpleQueryRow>, Error> {
+        Ok(self.rows(question).await?.next())
     }
 
     async fn timeline(&mut self) -> Result<Option<Timeline>, Unheard> {
@@ -121,6 +137,18 @@ impl Link {
             });
         self.shows_timeline = timeline.is_some();
         Ok(timeline)
+    }
+}
+
+impl Line for Link {
+    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
+        let rows = self.rows(sql).await.map_err(|error| match error.as_db_error() {
+            Some(said) => Unanswered::because(said.message()),
+            None => End::unreachable(error).into(),
+        })?;
+        Ok(rows
+            .filter_map(|row| text(Some(&row), 0).map(str::to_owned))
+            .collect())
     }
 }
 

@@ -6,10 +6,11 @@
 use memchr::memmem;
 
 use super::Postgres;
+use super::proof::Borrowed;
 use super::set::RESERVED;
 use crate::base::Reason;
 use crate::database::transaction::{Aside, Course, Failure, Move, Rest, Transaction, Transactional};
-use crate::database::{End, Holder, Link};
+use crate::database::{End, Holder, Link, Session, proof};
 use crate::keeper::Flight;
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::postgres::{HEADER, PostgresConversation, PostgresMessages, error, header, message};
@@ -168,11 +169,16 @@ impl Transactional for Postgres {
     }
 
     async fn admit<'k>(
-        &self,
-        holder: &mut Holder<'k, Self>,
-        link: &mut Link<PostgresConversation>,
+        session: &mut Session<'k, Self>,
+        transaction: &Transaction,
     ) -> Result<Flight<'k>, End> {
-        holder.admit(&link.client.stream).await
+        let (mut line, holder, client) = Borrowed::of(session, Some(transaction));
+        proof::admit(holder, client, &mut line).await
+    }
+
+    async fn glance(session: &mut Session<'_, Self>) -> Result<(), End> {
+        let (mut line, holder, _) = Borrowed::of(session, None);
+        proof::glance(holder, &mut line).await
     }
 
     async fn come_to_rest(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
@@ -295,7 +301,7 @@ fn execute(portal: &str) -> Vec<u8> {
 }
 
 /// Whether a message of the server is a changed setting or a notification.
-fn is_news(answer: &[u8]) -> bool {
+pub(super) fn is_news(answer: &[u8]) -> bool {
     matches!(answer[0], b'S' | b'A')
 }
 

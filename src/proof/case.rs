@@ -1,6 +1,7 @@
 //! Sessions whose writes may still take effect, and what was last seen of them.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -124,6 +125,7 @@ pub(crate) struct Docket {
     provers: Mutex<HashSet<String>>,
     /// Told of each new case.
     pub(crate) opened: Notify,
+    count: AtomicU64,
 }
 
 impl Docket {
@@ -141,7 +143,14 @@ impl Docket {
             cases.retain(|case| case.strong_count() > 0);
         }
         cases.push(Arc::downgrade(&case));
+        self.count.fetch_add(1, Ordering::Relaxed);
         case
+    }
+
+    /// How many cases have opened so far. A later call of [`Docket::cases`] has those of them that are still open.
+    #[inline]
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
     }
 
     /// The cases that a look at the store could still change.

@@ -286,6 +286,9 @@ static POSTGRES: LazyLock<u16> = LazyLock::new(|| {
         "--max_connections=300",
         "--max_wal_size=64MB",
         "--password_encryption=md5",
+        // A session with `synchronous_commit = on` waits for this standby for ever.
+        "--synchronous_standby_names=absent",
+        "--synchronous_commit=local",
         "--ssl=on",
         "--ssl_cert_file=server.pem",
     ];
@@ -311,12 +314,14 @@ static MARIADB: LazyLock<u16> = LazyLock::new(|| {
         "--ssl-key=server.key",
     ];
     let users = [
-        ("me", "`test%`"),
-        ("job", "`test%`"),
-        ("other", "`test%`"),
-        ("boss", "*"),
+        ("me", "`test%`", ""),
+        ("job", "`test%`", ""),
+        ("other", "`test%`", ""),
+        ("boss", "*", "WITH GRANT OPTION"),
     ]
-    .map(|(user, databases)| format!("GRANT ALL ON {databases}.* TO {user} IDENTIFIED BY '{PASSWORD}';\n"));
+    .map(|(user, databases, more)| {
+        format!("GRANT ALL ON {databases}.* TO {user} IDENTIFIED BY '{PASSWORD}' {more};\n")
+    });
     let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
     Service::mariadb_with(options, &files, &users.concat()).keep()
 });

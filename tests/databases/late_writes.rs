@@ -319,9 +319,9 @@ fn damaged_messages_neither_stop_the_gate_nor_block_new_holders(db: &Database) {
     assert!(!gate.log().contains("panicked"));
 }
 
-/// Starts a gate with the mark 33. A first login could need longer than [`SHORT_DRAIN`] to save it.
+/// Starts a gate with the mark 33, which waits for `settle_after` and not for proof. A first login could need longer than [`SHORT_DRAIN`] to save it.
 fn impatient(setup: Setup, port: u16) -> Gate {
-    let gate = setup.start(port);
+    let gate = setup.upstream("proof: false").start(port);
     raise(&gate, 33);
     gate
 }

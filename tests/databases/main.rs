@@ -35,6 +35,7 @@ mod operating;
 mod paused_server;
 mod postgres;
 mod programs;
+mod proof;
 mod random_holders;
 mod rules;
 mod set_mysql;

@@ -15,7 +15,10 @@ for_both!(
 
 fn lost_commit_keeps_only_its_own_resource_in_doubt(db: &Database) {
     let relay = db.relay();
-    let gate = db.pooled_setup("drain_timeout: 3s").start(relay.port);
+    let gate = db
+        .pooled_setup("drain_timeout: 3s")
+        .upstream("proof: false")
+        .start(relay.port);
     let mut old = db.begin(&gate, "a", 33);
     relay.hold_open(Way::Up, 2 * PATIENCE, 1);
     old.send("COMMIT");
@@ -45,6 +48,7 @@ fn silent_server_ends_the_connection_and_leaves_a_doubt(db: &Database) {
     let gate = db
         .pooled_setup("")
         .upstream("response_timeout: 3s")
+        .upstream("proof: false")
         .start(relay.port);
     let mut old = db.begin(&gate, "a", 33);
     relay.hold_open(Way::Up, 2 * PATIENCE, 1);

@@ -13,10 +13,11 @@ use std::task::Poll;
 use tokio::time::timeout;
 
 pub(crate) use self::aside::{Aside, put_before};
-pub(crate) use self::state::{Course, Failure, Transaction};
+pub(crate) use self::state::{Course, Failure, Trace, Transaction};
 use super::Dialect;
 use super::holder::Holder;
 use super::link::{End, Link};
+use super::proof::Sight;
 use super::session::{Relay, Session};
 use crate::keeper::{Flight, LapseWaiter};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
@@ -31,7 +32,7 @@ pub(crate) trait Transactional: Dialect {
     const PREPARING_READS: bool;
     /// Whether the next transaction can be open at once after a plain `COMMIT`, `ROLLBACK` or `BEGIN`.
     const CHAINS_UNASKED: bool;
-    /// Whether [`Transactional::admit`] uses the connection to the server.
+    /// Whether [`Transactional::admit`] needs a server that has got all earlier messages.
     const ADMITS_AT_REST: bool;
 
     /// Something that the gate does on the connections itself.
@@ -65,10 +66,14 @@ pub(crate) trait Transactional: Dialect {
 
     /// Admits a transaction.
     fn admit<'k>(
-        &self,
-        holder: &mut Holder<'k, Self>,
-        link: &mut Link<Self::Conversation>,
+        session: &mut Session<'k, Self>,
+        transaction: &Transaction,
     ) -> impl Future<Output = Result<Flight<'k>, End>> + Send;
+
+    /// Looks at new cases before a transaction begins, if that may not be possible when its token comes.
+    fn glance(_session: &mut Session<'_, Self>) -> impl Future<Output = Result<(), End>> + Send {
+        async { Ok(()) }
+    }
 
     /// Reads the answers to all that the server has got, and breaks off what the client has not finished. The error
     /// of a cancelled statement becomes `failure`.
@@ -266,19 +271,24 @@ impl<C: Conversation> Transactions<C> {
                 return Ok(is_flushed);
             }
             Move::Harmless if session.flight.is_some() => {}
-            Move::Harmless => session.fly(Flight::unfenced(), true),
+            Move::Harmless => {
+                if Sight::has_news(&session.holder) {
+                    Box::pin(D::glance(session)).await?;
+                }
+                session.fly(Flight::unfenced(), true);
+            }
             Move::Fenced { works } => {
                 if !session.is_fenced() {
-                    let Session {
-                        dialect,
-                        holder,
-                        link,
-                        ..
-                    } = &mut *session;
                     let flight = match is_bound {
-                        true => holder.admit_as(&link.client.stream, false).await?,
-                        false => dialect.admit(holder, link).await?,
+                        true => {
+                            session
+                                .holder
+                                .admit_as(&session.link.client.stream, false)
+                                .await?
+                        }
+                        false => D::admit(session, &self.transaction).await?,
                     };
+                    session.holder.record(&flight, &mut session.record).await?;
                     session.fly(flight, false);
                 }
                 self.transaction.bind(works);

@@ -2,17 +2,15 @@
 //!
 //! If one of these steps is not possible, the session ends as it would under `scope: session`.
 
-use std::future::{pending, poll_fn};
-
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::aside::{Aside, put_before};
 use super::state::Failure;
 use super::{Rest, Transactional, Transactions};
 use crate::admission::Refusal;
 use crate::base::Reason;
-use crate::database::ending::{CANCEL_MAX, pauses};
+use crate::database::cancelling::{cancel_until, lapsed, overdue};
 use crate::database::holder::text_for_client;
 use crate::database::link::{End, Link};
 use crate::database::session::Session;
@@ -103,33 +101,11 @@ async fn come_to_rest<D: Transactional>(
         has_ended.notify_one();
         rest.ok()
     };
-    let cancelling = async {
-        let mut is_calm = true;
-        for pause in pauses() {
-            if timeout(pause, has_ended.notified()).await.is_ok() {
-                break;
-            }
-            is_calm &= timeout(CANCEL_MAX, dialect.cancel(gate, false)).await.is_ok();
-        }
-        is_calm && timeout(CANCEL_MAX, dialect.cancels_ended()).await.is_ok()
-    };
-    let overdue = async {
-        sleep(gate.settings.response_timeout).await;
-        // A statement that was never cancelled could run on for longer than the doubt lasts.
-        while dialect.is_cancel_deferred() {
-            sleep(gate.settings.response_timeout).await;
-        }
-    };
-    let lapsed = async {
-        match lapse {
-            Some(mut waiter) => poll_fn(|cx| waiter.poll_lapsed(cx)).await,
-            None => pending().await,
-        }
-    };
+    let cancelling = cancel_until(dialect, gate, &has_ended);
     tokio::select! {
         (rest, is_calm) = async { tokio::join!(reading, cancelling) } => Some((rest?, is_calm)),
-        () = lapsed => None,
-        () = overdue => {
+        () = lapsed(lapse) => None,
+        () = overdue(dialect, gate) => {
             session.is_overdue = true;
             None
         }

@@ -55,9 +55,22 @@ pub(crate) struct Failure {
 #[derive(Clone, Copy, Debug, Default)]
 struct Past {
     has_snapshot: bool,
-    /// It has done something that would be lost if it began again.
-    has_results: bool,
+    trace: Trace,
 }
+
+/// What would be lost if a transaction began again. Each kind may include those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum Trace {
+    #[default]
+    None,
+    /// Values of the gate's names.
+    Presented,
+    Settings,
+    Read,
+}
+
+/// Names with their values.
+type Values = [(Vec<u8>, Vec<u8>)];
 
 /// What happens to a message.
 #[derive(Debug)]
@@ -140,10 +153,9 @@ impl Transaction {
                 Step::Begin => self.is_open = true,
                 Step::Commit | Step::Rollback => self.is_open = false,
                 Step::ImplicitCommit => {}
-                Step::Setting => past.has_results = true,
-                Step::Read => (past.has_snapshot, past.has_results) = (true, true),
+                Step::Setting => past.trace = past.trace.max(Trace::Settings),
+                Step::Read => (past.has_snapshot, past.trace) = (true, Trace::Read),
                 Step::Sets(set) => {
-                    past.has_results = true;
                     match self.present(holder, set) {
                         Err(refusal) if !self.is_open => {
                             return Ok(Course::Outside(refusal));
@@ -151,6 +163,7 @@ impl Transaction {
                         Err(refusal) => holder.object(refusal)?,
                         Ok(()) => {}
                     }
+                    past.trace = past.trace.max(self.trace_of(set));
                 }
                 Step::Work => works = true,
             }
@@ -262,6 +275,21 @@ impl Transaction {
         Ok(())
     }
 
+    fn trace_of(&self, set: &Set) -> Trace {
+        let is_same = |(name, value): &(Vec<u8>, Vec<u8>)| {
+            set.name.text() == Some(name) && set.value.text() == Some(value)
+        };
+        match set.is_local.is_true() && self.presented.iter().any(is_same) {
+            true => Trace::Presented,
+            false => Trace::Settings,
+        }
+    }
+
+    /// What the server has done for the transaction, and the values that the transaction has presented.
+    pub fn trace(&self) -> (Trace, &Values) {
+        (self.sent.trace, &self.presented)
+    }
+
     /// A message goes to the server under the transaction's fences.
     pub(super) fn bind(&mut self, works: bool) {
         let has_worked = works || matches!(self.phase, Phase::Bound { has_worked: true });
@@ -275,7 +303,7 @@ impl Transaction {
 
     /// Whether the transaction could begin again, and its client would notice nothing.
     pub fn can_begin_again(&self) -> bool {
-        !self.sent.has_results
+        self.sent.trace == Trace::None
     }
 
     /// The next statement will see all that is committed by then.

@@ -3,7 +3,9 @@
 //! A command goes to the server only when the one before it is answered. The server works on one at a time
 //! anyway, and so a command can never be taken for a part of a file that the server has asked for.
 
-use super::{COM_CHANGE_USER, COM_INIT_DB, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, Payload, error, header};
+use super::{
+    COM_CHANGE_USER, COM_INIT_DB, EOF, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, Payload, error, header,
+};
 use crate::base::Reason;
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
@@ -320,7 +322,6 @@ fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
 const START_MAX: usize = 21;
 
 const LOCAL_FILE: u8 = 0xFB;
-const EOF: u8 = 0xFE;
 
 const IN_TRANSACTION: u64 = 0x01;
 const AUTOCOMMIT: u64 = 0x02;

@@ -10,6 +10,7 @@ use crate::wire::sql::Encoding;
 pub struct Greeting {
     /// The number of the session, for `KILL`.
     pub connection_id: u64,
+    version: Vec<u8>,
     capabilities: u32,
     payload: Vec<u8>,
     /// Where the lower half of the capabilities is in the payload.
@@ -27,18 +28,24 @@ impl Greeting {
         if rest.number(1)? != 10 {
             return Err(Malformed("the server does not speak MySQL's protocol"));
         }
-        let _version = rest.terminated()?;
+        let version = rest.terminated()?.to_vec();
         let connection_id = rest.number(4)?;
         let nonce = &rest.take(9)?[..8];
         let capabilities_at = payload.len() - rest.0.len();
         let fixed = rest.take(18)?;
         Ok(Greeting {
             connection_id,
+            version,
             capabilities: u32::from_le_bytes([fixed[0], fixed[1], fixed[5], fixed[6]]),
             payload: payload.to_vec(),
             capabilities_at,
             nonce: nonce.iter().chain(rest.0).take(NONCE).copied().collect(),
         })
+    }
+
+    /// The server's version. MariaDB may put another number before it.
+    pub(crate) fn version(&self) -> &[u8] {
+        &self.version
     }
 
     /// Whether the server offers TLS.

@@ -27,6 +27,10 @@ pub const LOGIN_MAX: usize = 128 * 1024;
 pub const OK: u8 = 0x00;
 /// The first byte of an error.
 pub const ERR: u8 = 0xFF;
+/// The first byte of the packet that ends the rows of a result.
+pub(crate) const EOF: u8 = 0xFE;
+/// The command that does nothing.
+pub(crate) const COM_PING: u8 = 0x0E;
 /// The command that changes the default database.
 pub const COM_INIT_DB: u8 = 0x02;
 /// The command with a text of SQL.
@@ -57,6 +61,11 @@ pub fn error(sequence: u8, text: &str) -> Vec<u8> {
         sequence,
         &[&[ERR][..], &1644_u16.to_le_bytes(), b"#45000", text.as_bytes()].concat(),
     )
+}
+
+/// The first value in a row of a text result. `None` if it is null.
+pub(crate) fn first_column(row: &[u8]) -> Option<&[u8]> {
+    Payload(row).counted().ok()
 }
 
 /// The part of a payload that was not read yet.

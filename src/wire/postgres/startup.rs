@@ -102,6 +102,14 @@ impl Startup {
         }
     }
 
+    /// Whether the session may speak the protocol for replication.
+    pub(crate) fn is_for_replication(&self) -> bool {
+        !matches!(
+            self.parameter(b"replication"),
+            b"" | b"false" | b"off" | b"no" | b"0"
+        )
+    }
+
     /// The settings of the session: those in `options`, and those that are parameters of their own.
     #[must_use]
     pub fn settings(&self) -> Vec<(Vec<u8>, Vec<u8>)> {

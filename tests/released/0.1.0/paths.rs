@@ -256,7 +256,7 @@ const _: fn(&fencegate::database::Link::<()>) = |fencegate::database::Link { cli
 use fencegate::database::RuleKeys as _;
 const _: fn(&fencegate::database::RuleKeys) = |fencegate::database::RuleKeys { places: _, terms: _, r#match: _, resource: _, token: _, fences: _, read_only_without_token: _, fold_case: _, action: _, .. }| ();
 use fencegate::database::ServerKeys as _;
-const _: fn(&fencegate::database::ServerKeys) = |fencegate::database::ServerKeys { places: _, url: _, settle_after: _, response_timeout: _, shared: _ }| ();
+const _: fn(&fencegate::database::ServerKeys) = |fencegate::database::ServerKeys { places: _, url: _, settle_after: _, response_timeout: _, shared: _, .. }| ();
 use fencegate::database::SessionKeys as _;
 const _: fn(&fencegate::database::SessionKeys) = |fencegate::database::SessionKeys { places: _, accept_proxy: _, limits: _, unmatched: _ }| ();
 use fencegate::database::Settings as _;

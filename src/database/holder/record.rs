@@ -1,0 +1,89 @@
+//! The record of a session, which is durable before its first fenced message leaves, and its lost answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::Holder;
+use crate::base::Reason;
+use crate::config::Listener;
+use crate::database::Dialect;
+use crate::database::link::End;
+use crate::database::proof::Sight;
+use crate::keeper::{Flight, Lost, Recorded};
+use crate::proof::Session;
+
+/// A session's record, if it has one, and the listener for which it was made. Drop it after the connection is
+/// closed. Unless [`Record::ended`] was called, the session is a case from then on.
+#[derive(Debug, Default)]
+pub(in crate::database) struct Record(Option<Box<(Recorded, Arc<Listener>)>>);
+
+impl Record {
+    /// Nothing of the session can take effect any more.
+    pub fn ended(self) {
+        if let Some(record) = self.0 {
+            record.0.ended();
+        }
+    }
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    /// Makes sure that the session may carry this flight.
+    #[inline]
+    pub(in crate::database) async fn record(
+        &self,
+        flight: &Flight<'_>,
+        record: &mut Record,
+    ) -> Result<(), End> {
+        let gate = self.gate();
+        let is_valid = |(recorded, listener): &(Recorded, Arc<Listener>)| {
+            recorded.is_for(self.keeper) && Arc::ptr_eq(listener, &gate.listener)
+        };
+        let is_needed = flight.is_fenced_write() && D::records_sessions(&gate.settings.options);
+        match is_needed && !record.0.as_deref().is_some_and(is_valid) {
+            true => Box::pin(self.record_anew(record)).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn record_anew(&self, record: &mut Record) -> Result<(), End> {
+        let listener = Arc::clone(&self.gate().listener);
+        let upstream = listener.upstream.to_string();
+        // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
+        if let Some((recorded, before)) = record.0.as_deref_mut()
+            && recorded.is_for(self.keeper)
+            && before.upstream.to_string() == upstream
+            && before.upstream.settle_after == listener.upstream.settle_after
+        {
+            *before = listener;
+            return Ok(());
+        }
+        let identity = Sight::identity(self);
+        let recording = self
+            .keeper
+            .record(Session { upstream, identity }, listener.upstream.settle_after);
+        let Ok(Ok(recorded)) = timeout(RECORD_MAX, recording).await else {
+            let detail = "the session could not be recorded, so nothing was sent; try again";
+            return Err(End::new(Reason::StoreUnavailable, detail));
+        };
+        std::mem::replace(record, Record(Some(Box::new((recorded, listener))))).ended();
+        Ok(())
+    }
+
+    /// The flight ends without an answer, so it is in doubt from now on. Its connection has to be reset before.
+    pub(in crate::database) fn lose(&self, flight: Flight<'_>, record: Record, reason: Reason) {
+        let lost = Lost {
+            reason: reason.as_str(),
+            listener: &self.gate().listener.name,
+            rule: self.rule().map(|rule| &*rule.name),
+            resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
+        };
+        match record.0 {
+            Some(mut record) => flight.lose_in(&mut record.0, &lost),
+            None => flight.lose_known(&lost),
+        }
+    }
+}
+
+const RECORD_MAX: Duration = Duration::from_secs(30);

@@ -1,0 +1,208 @@
+//! Proof for databases: who a session is at its server, and how the gate ends an old one and sees that it is gone.
+//!
+//! The questions go over a [`Line`]. That is a connection of `upstream.username`, or the connection of a client
+//! (`lookout.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
+//! the session is gone is proof.
+
+mod lookout;
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+pub(crate) use self::lookout::{Sight, admit, glance, identify};
+use super::Dialect;
+use super::link::End;
+use crate::config::{Upstream, Url};
+use crate::gate::PROOF_MAX;
+use crate::proof::{Case, Finding};
+use crate::upstream::Unheard;
+
+/// Who a session is. As JSON, it is the identity in the record of sessions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    format: u32,
+    /// The server, as `upstream.url` names it.
+    server: String,
+    /// Tells the server from all others, and from itself after a restart.
+    run: String,
+    /// The server's number for the session.
+    pub id: u64,
+    /// When the session began, if the server uses numbers again.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub start: String,
+}
+
+/// A connection on which the gate can run statements of its own.
+pub(crate) trait Line: Send {
+    /// Runs one statement. Returns the first column of each row.
+    fn ask(&mut self, sql: &str) -> impl Future<Output = Result<Vec<String>, Unanswered>> + Send;
+
+    /// False if a statement of the gate would disturb the client at this moment.
+    fn is_free(&self) -> bool {
+        true
+    }
+
+    /// The session's number and the server's version, as far as the start of the connection has named them.
+    fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
+        (None, None)
+    }
+
+    /// Removes the traces of the gate's statements.
+    fn tidy(&mut self) -> impl Future<Output = Result<(), End>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Other work for the connection while its client waits at a fence.
+    fn meanwhile(&mut self) -> impl Future<Output = Result<(), End>> + Send {
+        async { Ok(()) }
+    }
+}
+
+/// Why a question has no answer.
+#[derive(Debug)]
+pub(crate) enum Unanswered {
+    /// The connection can still be used. `code` is the number of MySQL's error, or else 0.
+    Error { code: u16, text: String },
+    /// The connection can't be used any more.
+    Broken(End),
+}
+
+/// A dialect's questions about sessions.
+pub(crate) trait Witness: Dialect {
+    /// Asks who the line's own session is.
+    fn identify(line: &mut impl Line) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
+
+    /// Ends these sessions of the line's server, and gives a finding for each.
+    fn end(
+        line: &mut impl Line,
+        sessions: &[&Identity],
+    ) -> impl Future<Output = Result<Vec<Finding>, Unanswered>> + Send;
+}
+
+impl Identity {
+    pub fn new(run: String, id: u64, start: String) -> Identity {
+        Identity {
+            format: FORMAT,
+            server: String::new(),
+            run,
+            id,
+            start,
+        }
+    }
+
+    fn of(case: &Case) -> Option<Identity> {
+        let identity: Identity = serde_json::from_str(case.session.identity.as_ref()?).ok()?;
+        (identity.format == FORMAT).then_some(identity)
+    }
+}
+
+impl Unanswered {
+    pub fn because(why: impl Display) -> Unanswered {
+        Unanswered::Error {
+            code: 0,
+            text: Unheard::quoted(why),
+        }
+    }
+
+    /// The reason, if the connection can still be used.
+    fn into_reason(self) -> Result<Arc<str>, End> {
+        match self {
+            Unanswered::Error { text, .. } => Ok(text.into()),
+            Unanswered::Broken(end) => Err(end),
+        }
+    }
+}
+
+impl From<End> for Unanswered {
+    fn from(end: End) -> Unanswered {
+        Unanswered::Broken(end)
+    }
+}
+
+/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`.
+pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+    upstream: &Upstream,
+    cases: &[Arc<Case>],
+    open: impl Fn(&Url) -> F,
+) -> Vec<Finding> {
+    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
+    let is_at = |at: usize, server: &Url| {
+        let identity = identities[at].as_ref();
+        identity.is_some_and(|identity| identity.server == server.to_string())
+    };
+    // The password goes only to servers of the configuration, whatever a record says.
+    let several = upstream.url.several();
+    let mut servers = several.map_or_else(|| vec![upstream.url.clone()], |several| several.hosts);
+    servers.retain(|server| (0..cases.len()).any(|at| is_at(at, server)));
+    let patience = PROOF_MAX / (servers.len() as u32 + 1);
+    let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
+    for server in &servers {
+        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
+        let own: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
+        let looked = timeout(patience, look_alone::<D, L>(open(server), &own)).await;
+        let looked = looked.unwrap_or_else(|_| Err("it did not answer upstream.username in time".into()));
+        let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why)); own.len()]);
+        for (at, finding) in places.into_iter().zip(looked.into_iter().flatten()) {
+            findings[at] = finding;
+        }
+    }
+    findings
+}
+
+async fn look_alone<D: Witness, L: Line>(
+    opening: impl Future<Output = Result<L, Unheard>>,
+    cases: &[Arc<Case>],
+) -> Result<Vec<Option<Finding>>, Arc<str>> {
+    let opened = opening.await;
+    let mut line = opened.map_err(|why| format!("upstream.username can't log in: {why}"))?;
+    let looking = async {
+        let own = match D::identify(&mut line).await {
+            Ok(own) => Ok(own),
+            Err(unanswered) => Err(unanswered.into_reason()?),
+        };
+        look::<D>(&mut line, &own, cases).await
+    };
+    looking.await.map_err(|_| "the connection broke".into())
+}
+
+/// One look at each case, over a line whose own session is `own`. `None` if the line is not free for a question.
+async fn look<D: Witness>(
+    line: &mut impl Line,
+    own: &Result<Identity, Arc<str>>,
+    cases: &[Arc<Case>],
+) -> Result<Vec<Option<Finding>>, End> {
+    let here = |case: &Arc<Case>| -> Result<Identity, Arc<str>> {
+        let (own, other) = (
+            own.as_ref().map_err(Arc::clone)?,
+            Identity::of(case).ok_or(UNKNOWN)?,
+        );
+        (other.run == own.run)
+            .then_some(other)
+            .ok_or_else(|| ELSEWHERE.into())
+    };
+    let identities: Vec<_> = cases.iter().map(here).collect();
+    let sessions: Vec<&Identity> = identities.iter().flatten().collect();
+    let mut found = Vec::new();
+    if !sessions.is_empty() && line.is_free() {
+        found = match D::end(line, &sessions).await {
+            Ok(found) => found,
+            Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?); sessions.len()],
+        };
+        line.tidy().await?;
+    }
+    let mut found = found.into_iter();
+    let finding = |identity| match identity {
+        Ok(_) => found.next(),
+        Err(why) => Some(Finding::Unprovable(why)),
+    };
+    Ok(identities.into_iter().map(finding).collect())
+}
+
+/// Why a connection is not the session that its login has named.
+pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
+const UNKNOWN: &str = "the record of the old session has an unknown format or server";
+const ELSEWHERE: &str = "the old session was on another server, or the server has been restarted";
+const FORMAT: u32 = 1;
