@@ -1,10 +1,10 @@
 //! After a lost answer or a crash, a new holder waits for proof that the old session is gone, and not for a time.
 //! Unless a test sets `settle_after`, that time is longer than the test.
 
-use crate::client::{Client, Protocol, extended, message};
+use crate::client::{Client, Login, Protocol, extended, message};
 use crate::database::{Database, PKI, insert, raise};
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{PATIENCE, Setup, wait_until, waiting};
+use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
 use crate::harness::locks::{PASSWORD, Service};
 use crate::harness::relay::{Relay, Way};
 
@@ -74,32 +74,25 @@ fn answer_that_is_lost_while_the_new_holder_waits_needs_no_time(db: &Database) {
 
 fn user_without_rights_waits_until_the_session_has_gone(db: &Database) {
     let mut gate = db.setup("drain_timeout: 1s").start(db.port);
-    let blind = db.login(gate.port).user(add_user(db, "blind", ""));
     raise(&gate, 33);
     let lock = db.block(&mut db.holder(&gate, 33));
     gate.kill();
     gate.start();
-    wait_until("the reason", || {
-        let refusal = blind.clone().token(34).try_open().unwrap_err();
-        refusal.contains("the old session belongs to another user")
-    });
+    let blind = db.login(gate.port).user(add_user(db, "blind", ""));
+    is_kept_out(db, &gate, &blind, "the old session belongs to another user");
     drop(lock);
     wait_until("the new holder", || blind.clone().token(34).try_open().is_ok());
     db.wait_for_sessions(db.pick("usename = 'job'", "user = 'job'"), "0");
 }
 
 fn session_that_is_seen_alive_outlasts_settle_after(db: &Database) {
-    let mut gate = db.setup("").settle_after("100ms").start(db.port);
+    let mut gate = db.setup("drain_timeout: 1m").settle_after("100ms").start(db.port);
     let right = db.pick("pg_read_all_stats", "PROCESS ON *.*");
-    let watcher = db.login(gate.port).user(add_user(db, "watcher", right));
+    let watcher = add_user(db, "watcher", right);
     let lock = db.block(&mut db.holder(&gate, 33));
     gate.kill();
-    gate.setup.rules = gate
-        .setup
-        .rules
-        .replace("name: all", "name: all, drain_timeout: 1m");
     gate.start();
-    let new = watcher.token(34).spawn();
+    let new = db.login(gate.port).user(watcher).token(34).spawn();
     wait_until("the new holder", || waiting(&gate) == 1);
     assert_eq!(gate.try_raise("db", 34, "500ms").status, 503);
     assert!(!new.is_finished());
@@ -116,7 +109,7 @@ fn new_session_shows_no_trace_of_the_gates_questions(db: &Database) {
     let _lock = lose_answer(db, &relay, db.holder(&gate, 33));
     let questions = db.pick(
         "SELECT concat(count(*), current_user, now() = statement_timestamp()) FROM pg_prepared_statements",
-        "SELECT concat(ROW_COUNT(), FOUND_ROWS(), @@error_count); SHOW WARNINGS",
+        "SELECT concat(ROW_COUNT(), @@error_count); SHOW WARNINGS",
     );
     let first = db.login(db.port).ask(questions);
     for token in [33, 34, 34] {
@@ -230,7 +223,7 @@ fn restarted_mariadb_gives_no_proof_and_loses_no_session() {
     raise(&gate, 33);
     let (login, direct) = (db.login(gate.port).user("me"), db.login(db.port).user("me"));
     wait_until("the server", || direct.try_open().is_ok());
-    let mut old = login.clone().token(33).open();
+    let mut old = login.token(33).open();
     old.run("SELECT 1");
     gate.kill();
     server.restart();
@@ -238,10 +231,12 @@ fn restarted_mariadb_gives_no_proof_and_loses_no_session() {
     // One of them has the old session's number.
     let mut others: Vec<_> = (0..20).map(|_| direct.open()).collect();
     gate.start();
-    wait_until("the reason", || {
-        let refusal = login.clone().token(34).try_open().unwrap_err();
-        refusal.contains("the server has been restarted")
-    });
+    is_kept_out(
+        &db,
+        &gate,
+        &db.login(gate.port).user("me"),
+        "the server has been restarted",
+    );
     for other in &mut others {
         other.run("SELECT 1");
     }
@@ -266,6 +261,14 @@ fn mysql_session_in_a_procedure_of_another_definer_is_not_taken_for_gone() {
         Ok(mut new) => assert_eq!(new.run(LATCH), ["0"]),
         refused => db.refuses(refused, "draining"),
     }
+}
+
+/// Asserts that a new holder has to wait, and that the log says why.
+fn is_kept_out(db: &Database, gate: &Gate, login: &Login, why: &str) {
+    wait_until("the reason", || {
+        db.refuses(login.clone().token(34).try_open(), "draining");
+        gate.log().contains(why)
+    });
 }
 
 /// Breaks the connection while the server runs a statement. That waits until the returned session is dropped.

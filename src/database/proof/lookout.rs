@@ -17,6 +17,7 @@ use crate::database::holder::Holder;
 use crate::database::link::End;
 use crate::keeper::{Flight, Keeper};
 use crate::net::Stream;
+use crate::observe::paced;
 use crate::proof::{Case, Finding};
 use crate::rules::verdict::Verdict;
 
@@ -219,9 +220,45 @@ impl Lookout {
         let findings = looking.await.map_err(End::unreachable)??;
         let counts = |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(_));
         let found = cases.into_iter().zip(findings);
-        self.keeper
-            .report(found.filter_map(|(case, finding)| Some((case, finding.filter(counts)?))));
+        let found: Vec<_> = found
+            .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
+            .collect();
+        self.tell(&found);
+        self.keeper.report(found);
         Ok(())
+    }
+
+    fn tell(&self, found: &[(Arc<Case>, Finding)]) {
+        let (backend, mut sessions) = (&*self.upstream, 0);
+        for (case, finding) in found {
+            match finding {
+                Finding::Gone => sessions += usize::from(case.finding() != Some(Finding::Gone)),
+                // A session often needs a moment to end.
+                Finding::Alive if self.pause == PAUSE_MAX => {
+                    paced!(
+                        warn,
+                        backend,
+                        "an old session is still alive at the backend: new holders wait until it has ended"
+                    );
+                }
+                Finding::Unprovable(why) if case.finding().as_ref() != Some(finding) => {
+                    paced!(
+                        warn,
+                        backend,
+                        why = &**why,
+                        "there is no proof that old sessions are gone: new holders wait for settle_after"
+                    );
+                }
+                Finding::Alive | Finding::Unprovable(_) => {}
+            }
+        }
+        if sessions > 0 {
+            tracing::info!(
+                backend,
+                sessions,
+                "the backend confirms that old sessions are gone: no raise waits for them"
+            );
+        }
     }
 
     /// The open cases of the session's upstream. `upstream.username` has the first look.
