@@ -326,11 +326,12 @@ fn impatient(setup: Setup, port: u16) -> Gate {
     gate
 }
 
+/// With proof, the next owner would end the sessions, and this instance would have nothing left to refuse.
 fn instance(db: &Database, endpoint: &str) -> Gate {
     let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], prefix: /test/, owner_ttl: 4s }}");
     Setup {
         store,
-        ..db.setup("").settle_after("1s")
+        ..db.setup("").settle_after("1s").upstream("proof: false")
     }
     .start(db.port)
 }

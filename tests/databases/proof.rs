@@ -1,11 +1,13 @@
 //! After a lost answer or a crash, a new holder waits for proof that the old session is gone, and not for a time.
 //! Unless a test sets `settle_after`, that time is longer than the test.
 
+use std::process::Command;
+
 use crate::client::{Client, Login, Protocol, extended, message};
-use crate::database::{Database, PKI, insert, raise};
+use crate::database::{Database, PKI, insert, output, raise};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
-use crate::harness::locks::{PASSWORD, Service};
+use crate::harness::locks::{PASSWORD, Service, oracle_program};
 use crate::harness::relay::{Relay, Way};
 
 for_both!(
@@ -296,6 +298,14 @@ fn add_user(db: &Database, name: &'static str, right: &str) -> &'static str {
     }
     if !right.is_empty() {
         boss.run(&format!("GRANT {right} TO {name}"));
+    }
+    if db.is_oracle {
+        // This puts the password into the server's cache, so that a login without TLS works.
+        let words = format!(
+            "--no-defaults -h127.0.0.1 -P{} -u{name} -p{PASSWORD} -e DO(1)",
+            db.port
+        );
+        output(Command::new(oracle_program("mysql").unwrap()).args(words.split(' '))).unwrap();
     }
     name
 }
