@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::sessions::Rival;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings};
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
 use crate::base::Idle;
-use crate::config::Listener;
+use crate::config::{self, Listener};
 use crate::net::Watched;
 use crate::observe::Decisions;
-use crate::rules::{Mode, Renaming, RuleTerms, Rules};
+use crate::rules::{Mode, Renaming, RuleTerms, Rules, take_over_all};
 use crate::upstream::{Amiss, Finding};
 
 /// A listener's settings, of any protocol.
@@ -55,6 +55,29 @@ pub trait Settings: Debug + Send + Sync {
     /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
     fn renames(&self, before: &dyn Settings) -> bool;
 
+    /// What the rules do with the requests that those of `before` fence. `None` if `before` is of another protocol.
+    #[doc(hidden)]
+    fn renaming(&self, _before: &dyn Settings) -> Option<Renaming> {
+        None
+    }
+
+    /// Takes over the names of these earlier settings now, and not only when the gate is made.
+    #[doc(hidden)]
+    fn inherit(&self, _before: &[&dyn Settings]) {}
+
+    /// The description of the rules, and then those of the earlier rules whose names they keep. `describe` makes the
+    /// first one, once.
+    #[doc(hidden)]
+    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
+        vec![describe().into()]
+    }
+
+    /// What reads other settings of the same protocol.
+    #[doc(hidden)]
+    fn reader(&self) -> fn(&str) -> Option<Box<dyn Settings>> {
+        |_| None
+    }
+
     /// Whether the rules could stop a write that those of `before` let through.
     fn is_stricter_than(&self, _before: &dyn Settings) -> bool {
         true
@@ -66,6 +89,9 @@ pub trait Settings: Debug + Send + Sync {
     /// The protocol's own type of settings.
     fn as_any(&self) -> &dyn Any;
 }
+
+/// Reads the text of a configuration with one listener, without environment variables. `None` if it is not valid.
+pub(crate) type ReadSettings = fn(&str) -> Option<Box<dyn Settings>>;
 
 /// A gate of any protocol.
 pub trait AnyGate: Any + Debug + Send + Sync {
@@ -156,8 +182,31 @@ impl<P: Protocol> Settings for TypedSettings<P> {
     }
 
     fn renames(&self, before: &dyn Settings) -> bool {
-        let before = before.as_any().downcast_ref::<P::Settings>();
-        before.is_some_and(|before| P::rules(&self.0).renaming(P::rules(before)) == Renaming::Renamed)
+        self.renaming(before) == Some(Renaming::Renamed)
+    }
+
+    fn renaming(&self, before: &dyn Settings) -> Option<Renaming> {
+        let before = before.as_any().downcast_ref::<P::Settings>()?;
+        Some(P::rules(&self.0).renaming(P::rules(before)))
+    }
+
+    fn inherit(&self, before: &[&dyn Settings]) {
+        let before = before.iter().filter_map(|one| one.as_any().downcast_ref());
+        take_over_all(&**P::rules(&self.0), before.map(P::rules));
+    }
+
+    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
+        let former = P::rules(&self.0).former();
+        let present = former.description.get_or_init(|| describe().into());
+        let earlier = former.iter().filter_map(|rules| rules.former().description.get());
+        [present].into_iter().chain(earlier).cloned().collect()
+    }
+
+    fn reader(&self) -> ReadSettings {
+        |text| {
+            let (mut config, _warnings) = config::parse("", text, &|_| None, &[&entry::<P>()]).ok()?;
+            Some(config.listeners.pop()?.settings)
+        }
     }
 
     fn is_stricter_than(&self, before: &dyn Settings) -> bool {

@@ -27,6 +27,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+pub(crate) use self::any::ReadSettings;
 use self::any::TypedSettings;
 pub use self::any::{AnyGate, Part, Settings};
 pub(crate) use self::explain::Unit;

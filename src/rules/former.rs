@@ -22,6 +22,8 @@ pub struct Former<R> {
     scopes: Box<[Scope]>,
     /// For each rule of a database, its own statements that need no token.
     pub(crate) harmless: Box<[Vec<String>]>,
+    /// The rules as other gates get them.
+    pub(crate) description: OnceLock<Arc<str>>,
 }
 
 impl<R> Default for Former<R> {
@@ -39,6 +41,7 @@ impl<R> Former<R> {
             guards,
             scopes: Box::default(),
             harmless: Box::default(),
+            description: OnceLock::new(),
         }
     }
 

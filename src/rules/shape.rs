@@ -19,7 +19,7 @@ pub struct Shape {
 }
 
 /// One part of a name.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ShapePart {
     /// This text.
     Text(Box<str>),
@@ -60,7 +60,7 @@ impl Shape {
     }
 
     /// The parts, with the texts as they stand in names.
-    pub(super) fn parts(&self, fold_case: bool) -> impl Iterator<Item = ShapePart> {
+    pub(crate) fn parts(&self, fold_case: bool) -> impl Iterator<Item = ShapePart> {
         self.parts.iter().map(move |part| match part {
             ShapePart::Text(text) if fold_case => ShapePart::Text(folded(text).collect()),
             other => other.clone(),

@@ -37,6 +37,9 @@ pub struct Listeners {
     next: usize,
 }
 
+/// Sockets that no listener has yet.
+type Fresh = Vec<(SocketAddr, std::net::TcpListener)>;
+
 /// A socket that takes connections.
 #[derive(Debug)]
 struct Socket {
@@ -91,16 +94,13 @@ impl Listeners {
 
     /// Replaces all listeners. Requests under way end with the gate that they began with. Returns the names
     /// of the listeners whose requests are also fenced under earlier names, unless `forget_old_names` is set.
-    ///
-    /// # Errors
-    /// The process can't listen on an address. Then nothing has changed.
     pub fn replace(
         &mut self,
         all: &[One],
+        fresh: Fresh,
         shutdown_timeout: Duration,
         forget_old_names: bool,
-    ) -> Result<Vec<String>, Failure> {
-        let fresh = self.listen_anew(all)?;
+    ) -> Vec<String> {
         let before = std::mem::take(&mut self.open);
         let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
         for (one, heir) in all.iter().zip(heirs(all, &listeners)) {
@@ -138,7 +138,7 @@ impl Listeners {
         }));
         self.point_sockets(fresh);
         let keeps = self.open.iter().filter(|open| open.gate.keeps_old_names());
-        Ok(keeps.map(|open| open.listener.name.to_string()).collect())
+        keeps.map(|open| open.listener.name.to_string()).collect()
     }
 
     /// Ends the sessions under earlier configurations that could write past the rules of `all`, the listeners
@@ -184,8 +184,11 @@ impl Listeners {
         }
     }
 
-    /// Listens on addresses that are new.
-    fn listen_anew(&self, all: &[One]) -> Result<Vec<(SocketAddr, std::net::TcpListener)>, Failure> {
+    /// Listens on addresses that are new, for [`Listeners::replace`].
+    ///
+    /// # Errors
+    /// The process can't listen on an address. Then nothing has changed.
+    pub fn listen_anew(&self, all: &[One]) -> Result<Fresh, Failure> {
         let is_open = |bind: SocketAddr| self.sockets.iter().any(|socket| socket.bind == bind);
         let mut fresh = Vec::new();
         for listener in all.iter().map(|one| &one.listener) {
@@ -251,7 +254,7 @@ impl Listeners {
 
     /// Assigns each socket to its listener, and closes sockets without a listener. The cores must know all
     /// gates before this.
-    fn point_sockets(&mut self, fresh: Vec<(SocketAddr, std::net::TcpListener)>) {
+    fn point_sockets(&mut self, fresh: Fresh) {
         let owner_of = |open: &[Open], bind: SocketAddr| {
             let owner = open.iter().find(|open| open.listener.bind == bind);
             owner.map(|open| open.id)

@@ -7,16 +7,20 @@
 //! The stop has this order: say "not ready", and close each connection after its answer → wait for
 //! `drain_delay` → go on serving while long writes or doubts last → close the listeners → close idle
 //! connections → wait for requests in flight or in doubt → close the ledger, and note whether all was settled.
-//! After `drain_delay`, all this takes at most `shutdown_timeout`.
+//! After `drain_delay`, all this takes at most `shutdown_timeout`. If all gates are active, the listeners close
+//! right after `drain_delay`, because the other gates serve.
 
 mod accept;
+mod agreement;
 mod certificates;
 mod core;
+mod declaration;
 mod files;
 mod listeners;
 mod overtime;
 mod probe;
 mod reload;
+mod rollout;
 mod running;
 mod signals;
 mod store;

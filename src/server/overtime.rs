@@ -1,7 +1,7 @@
 //! The *overtime* of a stop: while long work keeps this process alive, it goes on serving all clients.
 //!
 //! No other instance can serve before this one has ended its writes and doubts. If the listeners closed
-//! first, one long upload or one lost answer would stop all resources.
+//! first, one long upload or one lost answer would stop all resources. With `store.active: all` there is no overtime.
 //!
 //! The overtime has rounds. Each waits for the work that was under way at its beginning. It ends after a
 //! short round, because then the listeners can close without a long pause.

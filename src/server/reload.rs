@@ -1,7 +1,7 @@
 //! Checks whether a running gate can take a new configuration, and logs what has changed.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::admin::{NotReloaded, Reloaded};
 use crate::config::means_the_same;
 use crate::gate::Config;
 use crate::keeper::Keeper;
-use crate::ledger::SettleAfter;
+use crate::ledger::{SettleAfter, StoreError};
 use crate::observe::record;
-use crate::rules::{Kinds, Misfits, Mode, Namesakes};
+use crate::rules::{Fenced, Kinds, Misfits, Mode, Namesakes};
 
 /// Keys that can't change while the process runs.
 const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
@@ -135,13 +135,30 @@ pub fn check_kinds(before: &Config, after: &Kinds) -> Result<(), NotReloaded> {
     Ok(())
 }
 
+/// Whether `after` enforces a fence that `before` didn't. Only then can a stored mark have become a misfit.
+pub fn has_new_fences(before: &Config, after: &Config) -> bool {
+    let fences = |config: &Config| -> HashSet<_> {
+        let enforced = config.fences().filter(|fence| fence.mode == Mode::Enforce);
+        let essence = |fence: Fenced| {
+            let names: Vec<_> = fence.shape.parts(fence.fold_case).collect();
+            (names, fence.format.as_str())
+        };
+        enforced.map(essence).collect()
+    };
+    !fences(after).is_subset(&fences(before))
+}
+
 /// Refuses rules whose tokens can't be compared with the stored marks. It waits for the store.
 pub fn check_marks(keeper: &Keeper, kinds: &Kinds) -> Result<(), NotReloaded> {
     const PAGE: usize = 1000;
     let (mut misfits, mut after) = (Misfits::default(), None);
     loop {
-        let page = keeper.list("", after.as_deref(), PAGE);
-        let page = page.map_err(|error| NotReloaded(format!("the stored marks can't be read: {error}")))?;
+        let page = match keeper.list("", after.as_deref(), PAGE) {
+            Ok(page) => page,
+            // A gate that stands by checks each mark when it reads it.
+            Err(StoreError::NotOwner) => return Ok(()),
+            Err(error) => return Err(NotReloaded(format!("the stored marks can't be read: {error}"))),
+        };
         for fence in &page.fences {
             misfits.look(kinds, &fence.resource, fence.format);
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::certificates::Certificates;
@@ -17,6 +17,7 @@ use super::listeners::Listeners;
 use super::overtime::{LONG, Overtime};
 use super::probe;
 use super::reload::{self, Watch};
+use super::rollout::Rollout;
 use super::signals::{Intent, Signals};
 use super::store::{Closer, Opened};
 use super::systemd::Systemd;
@@ -51,6 +52,10 @@ pub struct Running {
     effective: Arc<ArcSwap<Effective>>,
     gates: Arc<ArcSwap<Gates>>,
     reloads: mpsc::Receiver<Reload>,
+    /// See [`Tenures::reloading`].
+    reloading: Arc<Mutex<()>>,
+    /// With `store.active: all`.
+    rollout: Option<Rollout>,
     ready: Arc<AtomicBool>,
     /// Ends with the process.
     tenures: Option<JoinHandle<Failure>>,
@@ -110,10 +115,14 @@ impl Running {
             cores.clone(),
             shares.clients,
         );
-        listeners.replace(&config.listeners, config.shutdown_timeout, false)?;
+        let fresh = listeners.listen_anew(&config.listeners)?;
+        listeners.replace(&config.listeners, fresh, config.shutdown_timeout, false);
         current_keeper.forget_by(Forgetting::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
+        let rollout = agent.clone().filter(|_| config.are_all_active());
+        let rollout = rollout.map(|agent| Rollout::start(agent, &config, &effective.load().json));
+        let reloading = Arc::<Mutex<()>>::default();
         let tenures = shared.map(|(_, events)| {
             let tenures = Tenures {
                 current_keeper: Arc::clone(&current_keeper),
@@ -121,6 +130,7 @@ impl Running {
                 metrics: Arc::clone(&metrics),
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
+                reloading: Arc::clone(&reloading),
                 hold: None,
             };
             tokio::spawn(tenures.follow(events))
@@ -169,6 +179,8 @@ impl Running {
             effective,
             gates,
             reloads,
+            reloading,
+            rollout,
             ready,
             tenures,
             tasks,
@@ -251,7 +263,10 @@ impl Running {
         reload::check_fixed(&changed)?;
         let effective = Effective::of(&config);
         reload::check_kinds(&self.config, &effective.kinds)?;
-        reload::check_marks(&self.current_keeper.get(), &effective.kinds)?;
+        let no_new_tenure = Arc::clone(&self.reloading).blocking_lock_owned();
+        if reload::has_new_fences(&self.config, &config) {
+            reload::check_marks(&self.current_keeper.get(), &effective.kinds)?;
+        }
         reload::grow_settle_after(
             &self.current_keeper.get(),
             &self.settle_after,
@@ -262,10 +277,19 @@ impl Running {
         let watcher = watcher
             .transpose()
             .map_err(|error| NotReloaded(error.to_string()))?;
-        let old_names = self
-            .listeners
-            .replace(&config.listeners, config.shutdown_timeout, forget_old_names)
-            .map_err(|failure| NotReloaded(failure.to_string()))?;
+        let fresh = self.listeners.listen_anew(&config.listeners);
+        let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
+        // The last step that can fail, because from now on other gates count with the new rules.
+        let propose = |rollout: &mut Rollout| {
+            rollout.propose((&self.config, &config), &effective.json, forget_old_names)
+        };
+        let agreed = self.rollout.as_mut().map(propose).transpose()?;
+        let old_names = self.listeners.replace(
+            &config.listeners,
+            fresh,
+            config.shutdown_timeout,
+            forget_old_names,
+        );
         let ended_sessions = self.listeners.end_outdated_sessions(&config.listeners);
         if let Some(watcher) = watcher {
             watcher.start();
@@ -281,13 +305,14 @@ impl Running {
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.
         let _before = std::mem::replace(&mut self.config, config);
-        warnings.extend(runtime.block_on(async {
+        runtime.block_on(async {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
-            self.listeners
-                .wait_for_loose_sessions(Duration::from_secs(2))
-                .await
-        }));
+        });
+        drop(no_new_tenure);
+        warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
+        let rollout = self.rollout.as_mut().zip(agreed);
+        warnings.extend(rollout.and_then(|(rollout, agreed)| rollout.conclude(agreed)));
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,
@@ -320,8 +345,11 @@ impl Running {
             }
         }
         let deadline = Instant::now() + shutdown_timeout;
-        // A gate with its own marks and without `drain_delay` takes no connection after the signal.
-        let has_overtime = outcome.is_ok() && (closer.is_shared() || !drain_delay.is_zero());
+        // A gate with its own marks and without `drain_delay` takes no connection after the signal. If all gates are
+        // active, the others serve meanwhile, and nobody waits for a hand-over.
+        let has_overtime = outcome.is_ok()
+            && !self.config.are_all_active()
+            && (closer.is_shared() || !drain_delay.is_zero());
         tokio::select! {
             () = self.finish_work(has_overtime, deadline, closer) => {}
             // The ledger will note that this was no clean stop.

@@ -59,6 +59,19 @@ pub fn heirs(all: &[One], before: &[(&Listener, usize)]) -> Vec<Heir> {
     all.iter().zip(&replaced).map(heir).collect()
 }
 
+/// Gives the listeners `all` the earlier names that a reload from `before` keeps.
+pub fn inherit(all: &[One], before: &[One]) {
+    let listeners: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
+    for (one, heir) in all.iter().zip(heirs(all, &listeners)) {
+        let earlier: Vec<_> = heir
+            .predecessors
+            .iter()
+            .map(|at| &*before[*at].settings)
+            .collect();
+        one.settings.inherit(&earlier);
+    }
+}
+
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.
 /// One server can have several names, so only its port is compared. A URL of several servers has port 0, and may
 /// lead anywhere.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinHandle;
 
@@ -28,6 +29,9 @@ pub struct Tenures {
     pub effective: Arc<ArcSwap<Effective>>,
     /// What a crash has to be waited out for.
     pub settle_after: SettleAfter,
+    /// Locked while a reload changes the rules. A tenure that began meanwhile could serve under rules that were
+    /// compared neither with the marks nor with the other gates.
+    pub reloading: Arc<Mutex<()>>,
     /// Waits for the end of the wait after a crash.
     pub hold: Option<JoinHandle<()>>,
 }
@@ -43,6 +47,7 @@ impl Tenures {
                     found,
                     answered_at,
                 } => {
+                    let _no_reload = Arc::clone(&self.reloading).lock_owned().await;
                     if let Err(failure) = self.begin(ledger, marks, found, answered_at) {
                         return failure;
                     }

@@ -1,0 +1,209 @@
+//! Decides whether this gate can run beside another active one. If both enforce tokens for a request, they must
+//! have a name for its resource in common. Otherwise a new holder at one gate would not shut out an old holder at
+//! the other.
+//!
+//! Two lists of rules are compared as a reload compares them. So a reload that renames resources always keeps the
+//! earlier names with which its gate still agrees with the others.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+
+use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
+use crate::base::TokenFormat;
+use crate::gate::{Config, ReadSettings, Settings};
+use crate::rules::{Kinds, Renaming};
+
+/// Why this gate asks. It decides what the operator has to do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Occasion {
+    Start,
+    Reload,
+    ForgetOldNames,
+}
+
+/// The rules that this gate runs, or is about to.
+pub(super) struct Proposal {
+    /// Its first state counts. The other one only brings lists that other gates may have left out.
+    own: Declaration,
+    readers: HashMap<&'static str, ReadSettings>,
+    occasion: Occasion,
+}
+
+impl Proposal {
+    pub(super) fn new(own: Declaration, config: &Config, occasion: Occasion) -> Proposal {
+        let listeners = config.listeners.iter();
+        let readers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
+        Proposal {
+            own,
+            readers: readers.collect(),
+            occasion,
+        }
+    }
+
+    /// What speaks against running beside the gate that has declared `text`, with the cure.
+    pub(super) fn objection(&self, text: &str) -> Option<String> {
+        let Some(other) = Declaration::read(text) else {
+            return Some(UNREADABLE.to_owned());
+        };
+        let comparison = Comparison {
+            proposal: self,
+            lists: [&self.own.lists, &other.lists],
+            read: RefCell::default(),
+        };
+        let own = &self.own.states[0];
+        let check = |theirs: &Vec<Declared>| {
+            comparison.check_kinds(own, theirs)?;
+            comparison.check_names(own, theirs)
+        };
+        other.states.iter().try_for_each(check).err()
+    }
+
+    /// Whether the gate that has declared `text` keeps earlier names.
+    pub(super) fn has_old_names(text: &str) -> bool {
+        let states = Declaration::read(text).map(|other| other.states);
+        let mut listeners = states.iter().flatten().flatten();
+        listeners.any(|listener| !listener.earlier.is_empty())
+    }
+}
+
+/// The comparison with one other gate. Each `Err` is an objection.
+struct Comparison<'c> {
+    proposal: &'c Proposal,
+    lists: [&'c BTreeMap<String, List>; 2],
+    /// The lists that were read so far, by their digests.
+    read: RefCell<HashMap<String, Rc<dyn Settings>>>,
+}
+
+impl Comparison<'_> {
+    fn check_kinds(&self, own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
+        let fences = |listeners: &[Declared]| -> Result<Vec<_>, String> {
+            let mut all = Vec::new();
+            for listener in listeners {
+                all.extend(self.list(listener, &listener.rules)?.fences(&listener.name));
+            }
+            Ok(all)
+        };
+        let kinds = Kinds::of(fences(own)?);
+        let theirs = fences(theirs)?;
+        let mut rivals = theirs.iter().filter_map(|its| Some((its, kinds.rival(its)?)));
+        let Some((its, mine)) = rivals.next() else {
+            return Ok(());
+        };
+        let (its_kind, my_kind) = match its.format {
+            TokenFormat::Pair => ("pairs", "single numbers"),
+            TokenFormat::Integer | TokenFormat::Hex => ("single numbers", "pairs"),
+        };
+        Err(format!(
+            "its listener {:?} has {its_kind} as tokens for the resource {:?}, and this gate's listener {:?} has {my_kind} \
+             for {:?}; these can't be compared, so keep the token's format, or give the resource another name",
+            its.rule,
+            its.shape.as_str(),
+            mine.rule,
+            mine.shape.as_str(),
+        ))
+    }
+
+    /// Compares the listeners that may get the same requests: counterparts, and those with the same backend.
+    fn check_names(&self, own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
+        for mine in own {
+            let its_twin = counterpart(mine, own, theirs);
+            for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
+                let are_twins = its_twin == Some(its);
+                if !are_twins && its.upstream != mine.upstream || self.share_names(mine, its)? {
+                    continue;
+                }
+                // If one configuration has both kinds of names by itself, then its author wants both.
+                let is_meant = !are_twins
+                    && (self.differ(its_twin, its)? || self.differ(counterpart(its, theirs, own), mine)?);
+                if !is_meant {
+                    return Err(other_names(mine, its, self.proposal.occasion));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether each request that both listeners fence has a name at both.
+    fn share_names(&self, one: &Declared, other: &Declared) -> Result<bool, String> {
+        let keeps_names_of = |keeper: &Declared, other: &Declared| {
+            let mut earlier = keeper.earlier.iter();
+            earlier.any(|earlier| self.renaming(earlier, other) == Ok(Renaming::Same))
+        };
+        Ok(!self.differ(Some(one), other)? || keeps_names_of(one, other) || keeps_names_of(other, one))
+    }
+
+    /// Whether the present rules of two listeners may give a request different names.
+    fn differ(&self, one: Option<&Declared>, other: &Declared) -> Result<bool, String> {
+        let renaming = one.map(|one| self.renaming(&one.rules, other)).transpose()?;
+        Ok(renaming == Some(Renaming::Renamed))
+    }
+
+    /// What the rules with this digest do with the requests that the listener's present rules fence.
+    fn renaming(&self, digest: &str, listener: &Declared) -> Result<Renaming, String> {
+        if digest == listener.rules {
+            return Ok(Renaming::Same);
+        }
+        let before = self.settings(listener, &listener.rules)?;
+        let renaming = self.settings(listener, digest)?.renaming(&*before);
+        renaming.ok_or_else(|| UNREADABLE.to_owned())
+    }
+
+    fn settings(&self, listener: &Declared, digest: &str) -> Result<Rc<dyn Settings>, String> {
+        if let Some(settings) = self.read.borrow().get(digest) {
+            return Ok(Rc::clone(settings));
+        }
+        let text = self.list(listener, digest)?.configuration();
+        let reader = self.proposal.readers.get(&*listener.protocol);
+        let settings: Rc<dyn Settings> = reader.and_then(|read| read(&text)).ok_or(UNREADABLE)?.into();
+        self.read
+            .borrow_mut()
+            .insert(digest.to_owned(), Rc::clone(&settings));
+        Ok(settings)
+    }
+
+    fn list(&self, listener: &Declared, digest: &str) -> Result<&List, String> {
+        let list = self.lists.iter().find_map(|lists| lists.get(digest));
+        list.ok_or_else(|| {
+            format!(
+                "its listener {:?} has other rules than this gate, and they can't be compared, because its rules take more \
+                 than {} KiB; change so many rules by reloading each gate with the same file",
+                listener.name,
+                LISTS_BYTES_MAX >> 10
+            )
+        })
+    }
+}
+
+/// The listener among `others` that stands for one of `all`. It has the same name, or else the same port and a name
+/// that `all` doesn't have.
+fn counterpart<'d>(listener: &Declared, all: &[Declared], others: &'d [Declared]) -> Option<&'d Declared> {
+    let mut others = others.iter().filter(|other| other.protocol == listener.protocol);
+    let same_name = others.clone().find(|other| other.name == listener.name);
+    same_name.or_else(|| {
+        others.find(|other| other.port == listener.port && all.iter().all(|one| one.name != other.name))
+    })
+}
+
+fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
+    let cure = match occasion {
+        Occasion::Start => {
+            "start this gate with the rules of the running gates, or first reload each of them with the new rules"
+        }
+        Occasion::Reload => {
+            "first bring all gates to the same rules, then reload each of them with the new ones"
+        }
+        Occasion::ForgetOldNames => "reload every gate with the new rules before you use --forget-old-names",
+    };
+    format!(
+        "its listener {:?} names some resources differently from this gate's listener {:?}, so an old holder could pass \
+         at one of the two; {cure}",
+        its.name, mine.name
+    )
+}
+
+const UNREADABLE: &str = "this version of fencegate can't read its rules, so it can't tell whether both name resources \
+    alike; run the same version on all gates";
+
+#[cfg(test)]
+mod tests;

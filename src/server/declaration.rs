@@ -1,0 +1,263 @@
+//! The *declaration* of a gate: what decides the names of its resources and the kinds of its tokens. With
+//! `store.active: all`, each gate keeps it in etcd as JSON, for the other gates to compare.
+//!
+//! It has each listener's name, port and backend, and of each rule the keys in [`RULE_KEYS`]. These hold no
+//! password and no file's content.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::succession::One;
+use crate::base::TokenFormat;
+use crate::gate::Config;
+use crate::rules::{Fenced, Mode, Shape, ShapePart};
+
+/// What one gate declares.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Declaration {
+    format: u64,
+    /// The listeners. During a reload there are two states: the one before it, and the one after it.
+    pub(super) states: Vec<Vec<Declared>>,
+    /// The lists of rules by their digests. A text leaves out those that don't fit into it.
+    pub(super) lists: BTreeMap<String, List>,
+}
+
+/// One listener.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Declared {
+    pub(super) name: String,
+    pub(super) protocol: String,
+    pub(super) port: u16,
+    pub(super) upstream: String,
+    /// The digest of its rules.
+    pub(super) rules: String,
+    /// The digests of the earlier rules under whose names it fences too.
+    pub(super) earlier: Vec<String>,
+}
+
+/// The rules of one listener.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct List {
+    protocol: String,
+    /// As a configuration has them.
+    rules: Vec<Value>,
+    /// For gates that have no listener of this protocol, and so can't read the rules.
+    names: Vec<Names>,
+}
+
+/// The resources that a rule enforces tokens for.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+struct Names {
+    resource: String,
+    parts: Vec<Part>,
+    fold_case: bool,
+    pairs: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Part {
+    Text(String),
+    Segment,
+    Any,
+}
+
+impl Declaration {
+    /// Of a configuration whose rules have taken over the earlier ones. `shown` is the configuration as JSON.
+    pub(super) fn of(config: &Config, shown: &Value) -> Declaration {
+        let mut lists = BTreeMap::new();
+        let declare = |(index, one): (usize, &One)| {
+            let present = || json!(List::of(one, &shown["listeners"][index]["rules"])).to_string();
+            let mut digests = one.settings.descriptions(&present).into_iter().map(|text| {
+                let list = serde_json::from_str(&text).expect("this function has written it");
+                let digest = digest_of(&text);
+                lists.insert(digest.clone(), list);
+                digest
+            });
+            Declared {
+                name: one.listener.name.to_string(),
+                protocol: one.listener.protocol.to_owned(),
+                port: one.listener.bind.port(),
+                upstream: one.listener.upstream.to_string(),
+                rules: digests.next().unwrap_or_default(),
+                earlier: digests.collect(),
+            }
+        };
+        let listeners = config.listeners.iter().enumerate().map(declare).collect();
+        Declaration {
+            format: FORMAT,
+            states: vec![listeners],
+            lists,
+        }
+    }
+
+    /// Of a gate that reloads from `before` to this.
+    pub(super) fn after(&self, before: &Declaration) -> Declaration {
+        let mut both = self.clone();
+        both.states.extend(before.states.iter().cloned());
+        both.states.dedup();
+        both.lists.extend(before.lists.clone());
+        both
+    }
+
+    /// The text for other gates. The present rules come first, as long as there is room.
+    pub(super) fn text(&self) -> String {
+        let listeners = self.states.iter().flatten();
+        let present = listeners.clone().map(|listener| &listener.rules);
+        let (mut lists, mut room) = (BTreeMap::new(), LISTS_BYTES_MAX);
+        for digest in present.chain(listeners.flat_map(|listener| &listener.earlier)) {
+            if let Some(list) = self.lists.get(digest).filter(|_| !lists.contains_key(digest))
+                && let Some(left) = room.checked_sub(json!(list).to_string().len())
+            {
+                room = left;
+                lists.insert(digest, list);
+            }
+        }
+        json!({ "format": self.format, "states": self.states, "lists": lists }).to_string()
+    }
+
+    /// Reads another gate's text. `None` if this version doesn't write such a text.
+    pub(super) fn read(text: &str) -> Option<Declaration> {
+        let read = serde_json::from_str::<Declaration>(text).ok()?;
+        (read.format == FORMAT && !read.states.is_empty()).then_some(read)
+    }
+}
+
+impl List {
+    fn of(one: &One, rules: &Value) -> List {
+        let fences = one.fences.iter().map(|(_, fence)| fence);
+        let names = fences.filter(|fence| fence.mode == Mode::Enforce).map(Names::of);
+        let mut seen = HashSet::new();
+        List {
+            protocol: one.listener.protocol.to_owned(),
+            rules: rules.as_array().into_iter().flatten().map(essence).collect(),
+            names: names.filter(|names| seen.insert(names.clone())).collect(),
+        }
+    }
+
+    /// The text of a configuration with one listener that has these rules. It names no file.
+    pub(super) fn configuration(&self) -> String {
+        let named = |(index, rule): (usize, &Value)| {
+            let mut rule = rule.as_object().cloned().unwrap_or_default();
+            rule.insert("name".into(), format!("rule-{index}").into());
+            without_variables(rule.into())
+        };
+        let mut listener = json!({
+            "name": "declared",
+            "protocol": self.protocol,
+            "bind": "127.0.0.1:1",
+            "upstream": { "url": "unix:/declared" },
+        });
+        if !self.rules.is_empty() {
+            listener["rules"] = self.rules.iter().enumerate().map(named).collect();
+        }
+        let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
+        format!("{whole:#}")
+    }
+
+    /// The fences that enforce. Their rule is `listener`, and their format stands for its kind.
+    pub(super) fn fences(&self, listener: &str) -> impl Iterator<Item = Fenced> {
+        let rule = Arc::<str>::from(listener);
+        self.names.iter().map(move |names| {
+            let parts = names.parts.iter().map(|part| match part {
+                Part::Text(text) => ShapePart::Text(text.as_str().into()),
+                Part::Segment => ShapePart::Segment,
+                Part::Any => ShapePart::Any,
+            });
+            Fenced {
+                rule: Arc::clone(&rule),
+                mode: Mode::Enforce,
+                shape: Shape::new(&names.resource, parts),
+                format: match names.pairs {
+                    true => TokenFormat::Pair,
+                    false => TokenFormat::Integer,
+                },
+                fold_case: names.fold_case,
+            }
+        })
+    }
+}
+
+impl Names {
+    fn of(fence: &Fenced) -> Names {
+        let parts = fence.shape.parts(false).map(|part| match part {
+            ShapePart::Text(text) => Part::Text(text.into()),
+            ShapePart::Segment => Part::Segment,
+            ShapePart::Any => Part::Any,
+        });
+        Names {
+            resource: fence.shape.as_str().to_owned(),
+            parts: parts.collect(),
+            fold_case: fence.fold_case,
+            pairs: fence.format == TokenFormat::Pair,
+        }
+    }
+}
+
+/// The keys of a rule that decide which requests it fences, and under which names.
+fn essence(rule: &Value) -> Value {
+    let kept = RULE_KEYS.map(|key| Some((key.to_owned(), rule.get(key)?.clone())));
+    let mut essence = Value::Object(kept.into_iter().flatten().collect());
+    drop_defaults(&mut essence);
+    if let Some(Value::Array(fences)) = essence.get_mut("fences") {
+        fences.iter_mut().for_each(drop_defaults);
+        fences.sort_by_cached_key(Value::to_string);
+    }
+    essence
+}
+
+/// Removes the defaults of a rule or a fence, so that an older version can read it if no new key is in use.
+fn drop_defaults(keys: &mut Value) {
+    let Value::Object(keys) = keys else { return };
+    keys.retain(|key, value| {
+        let is_default = [("mode", "enforce"), ("action", "fence"), ("format", "integer")]
+            .iter()
+            .any(|(name, default)| key == name && value == default);
+        !is_default && *value != false && key != "max_step"
+    });
+    for key in ["match", "token", "resource"] {
+        // Not deeper: the keys of `match.headers` are the user's own.
+        if let Some(below) = keys.get_mut(key) {
+            drop_defaults(below);
+        }
+    }
+}
+
+/// Escapes what a configuration would take for an environment variable.
+fn without_variables(value: Value) -> Value {
+    match value {
+        Value::String(text) => text.replace('$', "$$").into(),
+        Value::Array(all) => all.into_iter().map(without_variables).collect(),
+        Value::Object(all) => {
+            let members = all.into_iter();
+            members.map(|(key, one)| (key, without_variables(one))).collect()
+        }
+        other => other,
+    }
+}
+
+pub(super) fn digest_of(text: &str) -> String {
+    let sum = digest(&SHA256, text.as_bytes());
+    sum.as_ref()[..16].iter().fold(String::new(), |mut hex, byte| {
+        let _to_a_string = write!(hex, "{byte:02x}");
+        hex
+    })
+}
+
+const FORMAT: u64 = 1;
+const RULE_KEYS: [&str; 7] = [
+    "match",
+    "action",
+    "mode",
+    "fold_case",
+    "resource",
+    "token",
+    "fences",
+];
+/// Room for about a thousand rules.
+pub(super) const LISTS_BYTES_MAX: usize = 256 << 10;
