@@ -26,6 +26,29 @@ pub(super) struct Fence {
     waiting: u64,
     raised_at: Option<String>,
     refused: u64,
+    /// What the change of the mark waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<String>,
+}
+
+impl Fence {
+    /// A fence at which a change may be under way.
+    fn explained(view: FenceView, keeper: &Keeper) -> Fence {
+        let is_waiting = view.highest != view.mark || view.waiting > 0;
+        let here = match (view.in_flight, view.in_doubt) {
+            _ if !is_waiting => None,
+            (0, 0) => None,
+            (_, 0) => Some("older writes at this gate have no answer yet"),
+            _ => Some(
+                "an answer was lost at this gate, and its write may take effect until settle_after is over",
+            ),
+        };
+        let waits_for = keeper.why_waiting(&view.resource);
+        Fence {
+            waits_for: waits_for.or(here.map(str::to_owned)),
+            ..view.into()
+        }
+    }
 }
 
 impl From<FenceView> for Fence {
@@ -41,6 +64,7 @@ impl From<FenceView> for Fence {
             raised_at: view.raised_at_ms.map(rfc3339),
             refused: view.refused,
             resource: view.resource,
+            waits_for: None,
         }
     }
 }
@@ -53,11 +77,25 @@ pub(super) struct Fences {
     next: Option<String>,
 }
 
-impl From<Page> for Fences {
-    fn from(page: Page) -> Fences {
+impl Fences {
+    /// A listing. Only fences with a raise under way say what they wait for.
+    fn listed(page: Page, keeper: &Keeper) -> Fences {
+        let fence = |view: FenceView| match view.highest != view.mark || view.waiting > 0 {
+            true => Fence::explained(view, keeper),
+            false => view.into(),
+        };
         Fences {
-            fences: page.fences.into_iter().map(Fence::from).collect(),
+            fences: page.fences.into_iter().map(fence).collect(),
             next: page.next,
+        }
+    }
+
+    /// Each of these fences says what a change waits for, or would wait for.
+    fn explained(views: impl IntoIterator<Item = FenceView>, keeper: &Keeper) -> Fences {
+        let views = views.into_iter();
+        Fences {
+            fences: views.map(|view| Fence::explained(view, keeper)).collect(),
+            next: None,
         }
     }
 }
@@ -78,25 +116,25 @@ pub(super) async fn list(
 ) -> Result<Json<Fences>, Problem> {
     let query = understood(query)?;
     let limit = limit(query.limit)?;
-    let page = match query.resource {
+    let fences = match query.resource {
         Some(_) if query.prefix.is_some() || query.after.is_some() => {
             return Err(Problem::bad(
                 "resource can't be combined with prefix or after: it names one fence",
             ));
         }
-        Some(resource) => Page {
-            fences: show(&admin, resource).await?.into_iter().collect(),
-            next: None,
-        },
+        Some(resource) => Fences::explained(show(&admin, resource).await?, &admin.keeper()),
         None => {
             let (prefix, after) = (query.prefix.unwrap_or_default(), query.after);
             read(&admin, move |keeper| {
-                keeper.list(&prefix, after.as_deref(), limit)
+                Ok(Fences::listed(
+                    keeper.list(&prefix, after.as_deref(), limit)?,
+                    keeper,
+                ))
             })
             .await?
         }
     };
-    Ok(Json(page.into()))
+    Ok(Json(fences))
 }
 
 #[derive(Deserialize, Debug)]
@@ -114,17 +152,21 @@ pub(super) async fn search(
 ) -> Result<Json<Fences>, Problem> {
     let query = understood(query)?;
     let limit = limit(query.limit)?;
-    let page = read(&admin, move |keeper| {
-        keeper.search(&query.text, query.after, limit)
-    })
-    .await?;
-    Ok(Json(page.into()))
+    let fences = read(&admin, move |keeper| {
+        Ok(Fences::listed(
+            keeper.search(&query.text, query.after, limit)?,
+            keeper,
+        ))
+    });
+    Ok(Json(fences.await?))
 }
 
 /// `GET /api/v1/fences/waiting`.
 pub(super) async fn waiting(State(admin): State<Admin>) -> Result<Json<Fences>, Problem> {
-    let fences = read(&admin, |keeper| Ok(keeper.waiting(LIMIT))).await?;
-    Ok(Json(Page { fences, next: None }.into()))
+    let fences = read(&admin, |keeper| {
+        Ok(Fences::explained(keeper.waiting(LIMIT), keeper))
+    });
+    Ok(Json(fences.await?))
 }
 
 /// One reset in the audit trail.

@@ -10,6 +10,7 @@ mod effective;
 mod events;
 mod fences;
 mod floors;
+mod gates;
 mod guard;
 mod listeners;
 mod older;
@@ -97,6 +98,7 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/fences/reset", post(operate::reset))
         .route("/api/v1/floors", get(floors::list))
         .route("/api/v1/floors/reset", post(floors::reset))
+        .route("/api/v1/gates", get(gates::list))
         .route("/api/v1/audit", get(fences::audit))
         .route("/api/v1/config", get(config))
         .route("/api/v1/config/reload", post(reload::reload))
@@ -195,6 +197,9 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
     if let Some(status) = &status {
         body["owner"] = json!(status.owner);
         body["store_trouble"] = json!(why);
+        if !owner {
+            body["why_standby"] = json!(gates::why_standing_by(admin));
+        }
     }
     (code, body)
 }
@@ -215,6 +220,7 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
     let kind = [(header::CONTENT_TYPE, format.content_type())];
     blocking(move || {
         upstreams::set_gauges(&admin);
+        gates::set_gauges(&admin);
         (kind, admin.metrics.text(levels, format)).into_response()
     })
     .await

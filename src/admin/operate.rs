@@ -13,7 +13,7 @@ use super::fences::{Fence, show};
 use super::problem::Problem;
 use super::serve::Peer;
 use crate::base::{Reason, Token, TokenFormat};
-use crate::keeper::{FenceView, OperatorError, Reset};
+use crate::keeper::{Awaited, FenceView, OperatorError, Reset};
 use crate::ledger::StoreError;
 
 /// `POST /api/v1/fences/raise`: raises the mark as a request with this token would. It answers when older
@@ -183,25 +183,21 @@ fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor:
 /// The answer when the time of the operator is over. The raise or reset goes on.
 fn still_waits(admin: &Admin, resource: &str) -> Problem {
     let keeper = admin.keeper();
-    let left = keeper.hold_left();
     let problem = if keeper.store_is_failing() {
         Problem::later(
             Reason::StoreUnavailable,
             "the mark can't be stored now; fencegate keeps trying",
         )
-    } else if left.is_zero() {
-        Problem::later(
-            Reason::Draining,
-            "older writes have not settled yet; the change is made as soon as they have",
-        )
     } else {
-        Problem::later(
-            Reason::Draining,
-            format!(
-                "the wait after a crash lasts for another {} ms; the change is made after that",
-                left.as_millis()
+        let detail = match keeper.awaited(resource) {
+            None => "older writes have not settled yet; the change is made as soon as they have".to_owned(),
+            Some((Awaited::EarlierRun, why)) => format!(
+                "{why}: the wait after a crash lasts for another {} ms; the change is made after that",
+                keeper.hold_left().as_millis()
             ),
-        )
+            Some((_, why)) => format!("{why}; the change is made when this wait is over"),
+        };
+        Problem::later(Reason::Draining, detail)
     };
     problem.about(resource)
 }

@@ -261,7 +261,7 @@ pub async fn wait<'k>(
             .poll(cx, deadline)
             .map(|()| match admission.waits_for_confirmation() {
                 Some(index) => Ok(Err(Refused::Unconfirmed { index })),
-                None => Err(Refusal::late(admission.waits_for_the_store(), asks)),
+                None => Err(Refusal::late(admission.waits_for_the_store(), asks).with_cause(asks, keeper)),
             }),
     })
     .await;

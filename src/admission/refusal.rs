@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::base::{Reason, Token};
 use crate::fence::Claim;
-use crate::keeper::{Ask, Cut, Keeper, Refused};
+use crate::keeper::{Ask, Awaited, Cut, Keeper, Refused};
 use crate::observe::statement::{Remarks, Stated};
 use crate::observe::{Metrics, events};
 use crate::rules::Unfit;
@@ -144,6 +144,24 @@ impl Refusal {
             ),
         };
         Refusal::new(reason, detail).about(asks, 0)
+    }
+
+    /// Adds what a late request has waited for. A client learns no name of a gate, a host or a session.
+    pub(super) fn with_cause(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let mut all = asks
+            .iter()
+            .enumerate()
+            .filter(|_| self.reason == Reason::Draining);
+        let Some((index, awaited)) = all.find_map(|(index, ask)| Some((index, keeper.awaited(ask.name)?.0)))
+        else {
+            return self;
+        };
+        self.detail += match awaited {
+            Awaited::Session => ", and waits for the end of an old session at the store",
+            Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly",
+            Awaited::Gates => ", and waits for another gate",
+        };
+        self.about(asks, index)
     }
 
     /// This instance is not the owner, so it may not let fenced requests through.

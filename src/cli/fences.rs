@@ -37,6 +37,10 @@ enum Verb {
         /// The resource.
         name: String,
     },
+    /// List the fences at which a new holder waits, and what each waits for.
+    Waiting,
+    /// List the gates that share the marks, with their states.
+    Gates,
     /// Raise a mark. When this returns, writes with lower tokens can't take effect any more.
     Raise(Change),
     /// Set a mark, also to a lower token. From then on the gate accepts this token and all higher ones.
@@ -68,6 +72,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     match &arguments.verb {
         Verb::List(list) => list::run(list, &session()?),
         Verb::Show { name } => session()?.show(name),
+        Verb::Waiting => session()?.waiting(),
+        Verb::Gates => session()?.gates(),
         Verb::Raise(change) => session()?.raise(change),
         Verb::Reset { change, reason } => session()?.reset(change, reason),
         Verb::Floors => floors::list(&session()?),
@@ -92,6 +98,22 @@ impl Session {
             ))),
             [fence, ..] => self.print(&reply, details(fence)),
         }
+    }
+
+    fn waiting(&self) -> Result<(), Failed> {
+        let reply = self.get(&format!("{FENCES}/waiting"))?;
+        let members = ["resource", "mark", "highest", "waiting", "waits_for"];
+        self.print(&reply, table(&members, array(&reply, "fences")?))
+    }
+
+    fn gates(&self) -> Result<(), Failed> {
+        let reply = self.get("/api/v1/gates")?;
+        let mut gates = array(&reply, "gates")?.to_vec();
+        for gate in gates.iter_mut().filter(|gate| gate["this"] == true) {
+            gate["name"] = format!("{} (this gate)", gate["name"].as_str().unwrap_or_default()).into();
+        }
+        let members = ["name", "state", "version", "since", "id", "wait_ms", "why"];
+        self.print(&reply, table(&members, &gates))
     }
 
     fn raise(&self, change: &Change) -> Result<(), Failed> {
@@ -178,8 +200,11 @@ fn details(fence: &Value) -> String {
         "refused",
         "raised_at",
     ];
+    let members = members
+        .into_iter()
+        .chain(fence.get("waits_for").map(|_| "waits_for"));
     let lines = members.map(|member| format!("{member:<10} {}", cell(&fence[member])));
-    lines.join("\n")
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 const FENCES: &str = "/api/v1/fences";

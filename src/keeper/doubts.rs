@@ -41,6 +41,14 @@ pub(super) struct LostSession {
     pub(super) ends: Vec<Moment>,
 }
 
+/// What a change of a mark can wait for, besides answers and this gate's store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    Session,
+    EarlierRun,
+    Gates,
+}
+
 impl Doubts {
     /// For a keeper whose raises may have to wait for `hold` from `begun` on.
     pub(super) fn after(left: Option<Left>, begun: Instant, hold: Duration) -> Doubts {
@@ -100,6 +108,11 @@ impl Keeper {
 
     /// What a change of this resource waits for, besides answers and this gate's store. For people.
     pub(crate) fn why_waiting(&self, resource: &str) -> Option<String> {
+        self.awaited(resource).map(|(_, why)| why)
+    }
+
+    /// The same with its kind. The text names hosts, so it is not for clients.
+    pub(crate) fn awaited(&self, resource: &str) -> Option<(Awaited, String)> {
         let (key, now) = (self.table.key(resource), Instant::now());
         let of_lost = || {
             let lost = self.doubts.lost.lock();
@@ -116,9 +129,10 @@ impl Keeper {
             let waits = legacy.wait(Some(resource), self.docket(), now) > Wait::Unlooked;
             waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
         };
-        of_lost()
-            .or_else(of_legacy)
-            .or_else(|| self.waits_for_gates(resource))
+        let session = of_lost().map(|why| (Awaited::Session, why));
+        session
+            .or_else(|| Some((Awaited::EarlierRun, of_legacy()?)))
+            .or_else(|| Some((Awaited::Gates, self.waits_for_gates(resource)?)))
     }
 
     /// Takes what looks at a store have shown, and lets the raises go on that have waited for it.

@@ -45,6 +45,7 @@ pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
 use self::chores::Chores;
 pub use self::current::CurrentKeeper;
+pub(crate) use self::doubts::Awaited;
 use self::doubts::Doubts;
 pub use self::flight::{Cut, Flight, Lost, Watch};
 use self::floors::KeptFloors;

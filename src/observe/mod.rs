@@ -34,6 +34,7 @@ pub(crate) use self::events::{UpstreamChange, UpstreamState};
 use self::forgetting::ForgettingMetrics;
 pub use self::histogram::Histogram;
 pub use self::lock_services::LockHealth;
+pub(crate) use self::owner::instance;
 pub use self::owner::{OwnerMetrics, Turn};
 pub use self::pace::Pace;
 pub(crate) use self::pace::paced;

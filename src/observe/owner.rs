@@ -7,6 +7,12 @@ use prometheus_client::registry::Registry;
 
 use super::{Labels, register};
 
+/// The name of this instance, for people.
+pub(crate) fn instance() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{} pid {}", host.trim(), std::process::id())
+}
+
 /// What happens to an instance's ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Turn {
@@ -36,6 +42,7 @@ impl Turn {
 pub struct OwnerMetrics {
     turns: Family<Labels<1>, Counter>,
     owner: Gauge,
+    gates: Family<Labels<1>, Gauge>,
 }
 
 impl OwnerMetrics {
@@ -45,6 +52,11 @@ impl OwnerMetrics {
                 registry,
                 "owner",
                 "1 while this instance may let fenced requests through",
+            ),
+            gates: register(
+                registry,
+                "gates",
+                "The gates with store.active: all that this one knows, by their state",
             ),
             turns: register(
                 registry,
@@ -70,6 +82,14 @@ impl OwnerMetrics {
     fn of(&self, turn: Turn) -> Counter {
         let label = ("event", turn.as_str().to_owned());
         self.turns.get_or_create(&[label]).clone()
+    }
+
+    /// Sets how many gates are in this state.
+    pub(crate) fn set_gates(&self, state: &str, count: usize) {
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        self.gates
+            .get_or_create(&[("state", state.to_owned())])
+            .set(count);
     }
 
     pub(super) fn set(&self, owner: bool) {

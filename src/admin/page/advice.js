@@ -40,14 +40,14 @@ const ADVICE = {
   "upgrade-refused": ["An upgraded connection can't be fenced", "Make the client send the request without an Upgrade header."],
   draining: [
     "Older writes have not settled yet",
-    "Let the client try again. The resource shows its writes in flight and in doubt.",
+    "Let the client try again. The resource shows its writes in flight and in doubt, and what else it waits for.",
     "If this happens often, look for slow requests and lost connections at the upstream.",
   ],
   "store-unavailable": [
     "The new token can't be saved or confirmed",
     "Look at System. Free space on the disk, or repair etcd or the lock service. Then let the client try again.",
   ],
-  "not-owner": ["This instance was not the active one", "Send clients to the instance whose /readyz answers 200. System names it."],
+  "not-owner": ["This instance was not active", "Send clients to an instance whose /readyz answers 200. System says why this one stands by."],
   overloaded: ["Too many requests at once", "Let the client try again. If this happens often, increase max_waiting or max_connections."],
   "upstream-unreachable": ["The upstream can't be reached", "Nothing was sent. Check the upstream under System, then let the client try again."],
   "upstream-failed": ["The upstream's answer was lost", MAY_HAVE_HAPPENED],

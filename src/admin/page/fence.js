@@ -40,6 +40,7 @@ function state(fence) {
   return [
     fence.highest !== fence.mark &&
       notice("warn", "Token ", code(fence.highest), " waits until older writes have settled and its mark is saved."),
+    fence.waits_for && notice("warn", "A new holder has to wait: ", fence.waits_for, "."),
     tiles([
       ["Highest token", fence.highest ?? "none"],
       ["In flight", [number(fence.in_flight), small("writes under way")]],

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import {
-  ago, badge, code, empty, fenceLink, hint, link, notice, number, searchForm, section, table, tiles, time,
+  ago, badge, code, empty, fenceLink, hint, link, notice, number, searchForm, section, small, table, tiles, time,
 } from "./parts.js";
 
 const ROWS_MAX = 50;
@@ -17,9 +17,9 @@ export function fencesScreen(query) {
       hint("Each resource with the highest token that the gate has seen. Open a resource to see its holders."),
       searchForm("fences", query, "Part of a resource's name"),
     ],
-    async load({ status }) {
+    async load({ status, config }) {
       const turns = await get("timelines", { in_turns: true, limit: TURNS_MAX });
-      if (!query.search) return overview(query, status, turns);
+      if (!query.search) return overview(query, status, config, turns);
       // A search reads many names from the store, so a refresh doesn't repeat it.
       found ??= { at: status.now, ...(await get("fences/search", { text: query.search, after: query.after, limit: ROWS_MAX })) };
       const none = found.next ? "No name matches so far. The next page searches on." : "No resource has such a name.";
@@ -28,7 +28,7 @@ export function fencesScreen(query) {
   };
 }
 
-async function overview(query, status, turns) {
+async function overview(query, status, config, turns) {
   const [waiting, all] = await Promise.all([
     get("fences/waiting"),
     get("fences", { after: query.after, limit: ROWS_MAX }).then(
@@ -38,7 +38,7 @@ async function overview(query, status, turns) {
   if (query.after) return all;
   return [
     tiles([
-      ["Resources", status.role === "active" ? number(status.fences) : "not known here"],
+      [config.store.active === "all" ? "Resources in use here" : "Resources", status.role === "active" ? number(status.fences) : "not known here"],
       ["Writes in flight", number(status.in_flight)],
       ["Writes in doubt", number(status.in_doubt)],
       ["Taken in turns", number(turns.total)],
@@ -61,7 +61,8 @@ function fenceTable(label, fences, turns) {
   const inTurns = new Set(turns.timelines.map((one) => one.resource));
   const marked = (count) => (count > 0 ? badge("warn", number(count)) : "0");
   return table(label, fences, (one) => one.resource, [
-    ["Resource", ({ resource }) => [fenceLink(resource), " ", inTurns.has(resource) && badge("warn", "in turns")]],
+    ["Resource", ({ resource, waits_for }) =>
+      [fenceLink(resource), " ", inTurns.has(resource) && badge("warn", "in turns"), waits_for && small("Waits: ", waits_for)]],
     ["Highest", (one) => code(one.highest ?? "none"), "number"],
     ["In flight", (one) => number(one.in_flight), "number"],
     ["In doubt", (one) => marked(one.in_doubt), "number"],

@@ -74,12 +74,12 @@ async function load(shown) {
   setClock(status.now);
   // The alerts matter most when a screen can't be loaded, for example while the store is away.
   const content = await shown.load({ status, config }).catch((error) => notice("warn", error.message));
-  return { status, content };
+  return { status, config, content };
 }
 
-function draw({ status, content }) {
+function draw({ status, config, content }) {
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  update(find("#alerts"), alerts(status));
+  update(find("#alerts"), alerts(status, config));
   update(find("#content"), content);
   update(find("footer"), "Updated at ", time(status.now), `. Times are in ${zone}. This instance started at `,
     time(status.started_at), "; the log has earlier refusals and hand-overs.");

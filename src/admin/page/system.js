@@ -35,10 +35,12 @@ export function systemScreen() {
       const isReadable = status.role === "active" && status.store === "ok";
       const resets = isReadable && (await get("audit", { limit: RESETS_MAX }).then(resetTable, failure));
       const floors = isReadable && (await get("floors").then(floorTable, failure));
+      const gates = config.store.active === "all" && (await get("gates").then(gateTable, failure));
       return [
         el("div", { class: "columns" },
           section("Instances", card(instances(status, config))),
           section("Store of the marks", card(store(status, config.store)))),
+        gates && section("Gates", gates),
         section("Upstreams", upstreams(config.listeners, checked, status.listeners), checked?.error && failure(checked.error),
           hint(button("Check again", check), checked?.at && [" Checked at ", time(checked.at), "."])),
         section("Lock services", lockServices(config.locks ?? [], status.locks)),
@@ -50,10 +52,11 @@ export function systemScreen() {
 }
 
 /** The texts have no running numbers, because a screen reader reads each change aloud. */
-export function alerts(status) {
+export function alerts(status, config) {
   const alert = (tone, ...text) => notice(tone, text, " ", link("system", {}, "Details"));
   return [
-    status.role === "standby" &&
+    status.role === "standby" && config.store.active === "all" && alert("bad", "This instance stands by: ", status.why_standby, "."),
+    status.role === "standby" && config.store.active !== "all" &&
       alert("warn", "This instance stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
     status.role === "active" && !status.ready && alert("warn", "This instance is starting or stopping."),
     status.store !== "ok" && alert("bad", `The store of the marks is ${status.store}. New holders can't begin.`),
@@ -69,10 +72,12 @@ const card = (pairs) => el("div", { class: "card" }, facts(pairs));
 const failure = (error) => notice("warn", error.message);
 
 function instances(status, config) {
-  const isShared = config.store.kind === "etcd";
+  const [isShared, areAllActive] = [config.store.kind === "etcd", config.store.active === "all"];
+  const active = areAllActive ? "Every gate. Refusals and hand-overs are shown for this one" : code(status.owner ?? "not known");
   return [
     ["This instance", [badge(status.ready ? "good" : "warn", status.role), " ", code(location.host)]],
-    isShared ? ["Active instance", code(status.owner ?? "not known")] : ["Others", "None: the store is not shared"],
+    ["Stands by because", status.why_standby],
+    isShared ? ["Active instance", active] : ["Others", "None: the store is not shared"],
     ["Started", [time(status.started_at), ` (${ago(status.started_at)})`]],
     ["Version", status.version],
     ["Last reload", !status.last_reload_successful && ["Refused. The log and ", code("fencegate check"), " say why."]],
@@ -80,14 +85,25 @@ function instances(status, config) {
   ];
 }
 
-function store(status, { kind, path, endpoints, prefix }) {
+function gateTable({ gates }) {
+  const tones = { active: "good", stopped: "plain" };
+  const wait = ({ wait_ms }) => wait_ms > 0 && small(`New holders of its resources wait for up to ${duration(wait_ms)}`);
+  return table("Gates", gates, (one) => one.id ?? one.name, [
+    ["Gate", (one) => [code(one.name), one.this && " (this one)", one.id && small(one.id)]],
+    ["State", (one) => [badge(tones[one.state] ?? "warn", one.state), wait(one), one.why && small(one.why)]],
+    ["Version", (one) => one.version],
+    ["Since", (one) => one.since && time(one.since)],
+  ]);
+}
+
+function store(status, { kind, path, endpoints, prefix, active }) {
   const place = path ?? (endpoints && `${[endpoints].flat().join(", ")} ${prefix}`);
   const trouble = status.store_trouble ?? (status.store === "failing" && "Check the disk's free space, and the log.");
   return [
     ["State", [badge(status.store === "ok" ? "good" : "bad", status.store), trouble && small(trouble)]],
     ["Kind", kind === "memory" ? "memory: the marks are lost when the gate stops" : kind],
     ["Place", place && code(place)],
-    ["Resources", status.role === "active" ? number(status.fences) : "not known here"],
+    [active === "all" ? "Resources in use here" : "Resources", status.role === "active" ? number(status.fences) : "not known here"],
     ["Wait after a crash", status.crash_wait_ms > 0 && `${duration(status.crash_wait_ms)} left`],
   ];
 }

@@ -5,7 +5,7 @@ use super::{FENCES, Session, array};
 use crate::base::percent::encoded;
 use crate::cli::admin_client::Reply;
 use crate::cli::failed::{Failed, print_part};
-use crate::cli::text::{Table, plain};
+use crate::cli::text::{Table, cell, plain};
 
 /// The arguments of `fencegate fences list`.
 #[derive(clap::Args)]
@@ -38,6 +38,11 @@ pub(super) fn run(arguments: &Arguments, session: &Session) -> Result<(), Failed
         // A page can be empty, because the gate leaves out fences that have gone while it read them.
         if !text.is_empty() && print_part(&text)?.is_break() {
             return Ok(());
+        }
+        for fence in fences.iter().filter(|_| !session.json) {
+            if let Some(why) = fence["waits_for"].as_str() {
+                eprintln!("{} waits: {}", cell(&fence["resource"]), plain(why));
+            }
         }
         let Some(last) = page.value["next"].as_str().map(String::from) else {
             return Ok(());
