@@ -1,5 +1,5 @@
-# Two gates in front of one S3 store, three members of etcd for their marks, and HAProxy, which sends clients to the
-# active gate. Start it with `docker compose up --build -d --wait`. Clients connect to http://127.0.0.1:8080.
+# Two active gates in front of one S3 store, three members of etcd for their marks, and HAProxy, which sends requests to
+# the gates in turn. Start it with `docker compose up --build -d --wait`. Clients connect to http://127.0.0.1:8080.
 #
 # This example shows what happens when one part fails. It doesn't protect against the loss of the machine, because all
 # parts run on it. docs/containers.md has commands to try.
@@ -43,7 +43,7 @@ x-gate: &gate
     etcd-3: { condition: service_healthy }
     s3: { condition: service_healthy }
     admin-token: { condition: service_completed_successfully }
-  # Longer than drain_delay (1s) and shutdown_timeout (75s) together. If Docker kills a gate earlier, the stop counts as
+  # Longer than drain_delay (3s) and shutdown_timeout (75s) together. If Docker kills a gate earlier, the stop counts as
   # a crash.
   stop_grace_period: 90s
   read_only: true

@@ -2,16 +2,20 @@
 # Docker, set the variables to your own addresses.
 version: 1
 
-# One gate is active. The other one stands by, and takes over when the active one fails.
 store:
   kind: etcd
+  # Both gates take requests. If one fails, present holders go on at the other.
+  active: all
   endpoints:
     - "${ETCD_1:-http://etcd-1:2379}"
     - "${ETCD_2:-http://etcd-2:2379}"
     - "${ETCD_3:-http://etcd-3:2379}"
   prefix: /fencegate/compose/
-  # If the active gate fails, the other one takes over after this time.
+  # A gate that can't reach etcd stops writing after this time.
   owner_ttl: 10s
+
+# A gate that stops takes requests for this long. HAProxy needs about a second to see that the gate isn't ready.
+drain_delay: 3s
 
 # HAProxy asks /readyz, which needs no token. All other requests need one. The containers don't use TLS with each other,
 # so send the token only inside a gate's container, with `docker compose exec`.
@@ -29,8 +33,8 @@ listeners:
     upstream:
       url: "${S3_URL:-http://s3:7070}"
       response_timeout: 60s
-      # At least the longest time that the store works on one request. After a gate fails, new holders wait
-      # for owner_ttl and then this long.
+      # At least the longest time that the store works on one request. After a gate fails, new holders of the
+      # resources that it used wait for owner_ttl and then this long.
       settle_after: 60s
     rules:
       - name: bucket

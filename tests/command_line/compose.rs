@@ -156,7 +156,22 @@ fn a_stopped_container_has_the_time_that_a_clean_stop_takes() {
         .to_owned();
     let seconds = grace.strip_suffix('s').unwrap().parse().unwrap();
     assert!(gate.shutdown_timeout > gate.settle_after_max());
-    assert!(Duration::from_secs(seconds) > gate.shutdown_timeout);
+    assert!(Duration::from_secs(seconds) > gate.drain_delay + gate.shutdown_timeout);
+}
+
+#[test]
+fn all_gates_take_requests_in_turn_and_the_balancer_sees_a_stop_in_time() {
+    let gate = gate();
+    assert_eq!(gate.as_json()["store"]["active"], "all");
+    let balancer = fs::read_to_string(repository_path("config/compose/haproxy.cfg")).unwrap();
+    for words in [
+        "balance roundrobin\n",
+        "retry-on conn-failure\n",
+        "inter 500ms fall 2 ",
+    ] {
+        assert!(balancer.contains(words), "{words}");
+    }
+    assert!(gate.drain_delay > 3 * Duration::from_millis(500));
 }
 
 #[test]
