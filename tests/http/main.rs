@@ -24,6 +24,7 @@ mod random_holders;
 mod redirects;
 mod reload;
 mod renamed;
+mod rollouts;
 mod rules;
 mod s3;
 mod signed_chunks;

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -220,6 +220,17 @@ impl Gate {
     pub fn try_start(&mut self) -> bool {
         self.kill();
         (self.listens, self.admin) = free_ports();
+        self.launch()
+    }
+
+    /// Starts the gate again on the ports of its last run.
+    #[track_caller]
+    pub fn start_on_its_ports(&mut self) {
+        self.kill();
+        assert!(self.launch(), "the gate did not start: {}", self.log());
+    }
+
+    fn launch(&mut self) -> bool {
         let config = self.folder.path().join("fencegate.yaml");
         std::fs::write(&config, self.setup.text(self)).unwrap();
         let mut command = Command::new(program());
@@ -268,14 +279,17 @@ impl Gate {
     /// Writes the configuration from `setup` again, and lets the running gate read it.
     #[track_caller]
     pub fn reload(&self) {
+        let output = self.try_reload(&[]);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// The same with options for `fencegate reload`, which may fail.
+    pub fn try_reload(&self, options: &[&str]) -> Output {
         let config = self.folder.path().join("fencegate.yaml");
         std::fs::write(&config, self.setup.text(self)).unwrap();
-        let output = Command::new(program())
-            .args(["reload", "-c"])
-            .arg(config)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
+        let mut command = Command::new(program());
+        command.args(["reload", "-c"]).arg(config).args(options);
+        command.output().unwrap()
     }
 
     /// The log since the last start.
