@@ -12,6 +12,7 @@
 
 use fencegate_loom::base::{Moment, Token};
 use fencegate_loom::fence::{Claim, Core, Door, Effects, Generation, Step};
+use fencegate_loom::touch;
 use loom::cell::UnsafeCell;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::sync::{Arc, Mutex};
@@ -217,6 +218,55 @@ fn a_write_taken_back_and_tried_again_is_counted_once() {
         fence.write(NEW, &[0]);
         old.join().unwrap();
         assert!(fence.is_raised());
+    });
+}
+
+/// A fence that the next [`Door::leave`] makes away, unless a request comes first.
+fn unused() -> Arc<Fence> {
+    let fence = Fence::at(Some(PAIR_OLD));
+    assert!(!fence.door.leave());
+    fence
+}
+
+#[test]
+fn a_gate_leaves_only_after_its_writes_have_settled_and_none_commits_later() {
+    explore(2, || {
+        let fence = unused();
+        let touching = spawn(&fence, |f| {
+            touch(&f.door);
+            f.write(OLD, &[0])
+        });
+        // This request has touched the door long ago.
+        let slow = spawn(&fence, |f| f.write(OLD, &[1]));
+        let has_left = fence.door.leave();
+        if has_left {
+            // The new holder writes through another gate.
+            for cell in &fence.cells {
+                cell.with_mut(|value| unsafe { *value += 1 });
+            }
+        }
+        let written = [touching, slow].map(|write| write.join().unwrap());
+        assert!(
+            has_left || written == [true; 2],
+            "a door that stays cuts no write"
+        );
+        assert_eq!(fence.door.is_away(), has_left);
+        assert_eq!(fence.door.admits(OLD), !has_left);
+        assert_eq!(fence.door.committed(), 0);
+    });
+}
+
+#[test]
+fn a_touch_beside_a_leave_never_brings_the_door_back() {
+    explore(3, || {
+        let fence = unused();
+        let request = spawn(&fence, |f| {
+            touch(&f.door);
+            f.door.commit(OLD)
+        });
+        let has_left = fence.door.leave();
+        assert_ne!(request.join().unwrap(), has_left, "exactly one of them wins");
+        assert_eq!(fence.door.is_away(), has_left);
     });
 }
 

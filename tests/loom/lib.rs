@@ -5,3 +5,8 @@
 pub mod base;
 #[path = "../../src/fence/mod.rs"]
 pub mod fence;
+
+/// Notes a use of the door. The method itself is private to its crate.
+pub fn touch(door: &fence::Door) {
+    door.touch();
+}
