@@ -8,8 +8,8 @@ version: 1
 # Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
 #store:
 
-  # file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that share the marks;
-  # one instance at a time is active. memory loses the marks when fencegate stops.
+  # file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that share the marks.
+  # memory loses the marks when fencegate stops.
   #kind: file
 
   # The folder for `kind: file`. A relative path begins at the folder in which you start fencegate, and ~/ at the home
@@ -23,9 +23,11 @@ version: 1
   # needs its own.
   #prefix: /fencegate/default/
 
-  # The active instance holds a lease in etcd, and renews it. This is how long the lease lasts without a renewal, in
-  # whole seconds. If the active instance fails, no instance lets writes through until its lease has ended. New lock
-  # holders then wait for another owner_ttl and settle_after.
+  # With one, a single instance serves and the others stand by. With all, every instance serves.
+  #active: one
+
+  # How long an instance goes on without an answer from etcd, in whole seconds. After its failure, new lock holders may
+  # wait for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
   #owner_ttl: 30s
 
   # The user name for etcd.
