@@ -394,6 +394,10 @@ impl Resident for Keeper {
         self.report(self.lost_case(number).map(|case| (case, finding)));
     }
 
+    fn is_settled(&self) -> bool {
+        Keeper::is_settled(self)
+    }
+
     fn docket(&self) -> &Docket {
         &self.doubts.docket
     }

@@ -135,5 +135,8 @@ pub(crate) trait Resident: Send + Sync {
     /// Another gate has looked for a session of [`Crew::lose`].
     fn found(self: Arc<Self>, number: u64, finding: Finding);
 
+    /// Whether no write of this keeper is in flight or in doubt.
+    fn is_settled(&self) -> bool;
+
     fn docket(&self) -> &Docket;
 }

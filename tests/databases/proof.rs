@@ -5,8 +5,9 @@ use std::process::Command;
 
 use crate::client::{Client, Login, Protocol, extended, message};
 use crate::database::{Database, PKI, insert, output, raise};
+use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
+use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until, waiting};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};
 use crate::harness::relay::{Relay, Way};
 
@@ -19,7 +20,36 @@ for_both!(
     user_without_rights_waits_until_the_session_has_gone,
     session_that_is_seen_alive_outlasts_settle_after,
     new_session_shows_no_trace_of_the_gates_questions,
+    new_holder_at_another_active_gate_ends_a_lost_session_and_one_of_a_killed_gate,
 );
+
+fn new_holder_at_another_active_gate_ends_a_lost_session_and_one_of_a_killed_gate(db: &Database) {
+    let (etcd, relay) = (Etcd::one(), db.relay());
+    let [mut one, other] = [(); 2].map(|()| {
+        let store = format!("{{ kind: etcd, endpoints: {:?}, active: all }}", etcd.endpoints());
+        let gate = Setup {
+            store,
+            ..db.setup("")
+        }
+        .start(relay.port);
+        wait_until("readiness", || {
+            ask("GET", "/readyz").send(gate.admin).status == 200
+        });
+        gate
+    });
+    let lock = lose_answer(db, &relay, db.holder(&one, 33));
+    let mut new = db.holder(&other, 34);
+    drop(lock);
+    assert_eq!(new.run(LATCH), ["0"]);
+    wait_for_metric(&one, "fencegate_in_doubt_writes", &[], 0.0);
+    let mut old = db.holder(&one, 34);
+    let lock = db.block(&mut old);
+    one.kill();
+    other.wait_for_log("another gate has not stopped cleanly");
+    let mut new = db.holder(&other, 35);
+    drop(lock);
+    assert_eq!(new.run(LATCH), ["0"]);
+}
 
 fn lost_statement_is_ended_by_the_new_holder(db: &Database) {
     let relay = db.relay();

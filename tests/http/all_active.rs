@@ -191,6 +191,18 @@ fn a_frozen_gate_is_retired_finishes_no_old_write_and_comes_back() {
 }
 
 #[test]
+fn a_gate_that_was_retired_by_mistake_ends_the_wait_for_itself_when_it_is_back() {
+    let (etcd, stub) = (Etcd::one(), Stub::start());
+    let paused = start(setup(&etcd.endpoints(), "all", BRIEF).settle_after("600s"), &stub);
+    let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
+    insist(&paused, "/orders/1", 5).is_ok();
+    paused.signal(libc::SIGSTOP);
+    gate.wait_for_log("another gate has not stopped cleanly");
+    paused.signal(libc::SIGCONT);
+    insist(&gate, "/orders/1", 6).is_ok();
+}
+
+#[test]
 fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_answer_leaves_nothing_behind() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));

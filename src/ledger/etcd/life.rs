@@ -210,6 +210,7 @@ impl Life {
         let goes_on = written.is_some_and(|written| self.conclude(written, &tenure, true, queue));
         if tenure.over().is_none() || goes_on {
             service.resign(false).await;
+            service.absolve();
         }
         goes_on
     }

@@ -80,6 +80,13 @@ impl Service {
         }
     }
 
+    /// For a membership that is over while the process goes on: spares the others their wait, once it can.
+    pub(super) fn absolve(&self) {
+        if let Some(resident) = self.member.resident() {
+            tokio::task::spawn_local(outside::absolve(Rc::clone(&self.member), resident));
+        }
+    }
+
     /// False if a reload has come while this gate entered.
     pub(super) fn has_latest_rules(&self) -> bool {
         let declared = self.member.board.declared.lock();

@@ -9,14 +9,14 @@ use etcd_client::{Txn, TxnOp};
 
 use super::acts::Subject;
 use super::membership::Membership;
-use super::values::revision_is;
+use super::values::{GATE, GateValue, State, TURN, read, revision_is};
 use crate::crew::{Act, GateId, Level, Test, Want};
 use crate::ledger::etcd::cluster::{Answer, keys_read};
 use crate::ledger::etcd::failure::Failure;
 use crate::ledger::etcd::floors::HeldFloors;
 use crate::ledger::etcd::pages::{Unread, next_audit};
 use crate::ledger::etcd::values;
-use crate::ledger::{FloorChange, Lift, StoreError};
+use crate::ledger::{FloorChange, Lift, Resident, StoreError};
 use crate::owner::Revision;
 use crate::proof::{NameId, Wait};
 
@@ -89,6 +89,33 @@ pub(super) async fn lift(
         }];
     }
     Err(Failure::Busy.into())
+}
+
+/// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. It gives up
+/// when the others' wait is over anyway.
+pub(super) async fn absolve(member: Rc<Membership>, resident: Arc<dyn Resident>) {
+    let (cluster, settings) = (&member.cluster, &member.cluster.settings);
+    let key = cluster.keys.of_gate(GATE, member.id);
+    let record = async || -> Result<bool, Unread> {
+        let found = cluster.get(key.clone(), None).await?;
+        let Some(kv) = found.kvs().first() else {
+            return Ok(true);
+        };
+        let stopped = read::<GateValue>(kv)?.with_state(State::Stopped);
+        let change = Txn::new()
+            .when([revision_is(key.clone(), kv.mod_revision())])
+            .and_then([
+                TxnOp::put(key.clone(), values::json(&stopped), None),
+                TxnOp::delete(cluster.keys.of_gate(TURN, member.id), None),
+            ]);
+        Ok(cluster.transact(&change).await?.succeeded())
+    };
+    let trying = async {
+        while !(resident.is_settled() && record().await.unwrap_or(false)) {
+            tokio::time::sleep(RETRY_PAUSE / 5).await;
+        }
+    };
+    let _late = tokio::time::timeout(settings.owner_ttl + settings.settle_after.get(), trying).await;
 }
 
 /// Sets a floor for an operator.
