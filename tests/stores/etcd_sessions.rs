@@ -66,6 +66,9 @@ fn the_next_owner_deletes_the_keys_of_all_earlier_runs_and_keeps_its_own() {
     control.put("/s/session:~/1", r#"{"format":1,"upstream":"x","identity":null}"#);
     let gate = start(&etcd, &server, "10s");
     let new = writer(&gate);
+    wait_until("a look for the old session", || {
+        gate.metric("fencegate_proof_findings_total", &["gone"]) == 1.0
+    });
     wait_for_keys(&control, 1);
     drop(new);
     wait_for_keys(&control, 0);
