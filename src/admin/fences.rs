@@ -1,6 +1,8 @@
 //! Shows the fences and the audit trail. It changes nothing. A thread that may wait for the disk reads the
 //! ledger.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -9,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::problem::Problem;
 use super::{Admin, blocking};
 use crate::base::time::rfc3339;
+use crate::crew::Want;
 use crate::keeper::{FenceView, Keeper, Page};
+use crate::ledger::etcd::PendingChange;
 use crate::ledger::{AuditEntry, StoreError};
 
 /// One fence. Tokens are strings, because many programs round JSON numbers above 2^53.
@@ -32,22 +36,45 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// A fence at which a change may be under way.
-    fn explained(view: FenceView, keeper: &Keeper) -> Fence {
-        let is_waiting = view.highest != view.mark || view.waiting > 0;
+    /// Adds what a change waits for, or would wait for. `pending` is the change that etcd has.
+    fn explained(mut view: FenceView, keeper: &Keeper, pending: Option<PendingChange>) -> Fence {
         let here = match (view.in_flight, view.in_doubt) {
-            _ if !is_waiting => None,
+            _ if !is_changing(&view) => None,
             (0, 0) => None,
             (_, 0) => Some("older writes at this gate have no answer yet"),
             _ => Some(
                 "an answer was lost at this gate, and its write may take effect until settle_after is over",
             ),
         };
-        let waits_for = keeper.why_waiting(&view.resource);
+        let waits_for = keeper.why_waiting(&view.resource).or(here.map(str::to_owned));
+        if let Some(Want::Raise(level)) = pending.as_ref().map(|pending| pending.want) {
+            view.highest = view.highest.max(Some(level.token));
+        }
         Fence {
-            waits_for: waits_for.or(here.map(str::to_owned)),
+            waits_for: waits_for.or(pending.and_then(|pending| pending.why)),
             ..view.into()
         }
+    }
+}
+
+fn is_changing(view: &FenceView) -> bool {
+    view.highest != view.mark || view.waiting > 0
+}
+
+/// The fence of a change that this gate has no part in.
+fn seen_from_afar(pending: &PendingChange) -> FenceView {
+    let (Want::Raise(level) | Want::Reset(level, _)) = pending.want;
+    let mark = pending.mark.map(|mark| mark.token);
+    FenceView {
+        resource: pending.resource.clone(),
+        highest: mark,
+        mark,
+        format: pending.mark.unwrap_or(level).format,
+        in_flight: 0,
+        in_doubt: 0,
+        waiting: 0,
+        raised_at_ms: None,
+        refused: 0,
     }
 }
 
@@ -78,11 +105,12 @@ pub(super) struct Fences {
 }
 
 impl Fences {
-    /// A listing. Only fences with a raise under way say what they wait for.
-    fn listed(page: Page, keeper: &Keeper) -> Fences {
-        let fence = |view: FenceView| match view.highest != view.mark || view.waiting > 0 {
-            true => Fence::explained(view, keeper),
-            false => view.into(),
+    /// A page of names that start with `prefix`. Only fences with a change under way say what they wait for.
+    fn listed(admin: &Admin, page: Page, prefix: &str) -> Fences {
+        let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
+        let fence = |view: FenceView| match pending.remove(&view.resource) {
+            None if !is_changing(&view) => view.into(),
+            pending => Fence::explained(view, &keeper, pending),
         };
         Fences {
             fences: page.fences.into_iter().map(fence).collect(),
@@ -90,14 +118,26 @@ impl Fences {
         }
     }
 
-    /// Each of these fences says what a change waits for, or would wait for.
-    fn explained(views: impl IntoIterator<Item = FenceView>, keeper: &Keeper) -> Fences {
-        let views = views.into_iter();
+    /// The fences of this gate and those of the `pending` changes, each with what it waits for.
+    fn explained(
+        views: Vec<FenceView>,
+        keeper: &Keeper,
+        mut pending: BTreeMap<String, PendingChange>,
+    ) -> Fences {
+        let views = pending.values().map(seen_from_afar).chain(views);
+        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
+        let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
         Fences {
-            fences: views.map(|view| Fence::explained(view, keeper)).collect(),
+            fences: views.into_iter().take(LIMIT).map(fence).collect(),
             next: None,
         }
     }
+}
+
+/// The changes that wait for an active gate, by their resources. It blocks the thread.
+fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
+    let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
+    all.map(|pending| (pending.resource.clone(), pending)).collect()
 }
 
 #[derive(Deserialize, Debug)]
@@ -116,24 +156,22 @@ pub(super) async fn list(
 ) -> Result<Json<Fences>, Problem> {
     let query = understood(query)?;
     let limit = limit(query.limit)?;
-    let fences = match query.resource {
-        Some(_) if query.prefix.is_some() || query.after.is_some() => {
-            return Err(Problem::bad(
-                "resource can't be combined with prefix or after: it names one fence",
-            ));
-        }
-        Some(resource) => Fences::explained(show(&admin, resource).await?, &admin.keeper()),
-        None => {
-            let (prefix, after) = (query.prefix.unwrap_or_default(), query.after);
-            read(&admin, move |keeper| {
-                Ok(Fences::listed(
-                    keeper.list(&prefix, after.as_deref(), limit)?,
-                    keeper,
-                ))
-            })
-            .await?
-        }
-    };
+    if query.resource.is_some() && (query.prefix.is_some() || query.after.is_some()) {
+        return Err(Problem::bad(
+            "resource can't be combined with prefix or after: it names one fence",
+        ));
+    }
+    let fences = read(&admin.clone(), move |keeper| {
+        let Some(resource) = query.resource else {
+            let prefix = query.prefix.unwrap_or_default();
+            let page = keeper.list(&prefix, query.after.as_deref(), limit)?;
+            return Ok(Fences::listed(&admin, page, &prefix));
+        };
+        let (view, mut pending) = (keeper.show(&resource)?, pending(&admin, &resource, 1));
+        pending.retain(|name, _| *name == resource);
+        Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
+    })
+    .await?;
     Ok(Json(fences))
 }
 
@@ -152,19 +190,19 @@ pub(super) async fn search(
 ) -> Result<Json<Fences>, Problem> {
     let query = understood(query)?;
     let limit = limit(query.limit)?;
-    let fences = read(&admin, move |keeper| {
-        Ok(Fences::listed(
-            keeper.search(&query.text, query.after, limit)?,
-            keeper,
-        ))
-    });
-    Ok(Json(fences.await?))
+    let fences = read(&admin.clone(), move |keeper| {
+        let page = keeper.search(&query.text, query.after, limit)?;
+        Ok(Fences::listed(&admin, page, ""))
+    })
+    .await?;
+    Ok(Json(fences))
 }
 
 /// `GET /api/v1/fences/waiting`.
 pub(super) async fn waiting(State(admin): State<Admin>) -> Result<Json<Fences>, Problem> {
-    let fences = read(&admin, |keeper| {
-        Ok(Fences::explained(keeper.waiting(LIMIT), keeper))
+    let fences = blocking(move || {
+        let keeper = admin.keeper();
+        Fences::explained(keeper.waiting(LIMIT), &keeper, pending(&admin, "", LIMIT))
     });
     Ok(Json(fences.await?))
 }

@@ -166,8 +166,8 @@ impl Comparison<'_> {
         let list = self.lists.iter().find_map(|lists| lists.get(digest));
         list.ok_or_else(|| {
             format!(
-                "its listener {:?} has other rules than this gate, and they can't be compared, because its rules take more \
-                 than {} KiB; change so many rules by reloading each gate with the same file",
+                "those of its listener {:?} can't be compared with this gate's, because its rules take more than \
+                 {} KiB; change so many rules by reloading each gate with the same file",
                 listener.name,
                 LISTS_BYTES_MAX >> 10
             )

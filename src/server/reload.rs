@@ -175,8 +175,7 @@ pub fn grow_settle_after(
     largest: &SettleAfter,
     settle_after: Duration,
 ) -> Result<(), NotReloaded> {
-    if settle_after <= largest.get() || !keeper.is_owner() {
-        largest.grow(settle_after);
+    if settle_after <= largest.get() {
         return Ok(());
     }
     let left = keeper.hold_left();
@@ -186,10 +185,16 @@ pub fn grow_settle_after(
             left.as_secs() + 1
         )));
     }
-    let noted = keeper.note_settle_after(settle_after);
-    noted.map_err(|error| NotReloaded(format!("the larger settle_after can't be stored: {error}")))?;
-    largest.grow(settle_after);
-    Ok(())
+    match keeper.note_settle_after(settle_after) {
+        // A gate that stands by stores it with its next tenure. A tenure that has only lapsed may go on without that.
+        Ok(()) | Err(StoreError::NotOwner) => {
+            largest.grow(settle_after);
+            Ok(())
+        }
+        Err(error) => Err(NotReloaded(format!(
+            "the larger settle_after can't be stored: {error}"
+        ))),
+    }
 }
 
 /// Logs what a new configuration has changed.

@@ -15,9 +15,7 @@ use super::declaration::{Declaration, digest_of};
 use super::succession::inherit;
 use crate::admin::NotReloaded;
 use crate::gate::Config;
-use crate::ledger::etcd::Agent;
-
-type Objection = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+use crate::ledger::etcd::{Agent, Objection};
 
 /// What this gate has declared.
 pub(super) struct Rollout {

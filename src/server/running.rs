@@ -82,9 +82,6 @@ impl Running {
             FILES_MIN
         });
         let agent = opened.agent();
-        agent
-            .as_ref()
-            .inspect(|agent| drop(agent.declare(String::new(), Arc::new(|_| None))));
         let Opened {
             current_keeper,
             shared,

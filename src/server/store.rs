@@ -16,7 +16,7 @@ use crate::ledger::file::FileLedger;
 use crate::ledger::memory::MemoryLedger;
 use crate::ledger::{Found, Ledger, SettleAfter};
 use crate::observe::events::Role;
-use crate::observe::{Metrics, Progress, record};
+use crate::observe::{Metrics, Progress, instance, record};
 use crate::owner::{Marker, take_over};
 use crate::rules::{Kinds, Misfits};
 
@@ -214,10 +214,4 @@ pub fn settings(store: &EtcdStore, settle_after: SettleAfter) -> Settings {
         settle_after,
         instance: instance(),
     }
-}
-
-/// The name of this instance, for people who look at the owner's key in etcd.
-fn instance() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("{} pid {}", host.trim(), std::process::id())
 }

@@ -10,7 +10,8 @@ use super::Snapshot;
 use super::plan::Plan;
 use crate::cli::failed::Failed;
 use crate::ledger::etcd::{
-    self, Agent, EtcdLedger, Event, FORMAT, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader, Settings, View,
+    self, Agent, EtcdLedger, Event, FORMAT, FORMAT_ALL, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader,
+    Settings, View,
 };
 use crate::ledger::{
     Change, Contents, FloorChange, Ledger, SettleAfter, StoreError, Whole, change_floors_now,
@@ -44,9 +45,16 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
     if let Some(made_in) = made_in.filter(|made_in| *made_in != cluster) {
         details.push(("made_in", made_in));
     }
+    if reader.are_all_active() {
+        details.push(("active", "all".into()));
+    }
     let floors = reader.floors()?;
     Ok(Some(Snapshot {
-        format: if floors.is_empty() { FORMAT } else { FORMAT_FLOORS },
+        format: match (reader.are_all_active(), floors.is_empty()) {
+            (true, _) => FORMAT_ALL,
+            (false, true) => FORMAT,
+            (false, false) => FORMAT_FLOORS,
+        },
         whole: Whole { contents, floors },
         owner,
         details,
@@ -54,7 +62,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
 }
 
 /// Becomes the owner of the prefix like an instance, so that no gate runs meanwhile, and gives the ownership
-/// up at the end.
+/// up at the end. That turns a prefix with `store.active: all` back; the next gate turns it again.
 pub(super) fn import(settings: &Settings, offered: &Whole) -> Result<Plan, Failed> {
     check_names(&offered.contents)?;
     let snapshot = read(settings)?;
@@ -143,7 +151,8 @@ fn wait_for_ownership(
         Ok(Some(Event::Ended(why))) => why,
         Ok(Some(Event::Lapsed | Event::Regained) | None) | Err(_) => {
             let status = agent.status();
-            match (status.history.or(status.unreachable), status.owner) {
+            let why = status.history.or(status.unreachable);
+            match (why.or_else(|| agent.why_standing_by()), status.owner) {
                 (Some(why), _) => why,
                 (None, Some(owner)) => return Err(owned(&owner)),
                 (None, None) => "etcd doesn't let this process own the prefix".into(),

@@ -19,6 +19,7 @@ pub struct Reader {
     runtime: Runtime,
     cluster: Cluster,
     view: View,
+    are_all_active: bool,
 }
 
 /// What a prefix holds, except the marks and the audit trail.
@@ -55,6 +56,7 @@ impl Reader {
     pub fn open(settings: Settings) -> Result<Reader, OpenError> {
         let (runtime, cluster) = begin(settings)?;
         let (seen, found) = runtime.block_on(look_at_either_mode(&cluster))?;
+        let are_all_active = seen.are_all_active();
         let view = View {
             owner: seen.owner,
             found,
@@ -66,7 +68,13 @@ impl Reader {
             runtime,
             cluster,
             view,
+            are_all_active,
         })
+    }
+
+    /// Whether the prefix is in the mode `store.active: all`.
+    pub(crate) fn are_all_active(&self) -> bool {
+        self.are_all_active
     }
 
     /// What [`Reader::open`] has read.
@@ -196,7 +204,7 @@ async fn look_at_either_mode(cluster: &Cluster) -> Result<(Seen, Option<Found>),
         return Ok((seen, found));
     }
     let (running, found) = all::others_running(cluster).await?;
-    seen.owner = running;
+    seen.owner = running.map(|names| format!("a group of active gates ({names})"));
     Ok((seen, Some(found)))
 }
 

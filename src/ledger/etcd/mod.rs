@@ -39,7 +39,7 @@ use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
 use self::all::{Board, Link};
-pub(crate) use self::all::{Member, MemberState, Objection};
+pub(crate) use self::all::{Member, MemberState, Objection, Pending as PendingChange};
 use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
@@ -48,7 +48,7 @@ use self::life::Life;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
-pub(crate) use self::values::{FORMAT, FORMAT_FLOORS};
+pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use self::writer::Job;
 use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, StoreError,
@@ -230,6 +230,15 @@ impl Agent {
     /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
     pub(crate) fn members(&self) -> Option<Vec<Member>> {
         Some(self.board.as_ref()?.members.lock().clone())
+    }
+
+    /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`. It
+    /// blocks the thread for at most two seconds, and gives none if etcd doesn't answer.
+    pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<PendingChange> {
+        let board = self.board.as_ref().filter(|_| self.cluster.trouble().is_none());
+        board
+            .and_then(|board| board.pending(prefix, limit))
+            .unwrap_or_default()
     }
 
     /// Why this instance stands by, if another one keeps it from serving in its own mode.

@@ -16,11 +16,11 @@ use super::acts::{self, Subject};
 use super::entering::{Entered, Unentered, compare_rules};
 use super::link::{Declared, Order, Teller};
 use super::membership::Membership;
-use super::outside;
 use super::record::Record;
 use super::seats::Seats;
 use super::turn::{Answers, Missed, RETIRED, Turn};
 use super::values::{ABOUT, ALIVE, GATE, State, TURN, delete_below, mark_of, none_newer, revision_is};
+use super::{outside, pending};
 use crate::crew::{Act, Want};
 use crate::ledger::StoreError;
 use crate::ledger::etcd::batch::Caller;
@@ -174,6 +174,9 @@ impl Desk {
                 reply
                     .into_iter()
                     .for_each(|reply| self.record.tell_when_stored(reply));
+            }
+            Order::Pending(prefix, limit, reply) => {
+                spawn_local(pending::tell(Rc::clone(&self.member), prefix, limit, reply));
             }
             Order::Declare(declared, reply) => self.declare(declared, &reply).await,
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 
-use crate::crew::{GateId, Level, Offer, Own};
+use crate::crew::{GateId, Level, Offer, Own, Want};
 use crate::ledger::etcd::batch::Caller;
 use crate::ledger::{Audit, Crew, Done, Lift, Resident, Sessions, StoreError, Told};
 use crate::proof::{NameId, Reach, Session};
@@ -39,6 +39,16 @@ pub(crate) enum MemberState {
     },
 }
 
+/// A change of a mark that etcd has as a want.
+#[derive(Clone, Debug)]
+pub(crate) struct Pending {
+    pub(crate) resource: String,
+    pub(crate) mark: Option<Level>,
+    pub(crate) want: Want,
+    /// The gates that it waits for, in words.
+    pub(crate) why: Option<String>,
+}
+
 /// Why this gate can't serve beside one with these rules, if it can't.
 pub(crate) type Objection = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
@@ -60,6 +70,16 @@ pub(in crate::ledger::etcd) struct Board {
 }
 
 impl Board {
+    /// See [`crate::ledger::etcd::Agent::pending`].
+    pub(in crate::ledger::etcd) fn pending(&self, prefix: &str, limit: usize) -> Option<Vec<Pending>> {
+        let orders = self.declared.lock().1.as_ref()?.upgrade()?;
+        let (reply, answer) = sync_channel(1);
+        orders
+            .send(Order::Pending(prefix.to_owned(), limit, reply))
+            .ok()?;
+        answer.recv_timeout(Duration::from_secs(2)).ok()
+    }
+
     /// See [`crate::ledger::etcd::Agent::declare`].
     pub(in crate::ledger::etcd) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
         let new = Declared { rules, objection };
@@ -90,6 +110,7 @@ pub(super) enum Order {
     Record(u64, Session, Caller),
     Erase(u64),
     Describe(Vec<Reach>, Option<SyncSender<Result<(), StoreError>>>),
+    Pending(String, usize, SyncSender<Vec<Pending>>),
     Declare(Declared, SyncSender<Result<(), String>>),
 }
 

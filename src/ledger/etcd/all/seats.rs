@@ -330,7 +330,7 @@ impl Seats {
 }
 
 /// The gates that a change waits for, in words.
-fn why_waiting(member: &Membership, name: &str, view: &View) -> String {
+pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> String {
     const SHOWN_MAX: usize = 3;
     let roster = member.roster.borrow();
     let owners = roster
