@@ -1,6 +1,7 @@
 //! Sessions whose writes may still take effect, and what was last seen of them.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -11,13 +12,27 @@ use super::Session;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// The server that had the session says that it is gone.
     Gone,
     /// The session is still there. Raises wait until there is another finding.
     Alive,
     /// Nothing can be said, for this reason. Raises wait for `settle_after`.
     Unprovable(Arc<str>),
+}
+
+impl Finding {
+    /// The values of the label `finding`.
+    pub(crate) const WORDS: [&str; 3] = ["gone", "alive", "unprovable"];
+
+    pub(crate) fn word(&self) -> &'static str {
+        let [gone, alive, unprovable] = Finding::WORDS;
+        match self {
+            Finding::Gone => gone,
+            Finding::Alive => alive,
+            Finding::Unprovable(_) => unprovable,
+        }
+    }
 }
 
 /// How long a raise has to wait. Of two waits, the larger one counts.
@@ -44,7 +59,7 @@ impl Wait {
 
 /// One session in question.
 #[derive(Debug)]
-pub(crate) struct Case {
+pub struct Case {
     pub(crate) session: Session,
     settle_after: Duration,
     state: Mutex<State>,
@@ -110,6 +125,7 @@ pub(crate) struct Docket {
     provers: Mutex<HashSet<String>>,
     /// Told of each new case.
     pub(crate) opened: Notify,
+    count: AtomicU64,
 }
 
 impl Docket {
@@ -127,7 +143,14 @@ impl Docket {
             cases.retain(|case| case.strong_count() > 0);
         }
         cases.push(Arc::downgrade(&case));
+        self.count.fetch_add(1, Ordering::Relaxed);
         case
+    }
+
+    /// How many cases have opened so far. A later call of [`Docket::cases`] has those of them that are still open.
+    #[inline]
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
     }
 
     /// The cases that a look at the store could still change.

@@ -19,6 +19,7 @@ mod files;
 mod listeners;
 mod overtime;
 mod probe;
+mod proof;
 mod reload;
 mod rollout;
 mod running;

@@ -16,6 +16,7 @@ use super::files::{self, Shares};
 use super::listeners::Listeners;
 use super::overtime::{LONG, Overtime};
 use super::probe;
+use super::proof::Proof;
 use super::reload::{self, Watch};
 use super::rollout::Rollout;
 use super::signals::{Intent, Signals};
@@ -45,6 +46,7 @@ pub struct Running {
     systemd: Systemd,
     cores: Cores,
     listeners: Listeners,
+    proof: Arc<Proof>,
     watcher: Watcher,
     config: Config,
     source: Source,
@@ -112,8 +114,10 @@ impl Running {
             cores.clone(),
             shares.clients,
         );
+        let proof = Proof::start(&current_keeper, &config.listeners)?;
         let fresh = listeners.listen_anew(&config.listeners)?;
         listeners.replace(&config.listeners, fresh, config.shutdown_timeout, false);
+        proof.serve(&config.listeners, listeners.gates(), false);
         current_keeper.forget_by(Forgetting::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
@@ -123,6 +127,7 @@ impl Running {
         let tenures = shared.map(|(_, events)| {
             let tenures = Tenures {
                 current_keeper: Arc::clone(&current_keeper),
+                proof: Arc::clone(&proof),
                 cores: cores.clone(),
                 metrics: Arc::clone(&metrics),
                 effective: Arc::clone(&effective),
@@ -154,6 +159,7 @@ impl Running {
         }));
         let mut tasks = JoinSet::new();
         tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
+        tasks.spawn(Arc::clone(&proof).pursue());
         tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
@@ -169,6 +175,7 @@ impl Running {
             systemd,
             cores,
             listeners,
+            proof,
             watcher,
             config,
             source,
@@ -274,6 +281,9 @@ impl Running {
         let watcher = watcher
             .transpose()
             .map_err(|error| NotReloaded(error.to_string()))?;
+        self.proof
+            .prepare(&config.listeners, forget_old_names)
+            .map_err(|error| NotReloaded(format!("the new backends can't be recorded: {error}")))?;
         let fresh = self.listeners.listen_anew(&config.listeners);
         let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
         // The last step that can fail, because from now on other gates count with the new rules.
@@ -287,6 +297,8 @@ impl Running {
             config.shutdown_timeout,
             forget_old_names,
         );
+        self.proof
+            .serve(&config.listeners, self.listeners.gates(), forget_old_names);
         let ended_sessions = self.listeners.end_outdated_sessions(&config.listeners);
         if let Some(watcher) = watcher {
             watcher.start();
@@ -388,7 +400,8 @@ impl Running {
             let is_unused = self.cores.connections() == 0;
             let is_settled = keeper.is_settled();
             // A doubt that outlasts the deadline makes the stop unclean in any case.
-            let is_hopeless = keeper.in_flight() == 0 && now + keeper.settles_in() > deadline;
+            let is_hopeless =
+                keeper.in_flight() == 0 && now + keeper.settles_in() > deadline && !self.proof.is_coming();
             if is_settled || is_hopeless {
                 if is_unused {
                     return;

@@ -119,10 +119,16 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
         }
     };
     let hold = hold_of(found, settle_after);
-    if !hold.is_zero() {
-        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
-    }
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
+    if !hold.is_zero() {
+        let waits = !keeper.hold_left().is_zero();
+        let hold = if waits { hold } else { Duration::ZERO };
+        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
+        if !waits {
+            // That run used nothing, so its `settle_after` doesn't count any more.
+            let _only_a_longer_wait = keeper.note_settle_after(settle_after);
+        }
+    }
     metrics
         .events
         .ownership(Role::Active, "the store belongs to this instance alone");
@@ -143,7 +149,7 @@ fn open_file(
     let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
     let (mut marks, mut misfits) = (Marks::default(), Misfits::default());
     let progress = Progress::start("checking and reading the marks", None);
-    let (ledger, found) = FileLedger::open(path, settle_after, on_commit, &mut |name, mark| {
+    let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
         progress.advance();
         misfits.look(kinds, name, mark.format);
         marks.load(name, mark.token)

@@ -19,6 +19,7 @@ mod life;
 mod marker;
 mod pages;
 mod pause;
+mod sessions;
 mod settings;
 mod standby;
 mod tenure;
@@ -45,13 +46,15 @@ use self::cluster::Cluster;
 use self::failure::Failure;
 use self::leases::Leases;
 use self::life::Life;
+use self::sessions::OwnSessions;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use self::writer::Job;
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, StoreError,
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, Sessions,
+    StoreError,
 };
 
 /// A change of the ownership. Events come in the order in which they happen.
@@ -288,6 +291,8 @@ fn spawn<F: Future<Output = ()>>(
     let runtime = new_runtime()?;
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
+        // A build without optimization keeps several copies of etcd's large client on the stack.
+        .stack_size(16 * 1024 * 1024)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
@@ -305,7 +310,13 @@ pub struct EtcdLedger {
     /// The floors at the beginning of the tenure.
     floors: Floors,
     jobs: UnboundedSender<Job>,
-    crew: Option<Link>,
+    tracks: Tracks,
+}
+
+/// What keeps the ledger's [`Footprint`], by `store.active`.
+enum Tracks {
+    One(OwnSessions),
+    All(Link),
 }
 
 impl EtcdLedger {
@@ -360,12 +371,12 @@ impl Ledger for EtcdLedger {
     }
 
     fn footprint(&self) -> Footprint<'_> {
-        self.crew
-            .as_ref()
-            .map_or_else(Footprint::default, |crew| Footprint {
-                sessions: Some(crew),
-                presence: Presence::Shared(crew),
-            })
+        let (sessions, presence): (&dyn Sessions, _) = match &self.tracks {
+            Tracks::One(sessions) => (sessions, Presence::Unrecorded),
+            Tracks::All(crew) => (crew, Presence::Shared(crew)),
+        };
+        let sessions = Some(sessions);
+        Footprint { sessions, presence }
     }
 
     fn is_leased(&self) -> bool {
