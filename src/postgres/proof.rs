@@ -8,7 +8,6 @@ use std::fmt::Write;
 
 use super::Postgres;
 use super::authentication::from_server;
-use super::transaction::is_news;
 use crate::database::proof::{Identity, Line, POOLER, Unanswered, Witness};
 use crate::database::transaction::{Trace, Transaction, put_before};
 use crate::database::{End, Holder, Session, send_server};
@@ -16,7 +15,7 @@ use crate::net::Stream;
 use crate::observe::paced;
 use crate::proof::Finding;
 use crate::upstream::Conn;
-use crate::wire::postgres::message;
+use crate::wire::postgres::{is_news, message};
 
 impl Witness for Postgres {
     async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {

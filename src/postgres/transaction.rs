@@ -13,7 +13,9 @@ use crate::database::transaction::{Aside, Course, Failure, Move, Rest, Transacti
 use crate::database::{End, Holder, Link, Session, proof};
 use crate::keeper::Flight;
 use crate::wire::conversation::{Activity, Conversation};
-use crate::wire::postgres::{HEADER, PostgresConversation, PostgresMessages, error, header, message};
+use crate::wire::postgres::{
+    HEADER, PostgresConversation, PostgresMessages, error, header, is_news, message,
+};
 
 type Server<'a> = Aside<'a, PostgresConversation>;
 
@@ -298,11 +300,6 @@ fn extended(sql: &str) -> Vec<u8> {
 
 fn execute(portal: &str) -> Vec<u8> {
     message(b'E', format!("{portal}\0\0\0\0\0").as_bytes())
-}
-
-/// Whether a message of the server is a changed setting or a notification.
-pub(super) fn is_news(answer: &[u8]) -> bool {
-    matches!(answer[0], b'S' | b'A')
 }
 
 /// The name of the gate's own statement and portal.

@@ -43,6 +43,11 @@ pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
+/// Whether a message of the server is a changed setting or a notification.
+pub(crate) fn is_news(answer: &[u8]) -> bool {
+    matches!(answer[0], b'S' | b'A')
+}
+
 /// The error with which the gate ends a session.
 #[must_use]
 pub fn fatal(reason: Reason, text: &str) -> Vec<u8> {
