@@ -8,6 +8,7 @@
 mod book;
 mod disk;
 mod folder;
+mod footprint;
 mod inbox;
 mod journal;
 mod offline;
@@ -285,7 +286,7 @@ fn write_marker(
 ) -> Result<Head, Unfinished> {
     let head = store.commit(head, std::iter::empty(), None, &book.edit(Instant::now()))?;
     let disk = store.disk();
-    let declared = recording::declare(folder, &disk, &head, book);
+    let declared = writer::declare(folder, &disk, &head, book);
     // Carries the witness of this commit to the disk.
     Unfinished::after(head, declared.and_then(|()| disk.sync()))
 }

@@ -7,14 +7,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::book::{Book, DELAY_MIN, Note};
-use super::disk::Disk;
-use super::folder::Folder;
+use super::book::{DELAY_MIN, Note};
 use super::inbox::Cover;
 use super::journal::Edit;
-use super::record::Head;
-use super::trouble::Trouble;
-use super::writer::Writer;
+use super::writer::{Writer, declare};
 use crate::ledger::{Change, Done, StoreError};
 use crate::proof::NameId;
 
@@ -142,15 +138,5 @@ impl Writer {
             );
         }
         is_revoked
-    }
-}
-
-/// Brings our page and the folder in line with a commit that is durable.
-pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, book: &Book) -> Result<(), Trouble> {
-    let counts = book.has_begun() && head.journal.is_some();
-    folder.vouch(counts);
-    match counts {
-        true => disk.declare(head.settle_ms),
-        false => disk.undeclare(),
     }
 }

@@ -22,7 +22,6 @@ use super::folder::Folder;
 use super::inbox::Inbox;
 use super::journal::Edit;
 use super::record::Head;
-use super::recording::declare;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
 use super::trouble::{Trouble, WAY_OUT};
@@ -472,6 +471,16 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
     *disk = made.disk();
     folder.sync().map_err(failed)?;
     Ok(made)
+}
+
+/// Brings our page and the folder in line with a commit that is durable.
+pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, book: &Book) -> Result<(), Trouble> {
+    let counts = book.has_begun() && head.journal.is_some();
+    folder.vouch(counts);
+    match counts {
+        true => disk.declare(head.settle_ms),
+        false => disk.undeclare(),
+    }
 }
 
 /// The most changes in one transaction.
