@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::book::{DELAY_MIN, Note};
 use super::inbox::Cover;
 use super::journal::Edit;
-use super::writer::{Writer, declare};
+use super::writer::Writer;
 use crate::ledger::{Change, Done, StoreError};
 use crate::proof::NameId;
 
