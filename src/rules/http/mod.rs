@@ -176,7 +176,7 @@ impl AnyRule for Rule {
     }
 
     fn may_meet(&self, other: &Rule) -> bool {
-        self.path.meets(&other.path)
+        self.path.meets(&other.path) && !self.is_folder_of(other) && !other.is_folder_of(self)
     }
 
     fn demands(&self) -> Demands {
@@ -195,6 +195,28 @@ impl Rule {
     /// or if all of its fences are for second paths, which reads don't have.
     fn takes_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
+    }
+
+    /// Whether this rule is for a folder above the paths of `inner`, and treats it as `inner` treats these. Then the two
+    /// share no path. With `s3`, a request for the folder can fall to either, but that changes nothing.
+    fn is_folder_of(&self, inner: &Rule) -> bool {
+        fn treatment(rule: &Rule) -> impl PartialEq {
+            let fences = rule.fences.iter();
+            let names: Vec<_> = fences
+                .map(|fence| (fence.resource.as_str(), &fence.path_from))
+                .collect();
+            (
+                names,
+                rule.fold_case,
+                rule.action,
+                rule.mode,
+                rule.missing,
+                &rule.allow,
+            )
+        }
+        let below = inner.path.as_str().strip_prefix(self.path.as_str());
+        below.is_some_and(|below| below.len() > 1 && below.starts_with('/'))
+            && treatment(self) == treatment(inner)
     }
 
     /// Whether the rule reads a header field of this name after it has matched.
