@@ -139,7 +139,7 @@ fn a_rename_goes_through_all_gates_and_never_lets_an_old_holder_in() {
     let forget = ["--forget-old-names"];
     says(
         &a.try_reload(&forget),
-        1,
+        2,
         &[&name(&b), "before you use --forget-old-names"],
     );
     assert_eq!(
@@ -150,9 +150,9 @@ fn a_rename_goes_through_all_gates_and_never_lets_an_old_holder_in() {
     a.send(put("/orders/1", 4)).is(412, "stale-token");
     a.send(put("/orders/1", 6)).is_ok();
     b.send(put("/orders/1", 5)).is(412, "stale-token");
-    says(&a.try_reload(&forget), 1, &[&name(&b)]);
+    says(&a.try_reload(&forget), 2, &[&name(&b)]);
     b.setup.rules = RULE.replace("bucket/{bucket}", "third/{bucket}");
-    says(&b.try_reload(&[]), 1, &[&name(&a), "listener \"store\""]);
+    says(&b.try_reload(&[]), 2, &[&name(&a), "listener \"store\""]);
     b.setup.rules = renamed();
     b.reload();
     for gate in [&a, &b] {
@@ -167,7 +167,7 @@ fn harmless_differences_let_a_gate_in_and_another_kind_of_token_does_not() {
     let stage = Stage::new();
     let first = stage.ready(RULE);
     let more = format!(
-        "\n      - {{ name: top, match: {{ path: /top }}, resource: top, token: {{ query: t }} }}{RULE}        drain_timeout: 9s\n"
+        "\n      - {{ name: top, match: {{ path: '/{{bucket}}' }}, resource: 'bucket/{{bucket}}', token: {{ query: t }} }}{RULE}        drain_timeout: 9s\n"
     );
     let second = stage
         .setup("all", &more)

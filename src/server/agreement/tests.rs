@@ -105,6 +105,16 @@ fn harmless_differences_are_no_objection() {
 }
 
 #[test]
+fn a_new_rule_for_a_folder_is_harmless_only_with_the_resource_of_its_keys() {
+    let keys = rule("a", "a")
+        .replace("/a/{id}", "/a/{id}/{*key}")
+        .replace("name: a", "name: keys");
+    let first = with_rules(std::slice::from_ref(&keys));
+    assert!(agree(&first, &with_rules(&[rule("a", "a"), keys.clone()])));
+    assert!(!agree(&first, &with_rules(&[rule("a", "other"), keys])));
+}
+
+#[test]
 fn other_names_for_the_same_requests_are_an_objection() {
     let (a, renamed) = (rule("a", "a"), [rule("a", "other")]);
     let first = with_rules(std::slice::from_ref(&a));
