@@ -28,6 +28,7 @@
 //!   wire/              pure: how the protocols are read and written
 //!   net/               sockets, TLS and pipes behind one type; the files of TLS
 //! 0 base/              tokens, reasons, the clock, and atomics that a model checker can replace
+//!   mistakes.rs        deliberate mistakes for `.ci/chaos`. No normal build has them
 //! ```
 //!
 //! These words have one meaning each:
@@ -62,6 +63,8 @@ pub mod http;
 pub mod keeper;
 pub mod ledger;
 pub mod locks;
+#[cfg(fence_mistakes)]
+pub mod mistakes;
 pub mod mysql;
 pub mod net;
 pub mod observe;

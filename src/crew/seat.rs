@@ -299,6 +299,8 @@ impl Seat {
                 return None;
             }
             Goal::Conclude if want.is_some() || is_to_come && !self.is_wanted => return None,
+            #[cfg(fence_mistakes)]
+            Goal::Join(_) if crate::mistakes::makes("join-records-no-use") => want.is_none(),
             Goal::Conclude | Goal::Join(_) => is_user,
         };
         (self.own, self.is_wanted) = (None, false);
@@ -313,6 +315,8 @@ impl Seat {
 
 fn joining(offer: Option<Offer>, around: &Around<'_>) -> Vec<Act> {
     let mut then = vec![Act::Use];
+    #[cfg(fence_mistakes)]
+    then.retain(|_| !crate::mistakes::makes("join-records-no-use"));
     if let Some(Offer { level, max_step }) = offer.filter(|_| !around.is_held) {
         let least = Token(max_step.map_or(0, |step| level.token.0.saturating_sub(step.into())));
         let raise = |tests, otherwise| Act::If(tests, vec![Act::Mark(level)], otherwise);

@@ -198,6 +198,10 @@ impl<'k> Flight<'k> {
             return Err(self.why_cut(at));
         }
         self.committed = true;
+        #[cfg(fence_mistakes)]
+        if crate::mistakes::makes("leave-without-draining") {
+            self.uncommit();
+        }
         Ok(())
     }
 
@@ -355,6 +359,8 @@ impl<'k> Flight<'k> {
     fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) -> Moment {
         let now = keeper.clock.now();
         let until = now.plus(Duration::from_nanos(self.settle_after));
+        #[cfg(fence_mistakes)]
+        let until = crate::mistakes::instead("leave-during-doubt", now, until);
         keeper.add_doubt(until);
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();

@@ -133,6 +133,8 @@ impl Docket {
     pub(crate) fn open(&self, session: Session, until: Instant, settle_after: Duration) -> Arc<Case> {
         let is_unknown = session.identity.is_none();
         let finding = is_unknown.then(|| Finding::Unprovable("it has not said who a session is".into()));
+        #[cfg(fence_mistakes)]
+        let finding = crate::mistakes::instead("proof-without-looking", Some(Finding::Gone), finding);
         let case = Arc::new(Case {
             session,
             settle_after,

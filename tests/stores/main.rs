@@ -3,6 +3,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod chaos;
 mod command;
 mod command_etcd;
 mod configured_store;

@@ -1,0 +1,118 @@
+"""The three members of etcd, and what an operator can do to them."""
+
+import asyncio
+import base64
+import json
+import re
+from contextlib import suppress
+from typing import Any
+
+from network import Host, Network
+from process import Daemon, Failure, call, insist
+from setting import PREFIX
+
+PROGRAMS = ["etcd", "etcdctl"]
+QUOTA = 16 << 20
+BALLAST = "x" * (1 << 20)
+
+
+class Member(Daemon):
+    def __init__(self, host: Host, cluster: list[Host]) -> None:
+        self.host = host
+        self.url = f"http://{host.address}:2379"
+        options = {
+            "name": host.name,
+            "listen-client-urls": self.url,
+            "advertise-client-urls": self.url,
+            "listen-peer-urls": _peer_url(host),
+            "initial-advertise-peer-urls": _peer_url(host),
+            "initial-cluster": ",".join(f"{peer.name}={_peer_url(peer)}" for peer in cluster),
+            "quota-backend-bytes": QUOTA,
+            # A member that was away for long then gets a snapshot, and the log stays small.
+            "snapshot-count": 5000,
+            "logger": "zap",
+        }
+        super().__init__(host.name, host.command("etcd", *(f"--{key}={value}" for key, value in options.items())))
+
+
+class Etcd:
+    def __init__(self, network: Network) -> None:
+        hosts = [network.add(f"etcd{number}") for number in (1, 2, 3)]
+        self.members = [Member(host, hosts) for host in hosts]
+
+    async def start(self) -> None:
+        for member in self.members:
+            await member.start()
+        await insist(self._revision)
+
+    async def leader(self) -> Member:
+        """Any member, if there is no leader."""
+        for member in self.members:
+            with suppress(Failure):
+                status = (await self._ask("endpoint", "status", at=member))[0]["Status"]
+                if status.get("leader") == status["header"]["member_id"]:
+                    return member
+        return self.members[0]
+
+    async def compact(self) -> None:
+        try:
+            await self._control("compact", "--physical", str(await self._revision()))
+        except Failure as failure:
+            if "has been compacted" not in str(failure):
+                raise
+
+    async def fill(self) -> None:
+        """Writes until etcd raises its alarm."""
+        for _ in range(4 * QUOTA // len(BALLAST)):
+            try:
+                await self._control("put", "ballast", text=BALLAST)
+            except Failure as failure:
+                if "space exceeded" in str(failure):
+                    return
+                raise
+        raise Failure("etcd doesn't get full")
+
+    async def cure(self) -> None:
+        await self._control("del", "ballast")
+        await self.compact()
+        for member in self.members:
+            await self._control("defrag", "--command-timeout=30s", at=member)
+        await self._control("alarm", "disarm")
+        await self._control("put", "ballast", "")
+
+    async def is_full(self) -> bool:
+        return "NOSPACE" in await self._control("alarm", "list")
+
+    async def revoke(self, pid: int | None = None) -> None:
+        """Ends all leases early, or those of one process. etcd does that by itself after a pause of its leader."""
+        keys = (await self._ask("get", "--prefix", PREFIX)).get("kvs", [])
+        leases = {_name(key): key["lease"] for key in keys if key.get("lease")}
+        if pid is not None:
+            # A gate's record and its key with the lease have the same last part, or are the same key.
+            who = re.compile(rb'"who":"[^"]*\b%d\b' % pid)
+            names = {_name(key) for key in keys if who.search(base64.b64decode(key.get("value", "")))}
+            leases = {name: lease for name, lease in leases.items() if name in names}
+        if not leases:
+            raise Failure("there is no such lease")
+        await asyncio.gather(*(self._control("lease", "revoke", f"{lease:x}") for lease in set(leases.values())))
+
+    async def dump(self) -> str:
+        return await self._control("get", "--prefix", PREFIX)
+
+    async def _revision(self) -> int:
+        return int((await self._ask("get", "nothing"))["header"]["revision"])
+
+    async def _ask(self, *words: str, at: Member | None = None) -> Any:
+        return json.loads(await self._control(*words, "--write-out=json", at=at))
+
+    async def _control(self, *words: str, at: Member | None = None, text: str = "") -> str:
+        urls = ",".join(member.url for member in ([at] if at else self.members))
+        return await call(["etcdctl", f"--endpoints={urls}", "--command-timeout=3s", *words], text)
+
+
+def _peer_url(host: Host) -> str:
+    return f"http://{host.address}:2380"
+
+
+def _name(key: dict[str, Any]) -> bytes:
+    return base64.b64decode(key["key"]).rpartition(b"/")[2]

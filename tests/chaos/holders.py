@@ -1,0 +1,114 @@
+"""The load: locks that pass from holder to holder, and holders that go on when they have lost their lock."""
+
+import asyncio
+import time
+from contextlib import closing
+from random import Random
+
+from checker import Finding, Kind
+from journal import Holder, Journal, Line
+from network import Host
+from records import Outcome
+from setting import DRAIN_TIMEOUT, PATIENCE, WRITTEN_OFF
+from stores.store import SHARED, Store
+
+# A line that stays at its gate still waits for its answer when a frozen gate wakes up.
+TIMEOUT = 2 * WRITTEN_OFF
+# After this time, a line that can change its gate does so.
+SHORT_TIMEOUT = DRAIN_TIMEOUT + 2
+
+
+class Holders:
+    def __init__(self, journal: Journal, stores: list[Store], gates: list[Host], seed: int) -> None:
+        self.journal = journal
+        self.stores = stores
+        self.gates = gates
+        self.seed = seed
+        self.steady = [journal.grant(store, (store.steady,)) for store in stores]
+        self._lines = asyncio.TaskGroup()
+
+    async def work(self) -> None:
+        """Runs until it is cancelled."""
+        async with self._lines:
+            self._lines.create_task(self._pass_on(SHARED, self.stores))
+            for store in self.stores:
+                for resource in (*store.busy, store.rare):
+                    self._lines.create_task(self._pass_on(resource, [store]))
+            for holder in self.steady:
+                for gate in self.gates:
+                    self._lines.create_task(self._keep(holder, gate))
+
+    def last(self) -> list[Holder]:
+        """The steady holders, and a new one for each other resource."""
+        holders = [self.journal.grant(store, (name,)) for store in self.stores for name in (*store.busy, store.rare)]
+        token = self.journal.grant(self.stores[0], (SHARED,)).token
+        return [*self.steady, *holders, *(Holder(store, (SHARED,), token) for store in self.stores)]
+
+    async def probe(self, holders: list[Holder], everywhere: bool) -> list[Finding]:
+        """Each of these holders must get a write through soon, at each gate or at any."""
+        groups = [[gate] for gate in self.gates] if everywhere else [self.gates]
+        found = await asyncio.gather(*(self._get_through(holder, gates) for holder in holders for gates in groups))
+        return [finding for finding in found if finding]
+
+    async def _get_through(self, holder: Holder, gates: list[Host]) -> Finding | None:
+        deadline = time.monotonic() + PATIENCE
+        with closing(Line(self.journal, holder, gates[0])) as line:
+            while (request := await line.send(TIMEOUT)).outcome is not Outcome.DONE:
+                if time.monotonic() > deadline:
+                    return Finding(Kind.STUCK, f"{holder.resources[0]}: after {PATIENCE} s, {request}: {request.detail}")
+                line.move(_after(line.gate, gates))
+                await asyncio.sleep(0.2)
+        return None
+
+    async def _pass_on(self, resource: str, stores: list[Store]) -> None:
+        random = Random(f"{self.seed} {resource}")
+        while True:
+            store = random.choice(stores)
+            takes_two = resource in store.busy and store.busy in store.claims and random.random() < 0.2
+            holder = self.journal.grant(store, store.busy if takes_two else (resource,))
+            # An old holder's token lives longest at a gate that the new holder doesn't visit.
+            for index, gate in enumerate(random.sample(self.gates, random.choice((1, 1, 2, 2, 3)))):
+                self._lines.create_task(self._hold(holder, gate, index == 0, Random(random.random())))
+            await self._wait_for_start(holder, random.choice((0.05, 2, PATIENCE, PATIENCE, PATIENCE)))
+            await asyncio.sleep(random.uniform(4, 20) if resource == store.rare else random.uniform(0, 2))
+
+    async def _wait_for_start(self, holder: Holder, patience: float) -> None:
+        """If the patience ends first, several new holders compete."""
+        deadline, waiting = time.monotonic() + patience, self.journal.locks[holder.resources[0]].waiting
+        while not self.journal.is_served(holder) and (time.monotonic() < deadline or len(waiting) > 2):
+            await asyncio.sleep(0.05)
+
+    async def _hold(self, holder: Holder, gate: Host, roams: bool, random: Random) -> None:
+        """Works through one gate until that gate refuses. A line that roams goes to the next gate after an error."""
+        can_read, is_first = len(holder.resources) == 1, True
+        # Long enough for the gates to leave a resource, and to join it again.
+        longest_rest = 12 if holder.store.rare in holder.resources else 0.4
+        with closing(Line(self.journal, holder, gate)) as line:
+            while True:
+                pause = random.uniform(1, WRITTEN_OFF) if self.journal.is_served(holder) and random.random() < 0.03 else 0
+                reads = can_read and random.random() < (0.7 if is_first else 0.1)
+                request = await line.send(SHORT_TIMEOUT if roams else TIMEOUT, reads, pause)
+                if request.outcome is Outcome.DONE:
+                    is_first = False
+                    await asyncio.sleep(random.uniform(0, longest_rest))
+                elif request.outcome is Outcome.STALE or self.journal.is_replaced(holder):
+                    if random.random() < 0.7:
+                        return
+                    # The holder was paused, and knows nothing of its successors.
+                    await asyncio.sleep(random.uniform(0, 2 * WRITTEN_OFF))
+                    line.move(random.choice(self.gates))
+                else:
+                    if roams and "draining" not in request.detail:
+                        line.move(_after(line.gate, self.gates))
+                    await asyncio.sleep(0.1 if roams else 0.5)
+
+    async def _keep(self, holder: Holder, gate: Host) -> None:
+        """A holder that never loses its lock. Its gaps are the pauses of present holders."""
+        with closing(Line(self.journal, holder, gate)) as line:
+            while True:
+                await line.send(SHORT_TIMEOUT)
+                await asyncio.sleep(0.4)
+
+
+def _after(gate: Host, gates: list[Host]) -> Host:
+    return gates[(gates.index(gate) + 1) % len(gates)]

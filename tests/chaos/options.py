@@ -1,0 +1,56 @@
+"""The command line."""
+
+import argparse
+import os
+import re
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+
+from stores import KINDS
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+# The gate's own list, so that no mistake is forgotten here.
+MISTAKES = re.findall(r'^    "([a-z-]+)",$', (ROOT / "src/mistakes.rs").read_text(), re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Options:
+    program: str
+    seconds: int
+    seed: int
+    active: str
+    stores: list[str]
+    mistakes: list[str]
+    keep: bool
+
+
+def parse() -> Options:
+    parser = argparse.ArgumentParser(prog=".ci/chaos", description="Tries to make three gates let a late write through.")
+    add = parser.add_argument
+    add("seconds", nargs="?", type=int, help="how long the faults go on. Default: 1800, or at most 600 for each mistake")
+    add("--seed", type=int, default=secrets.randbelow(1_000_000), help="decides the faults and the holders")
+    add("--active", choices=["all", "one"], default="all", help="the gates' store.active")
+    add(
+        "--stores", nargs="+", choices=list(KINDS), default=list(KINDS), metavar="STORE", help=f"some of: {', '.join(KINDS)}"
+    )
+    add("--keep", action="store_true", help="keep the logs also if all goes well")
+    which = parser.add_mutually_exclusive_group().add_argument
+    which("--mistake", choices=MISTAKES, metavar="NAME", help=f"find this deliberate mistake: {', '.join(MISTAKES)}")
+    which("--mistakes", action="store_true", help="find each of them")
+    given = parser.parse_args()
+    mistakes = MISTAKES if given.mistakes else [given.mistake] if given.mistake else []
+    if given.seconds is not None and given.seconds < 1:
+        parser.error("the seconds must be 1 or more")
+    if mistakes and given.active != "all":
+        parser.error("the mistakes are in the protocol of --active all")
+    return Options(
+        program=os.environ.get("FENCEGATE", ""),
+        seconds=given.seconds or (600 if mistakes else 1800),
+        seed=given.seed,
+        active=given.active,
+        stores=list(dict.fromkeys(given.stores)),
+        mistakes=mistakes,
+        keep=given.keep,
+    )

@@ -1,0 +1,73 @@
+"""What a run prints, and the logs that it keeps."""
+
+import shutil
+import tempfile
+from collections import Counter
+from pathlib import Path
+from statistics import median
+
+from checker import Finding, Kind
+from journal import Journal
+from records import Order, Outcome
+from setting import LOGS
+from world import World
+
+# For each kind of finding. The kept logs have all.
+SHOWN_MAX = 5
+
+
+def violations(findings: list[Finding]) -> list[Finding]:
+    return [finding for finding in findings if finding.kind is not Kind.SLOW_STORE]
+
+
+def summary(world: World, journal: Journal, findings: list[Finding]) -> str:
+    lines = [*_writes(world, journal), "", *_pauses(world, journal), "", f"faults: {world.faults.total()}"]
+    lines += [f"{count:7}  {kind}" for kind, count in sorted(world.faults.items())]
+    lines += ["", f"violations: {len(violations(findings))}"]
+    for kind in Kind:
+        texts = [finding.text for finding in findings if finding.kind is kind]
+        if texts:
+            lines.append(f"{len(texts):7}  {kind.value}{'' if kind is not Kind.SLOW_STORE else ' (no violation)'}")
+            lines += [f"         {text}" for text in texts[:SHOWN_MAX]]
+    return "\n".join(lines)
+
+
+def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) -> None:
+    """Adds the history to the logs."""
+    with (LOGS / "requests.log").open("w") as file:
+        for request in journal.requests.values():
+            print(f"{request.sent:.3f} {request.ended:.3f}", *request.resources, request, request.detail, file=file)
+    with (LOGS / "orders.log").open("w") as file:
+        for store, order in orders.items():
+            for resource, effects in order.writes.items():
+                for effect in effects:
+                    print(f"{effect.at:.3f}", store, resource, journal.requests.get(effect.id, effect.id), file=file)
+    (LOGS / "findings.log").write_text("".join(f"{finding.kind.value}: {finding.text}\n" for finding in findings))
+
+
+def keep_logs(folder: Path, seed: int) -> None:
+    """Copies the logs out of the sandbox."""
+    folder.mkdir(parents=True, exist_ok=True)
+    kept = tempfile.mkdtemp(prefix=f"seed-{seed}-", dir=folder)
+    shutil.copytree(LOGS, kept, dirs_exist_ok=True)
+    print(f"logs: {kept}")
+
+
+def _writes(world: World, journal: Journal) -> list[str]:
+    counts = Counter((request.store, request.outcome) for request in journal.requests.values() if request.is_write)
+    rows = [[store.name, *(str(counts[store.name, outcome]) for outcome in Outcome)] for store in world.stores]
+    return _table(["writes", *(outcome.value for outcome in Outcome)], rows)
+
+
+def _pauses(world: World, journal: Journal) -> list[str]:
+    rows = []
+    for store in world.stores:
+        waits = [wait for resource in (*store.busy, store.rare) for wait in journal.locks[resource].waits]
+        times = [journal.locks[store.steady].longest_gap, max(waits, default=0), median(waits or [0])]
+        rows.append([store.name, *(f"{seconds:.2f} s" for seconds in times), str(len(waits))])
+    return _table(["pauses", "present holder, longest", "new holder, longest", "median", "new holders"], rows)
+
+
+def _table(head: list[str], rows: list[list[str]]) -> list[str]:
+    widths = [max(len(title), 7) + 3 for title in head[1:]]
+    return [f"{first:9}" + "".join(map(str.rjust, cells, widths)) for first, *cells in (head, *rows)]

@@ -1,0 +1,109 @@
+"""nginx with WebDAV. It has one process, so its access log has the order of its writes and reads."""
+
+import asyncio
+import json
+
+from network import Host
+from process import Failure
+from records import Effect, Order
+from sandbox import NOT_AS_ROOT
+from setting import DATA, LOGS
+
+from stores.store import (
+    RELAY_PORT,
+    SERVER_PORT,
+    Client,
+    Json,
+    Refusal,
+    Resources,
+    Store,
+    fences,
+    label,
+    whole_lines,
+)
+
+ACCESS_LOG = LOGS / "http-order.log"
+FOLDER = DATA / "nginx"
+CONFIG = f"""
+daemon off;
+master_process off;
+pid {FOLDER}/pid;
+events {{ worker_connections 1000; }}
+http {{
+    log_format order '$msec $request_method $uri $status $http_number';
+    access_log {ACCESS_LOG} order;
+    {" ".join(f"{kind}_temp_path {FOLDER}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))}
+    server {{ listen {SERVER_PORT}; root {FOLDER}; dav_methods PUT; }}
+}}
+"""
+
+
+class HttpClient(Client):
+    async def write(self, number: int, pause: float) -> None:
+        first, rest = b"The first half. ", b"#%d#" % number
+        head = self._head("PUT", label(self.resources), number, len(first + rest))
+        if pause:
+            self.send(head + first)
+            await asyncio.sleep(pause)
+            self.send(rest)
+        else:
+            self.send(head + first + rest)
+        await self._answer()
+
+    async def read(self, number: int) -> None:
+        self.send(self._head("GET", label(self.resources), number, 0))
+        await self._answer()
+
+    def _head(self, method: str, file: str, number: int, length: int) -> bytes:
+        fields = f"Host: store\r\nFencing-Token: {self.token}\r\nNumber: {number}\r\nContent-Length: {length}"
+        return f"{method} /{file} HTTP/1.1\r\n{fields}\r\n\r\n".encode()
+
+    async def _answer(self) -> None:
+        status, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().lower().strip().split("\r\n")
+        fields = dict(line.split(": ", 1) for line in lines)
+        body = await self.reader.readexactly(int(fields.get("content-length", 0)))
+        if "fencegate-reason" in fields:
+            problem = json.loads(body)
+            raise (Refusal if problem.get("applied") == "no" else Failure)(f"{problem['reason']}: {problem['detail']}")
+        if not status.split()[1].startswith("2"):
+            raise Failure(status)
+
+
+class Http(Store):
+    name = "http"
+    programs = ("nginx",)
+    port = 8080
+
+    async def start_server(self) -> None:
+        FOLDER.mkdir()
+        for resource in self.resources:
+            (FOLDER / resource).touch()
+        (FOLDER / "nginx.conf").write_text(CONFIG)
+        await self.serve(*NOT_AS_ROOT, "nginx", "-e", "stderr", "-c", str(FOLDER / "nginx.conf"))
+
+    async def read_order(self) -> Order:
+        # nginx logs a request after its answer. It takes this one only when it has done that for all before it.
+        client = HttpClient(self.host.address, SERVER_PORT, (self.rare,), 0)
+        await client.open()
+        await client.read(0)
+        client.close()
+        order = Order({resource: [] for resource in self.resources})
+        claims = {f"/{label(claim)}": claim for claim in self.claims}
+        for line in whole_lines(ACCESS_LOG):
+            at, method, path, status, number = line.rsplit(" ", 4)
+            for resource in claims[path] if status.startswith("2") else ():
+                if method == "PUT":
+                    order.writes[resource].append(Effect(int(number), float(at)))
+                else:
+                    order.seen[int(number)] = len(order.writes[resource])
+        return order
+
+    def listeners(self, gate: Host) -> list[Json]:
+        rules = [
+            {"name": label(claim), "match": {"path": f"/{label(claim)}"}} | fences(claim, {"header": "Fencing-Token"})
+            for claim in self.claims
+        ]
+        return [self.listener(gate, rules, url=f"http://{self.host.address}:{RELAY_PORT}", response_timeout="5s")]
+
+    def client(self, gate: Host, resources: Resources, token: int) -> Client:
+        return HttpClient(gate.address, self.port, resources, token)

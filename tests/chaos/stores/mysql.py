@@ -1,0 +1,109 @@
+"""MariaDB. The trigger runs with the statement, so a transaction locks its resource from its write to its commit."""
+
+import asyncio
+import struct
+
+from process import call, insist
+from sandbox import NOT_AS_ROOT
+from setting import DATA
+
+from stores.sql import ADMIN, SqlClient, SqlStore, error
+from stores.store import SERVER_PORT
+
+FOLDER = DATA / "mysql"
+OPTIONS = ["--no-defaults", f"--datadir={FOLDER}", f"--tmpdir={DATA}", "--skip-name-resolve", "--innodb-log-file-size=8M"]
+SERVER_OPTIONS = [
+    f"--port={SERVER_PORT}",
+    f"--socket={FOLDER}/socket",
+    "--max-connections=300",
+    "--max-connect-errors=1000000",
+    # A statement must end within `settle_after`, also behind the lock of a frozen gate's transaction.
+    "--innodb-lock-wait-timeout=1",
+    "--idle-write-transaction-timeout=3",
+]
+SCHEMA = [
+    "CREATE TABLE counters (resource varchar(64) PRIMARY KEY, places bigint)",
+    "CREATE TABLE effects (resource text, number text, place bigint, moment decimal(20, 6))",
+    """CREATE TRIGGER take_place BEFORE INSERT ON effects FOR EACH ROW BEGIN
+        UPDATE counters SET places = places + 1 WHERE resource = NEW.resource;
+        SET NEW.place = (SELECT places FROM counters WHERE resource = NEW.resource), NEW.moment = unix_timestamp(sysdate(6));
+    END""",
+]
+# LONG_PASSWORD, CONNECT_WITH_DB, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH and CONNECT_ATTRS
+CAPABILITIES = 0x1 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x80000 | 0x100000
+OK, END, ERROR = 0x00, 0xFE, 0xFF
+
+
+class MysqlClient(SqlClient):
+    async def open(self) -> None:
+        await super().open()
+        await self._packet()
+        has_token = self.resources and self.scope == "session"
+        attributes = _counted(b"fencing_token") + _counted(b"%d" % self.token) if has_token else b""
+        login = f"{self.user}\0\0chaos\0mysql_native_password\0".encode()
+        self._send(1, struct.pack("<IIB23x", CAPABILITIES, 1 << 24, 45) + login + _counted(attributes))
+        await self._packet()
+
+    def present(self) -> str:
+        return f"SET @fencing_token = '{self.token}'"
+
+    def insert(self, rows: str) -> str:
+        return f"INSERT INTO effects (resource, number) VALUES {rows}"
+
+    async def finish(self, statement: str, pause: float) -> list[list[str]]:
+        await asyncio.sleep(pause)
+        return await super().finish(statement, 0)
+
+    async def query(self, text: str) -> list[list[str]]:
+        self._send(0, b"\x03" + text.encode())
+        if (await self._packet())[0] == OK:
+            return []
+        await self._packets()
+        return [_values(row) for row in await self._packets()]
+
+    def _send(self, sequence: int, body: bytes) -> None:
+        self.send(len(body).to_bytes(3, "little") + bytes([sequence]) + body)
+
+    async def _packets(self) -> list[bytes]:
+        packets = []
+        while (packet := await self._packet())[0] != END:
+            packets.append(packet)
+        return packets
+
+    async def _packet(self) -> bytes:
+        head = await self.reader.readexactly(4)
+        body = await self.reader.readexactly(int.from_bytes(head[:3], "little"))
+        if body[0] == ERROR:
+            raise error(body[9 if body[3:4] == b"#" else 3 :].decode())
+        return body
+
+
+class Mysql(SqlStore):
+    name = "mysql"
+    programs = ("mariadb-install-db", "mariadbd")
+    port = 3307
+    client_kind = MysqlClient
+    token_source = ("connection_attribute", "fencing_token")
+
+    async def start_server(self) -> None:
+        await call(
+            [*NOT_AS_ROOT, "mariadb-install-db", *OPTIONS, "--skip-test-db", "--auth-root-authentication-method=normal"]
+        )
+        users = ", ".join([ADMIN, *self.users()])
+        (FOLDER / "first.sql").write_text(f"CREATE DATABASE chaos;\nCREATE USER {users};\nGRANT ALL ON *.* TO {users};\n")
+        await self.serve(*NOT_AS_ROOT, "mariadbd", *OPTIONS, *SERVER_OPTIONS, f"--init-file={FOLDER}/first.sql")
+        await insist(lambda: self.administer("SELECT 1"))
+        await self.administer(*SCHEMA, self.counters())
+
+
+def _counted(text: bytes) -> bytes:
+    return bytes([len(text)]) + text
+
+
+def _values(row: bytes) -> list[str]:
+    """All values here are shorter than 251 bytes."""
+    values = []
+    while row:
+        values.append(row[1 : 1 + row[0]].decode())
+        row = row[1 + row[0] :]
+    return values

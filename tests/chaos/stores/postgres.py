@@ -1,0 +1,91 @@
+"""PostgreSQL. The trigger runs at the commit, so a paused transaction locks nothing."""
+
+import struct
+
+from process import Failure, call, insist
+from sandbox import NOT_AS_ROOT
+from setting import DATA
+
+from stores.sql import ADMIN, SqlClient, SqlStore, error
+from stores.store import SERVER_PORT
+
+FOLDER = DATA / "postgres"
+SETTINGS = {
+    "port": SERVER_PORT,
+    "listen_addresses": "*",
+    "unix_socket_directories": "",
+    "max_connections": 300,
+    "shared_buffers": "16MB",
+    "max_wal_size": "64MB",
+    # The default would leave files in /dev/shm.
+    "dynamic_shared_memory_type": "mmap",
+}
+SCHEMA = """
+CREATE TABLE counters (resource text PRIMARY KEY, places bigint);
+CREATE TABLE writes (resource text, number text);
+CREATE TABLE effects (resource text, number text, place bigint, moment numeric);
+CREATE FUNCTION take_place() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    WITH counter AS (UPDATE counters SET places = places + 1 WHERE resource = NEW.resource RETURNING places)
+    INSERT INTO effects SELECT NEW.resource, NEW.number, places, extract(epoch FROM clock_timestamp()) FROM counter;
+    RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON writes INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION take_place();
+"""
+
+
+class PostgresClient(SqlClient):
+    async def open(self) -> None:
+        await super().open()
+        words = ["user", self.user, "database", "postgres"]
+        if self.resources and self.scope == "session":
+            words += ["options", f"-c fencegate.token={self.token}"]
+        body = "\0".join([*words, "", ""]).encode()
+        self.send(struct.pack("!IHH", len(body) + 8, 3, 0) + body)
+        await self._rows()
+
+    def present(self) -> str:
+        return f"SET LOCAL fencegate.token = '{self.token}'"
+
+    async def query(self, text: str) -> list[list[str]]:
+        self.send(struct.pack("!cI", b"Q", len(text) + 5) + text.encode() + b"\0")
+        return await self._rows()
+
+    async def _rows(self) -> list[list[str]]:
+        rows: list[list[str]] = []
+        while True:
+            kind, length = struct.unpack("!cI", await self.reader.readexactly(5))
+            body = await self.reader.readexactly(length - 4)
+            if kind == b"Z":
+                return rows
+            if kind == b"D":
+                rows.append(_values(body[2:]))
+            if kind == b"E":
+                raise error(next(part[1:] for part in body.decode().split("\0") if part.startswith("M")))
+            if (kind, body) == (b"C", b"ROLLBACK\0"):
+                raise Failure("the commit was a rollback")
+
+
+class Postgres(SqlStore):
+    name = "postgres"
+    programs = ("initdb", "postgres")
+    port = 5433
+    client_kind = PostgresClient
+    token_source = ("startup_option", "fencegate.token")
+
+    async def start_server(self) -> None:
+        await call([*NOT_AS_ROOT, "initdb", "--no-sync", "--no-locale", "-A", "trust", "-U", ADMIN, str(FOLDER)])
+        (FOLDER / "pg_hba.conf").write_text("host all all all trust\n")
+        await self.serve(
+            *NOT_AS_ROOT, "postgres", "-D", str(FOLDER), *(f"--{key}={value}" for key, value in SETTINGS.items())
+        )
+        await insist(lambda: self.administer("SELECT 1"))
+        await self.administer(SCHEMA, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
+
+
+def _values(row: bytes) -> list[str]:
+    values = []
+    while row:
+        end = 4 + int.from_bytes(row[:4])
+        values.append(row[4:end].decode())
+        row = row[end:]
+    return values

@@ -1,0 +1,133 @@
+"""Redis, behind a listener for its protocol or for plain TCP. Each resource is a stream."""
+
+import asyncio
+from typing import Any
+
+from network import Host
+from process import Failure
+from records import Effect, Order
+
+from stores.store import (
+    SERVER_PORT,
+    Client,
+    Json,
+    Refusal,
+    Resources,
+    Store,
+    fences,
+    label,
+)
+
+
+class PlainClient(Client):
+    """Sends no token."""
+
+    async def write(self, number: int, pause: float) -> None:
+        commands = [f"XADD {resource} * write #{number}#" for resource in self.resources]
+        await (self.transact(commands, pause) if pause or len(commands) > 1 else self.run(*commands))
+
+    async def read(self, number: int) -> int:
+        return int(await self.run(f"XLEN {self.resources[0]}"))
+
+    async def transact(self, commands: list[str], pause: float) -> Any:
+        await self.run("MULTI", *commands)
+        await asyncio.sleep(pause)
+        return (await self.run("EXEC"))[-1]
+
+    async def run(self, *commands: str) -> Any:
+        """The last reply."""
+        self.send("".join(map(_encode, commands)).encode())
+        return [await self._reply() for _ in commands][-1]
+
+    async def _reply(self) -> Any:
+        line = (await self.reader.readuntil(b"\r\n")).decode()
+        kind, text = line[0], line[1:-2]
+        if kind == "-":
+            is_refusal = text.startswith(("FENCED", "EXECABORT")) and not text.startswith("FENCED upstream")
+            raise (Refusal if is_refusal else Failure)(text)
+        if kind == "*":
+            return [await self._reply() for _ in range(int(text))]
+        if kind == "$":
+            return (await self.reader.readexactly(int(text) + 2))[:-2].decode()
+        return text
+
+
+class SessionClient(PlainClient):
+    async def open(self) -> None:
+        await super().open()
+        await self.run(f"FENCE {self.token}")
+
+
+class TransactionClient(PlainClient):
+    async def write(self, number: int, pause: float) -> None:
+        commands = [f"XADD {resource} * write #{number}#" for resource in self.resources]
+        await self.transact([f"FENCE {self.token}", *commands], pause)
+
+    async def read(self, number: int) -> int:
+        return int(await self.transact([f"FENCE {self.token}", f"XLEN {self.resources[0]}"], 0))
+
+
+class PrefaceClient(PlainClient):
+    async def open(self) -> None:
+        await super().open()
+        self.send(b"FENCE - %d\n" % self.token)
+
+
+class Redis(Store):
+    name = "redis"
+    programs = ("redis-server",)
+    port = 6380
+
+    async def start_server(self) -> None:
+        await self.serve("redis-server", "--port", str(SERVER_PORT), "--save", "", "--protected-mode", "no")
+
+    async def read_order(self) -> Order:
+        client, order = PlainClient(self.host.address, SERVER_PORT, (), 0), Order()
+        await client.open()
+        for resource in self.resources:
+            entries = await client.run(f"XRANGE {resource} - +")
+            order.writes[resource] = [
+                Effect(int(write.strip("#")), int(at.split("-")[0]) / 1000) for at, (_, write) in entries
+            ]
+        client.close()
+        return order
+
+    def listeners(self, gate: Host) -> list[Json]:
+        rules = [
+            {
+                "name": resource,
+                "match": {"keys": resource},
+                "scope": "transaction" if resource == self.busy[1] else "session",
+            }
+            | fences((resource,), {"connection": True})
+            for resource in self.resources
+        ]
+        return [self.listener(gate, rules, response_timeout="5s")]
+
+    def client(self, gate: Host, resources: Resources, token: int) -> Client:
+        kind = TransactionClient if self.busy[1] in resources else SessionClient
+        return kind(gate.address, self.port, resources, token)
+
+
+class Tcp(Redis):
+    name = "tcp"
+    port = 7100
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self.claims.remove(self.busy)
+
+    def listeners(self, gate: Host) -> list[Json]:
+        return [
+            self.listener(gate, [{"name": label(claim), "resource": claim[0], "token": {"preface": True}}])
+            | {"name": f"tcp-{label(claim)}", "bind": f"{gate.address}:{self.port + index}"}
+            for index, claim in enumerate(self.claims)
+        ]
+
+    def client(self, gate: Host, resources: Resources, token: int) -> Client:
+        return PrefaceClient(gate.address, self.port + self.claims.index(resources), resources, token)
+
+
+def _encode(command: str) -> str:
+    words = command.split()
+    return f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)

@@ -1,0 +1,132 @@
+"""What all stores and their clients have in common."""
+
+import asyncio
+import sys
+from abc import ABC, abstractmethod
+from asyncio import StreamReader, StreamWriter
+from pathlib import Path
+from typing import Any, ClassVar
+
+from network import Host
+from process import Daemon, insist
+from records import Order
+from setting import DRAIN_TIMEOUT, LOGS, SETTLE_AFTER
+
+# Gates connect to the relay. The server's own port is for the relay and the checker.
+RELAY_PORT = 7000
+SERVER_PORT = 7001
+# One resource covers all stores.
+SHARED = "shared"
+
+Json = dict[str, Any]
+Resources = tuple[str, ...]
+
+
+class Refusal(Exception):
+    """The gate says that the request has had no effect. The text has its reason."""
+
+
+class Client(ABC):
+    """One connection of one holder. After an exception it is closed."""
+
+    reader: StreamReader
+    writer: StreamWriter | None = None
+
+    def __init__(self, address: str, port: int, resources: Resources, token: int) -> None:
+        self.address = address
+        self.port = port
+        self.resources = resources
+        self.token = token
+
+    async def open(self) -> None:
+        self.reader, self.writer = await asyncio.open_connection(self.address, self.port)
+
+    def send(self, data: bytes) -> None:
+        assert self.writer
+        self.writer.write(data)
+
+    def close(self) -> None:
+        if self.writer:
+            self.writer.close()
+
+    @abstractmethod
+    async def write(self, number: int, pause: float) -> None:
+        """Writes `#number#` to all resources. The holder is paused in the middle of it."""
+
+    @abstractmethod
+    async def read(self, number: int) -> int | None:
+        """How many writes the resource has had, if the answer says so."""
+
+
+class Store(ABC):
+    name: ClassVar[str]
+    programs: ClassVar[tuple[str, ...]]
+    # Of the gates' listener.
+    port: ClassVar[int]
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self.busy = (f"{self.name}_a", f"{self.name}_b")
+        self.rare = f"{self.name}_rare"
+        self.steady = f"{self.name}_steady"
+        self.resources = (*self.busy, self.rare, self.steady, SHARED)
+        # What one request can name.
+        self.claims: list[Resources] = [*((resource,) for resource in self.resources), self.busy]
+        self._arrivals = LOGS / f"{self.name}-arrivals.log"
+        relay = [str(Path(__file__).parents[1] / "relay.py"), str(RELAY_PORT), str(SERVER_PORT), str(self._arrivals)]
+        self._relay = Daemon(f"{self.name}-relay", host.command(sys.executable, "-B", *relay))
+
+    async def start(self) -> None:
+        await self._relay.start()
+        await self.start_server()
+        await insist(self.order)
+
+    async def order(self) -> Order:
+        order = await self.read_order()
+        for line in whole_lines(self._arrivals):
+            number, moment = line.split()
+            order.arrivals.setdefault(int(number), []).append(float(moment))
+        return order
+
+    def treat(self, gate: Host, mode: str) -> None:
+        """Tells the relay what to do with this gate's writes."""
+        assert self._relay.process.stdin
+        self._relay.process.stdin.write(f"{mode} {gate.address}\n".encode())
+
+    async def serve(self, *command: str) -> None:
+        await Daemon(self.name, self.host.command(*command)).start()
+
+    def listener(self, gate: Host, rules: list[Json], **upstream: str) -> Json:
+        return {
+            "name": self.name,
+            "protocol": self.name,
+            "bind": f"{gate.address}:{self.port}",
+            "upstream": {"url": f"tcp://{self.host.address}:{RELAY_PORT}", "settle_after": f"{SETTLE_AFTER}s", **upstream},
+            "rules": [rule | {"drain_timeout": f"{DRAIN_TIMEOUT}s"} for rule in rules],
+        }
+
+    @abstractmethod
+    async def start_server(self) -> None: ...
+
+    @abstractmethod
+    async def read_order(self) -> Order: ...
+
+    @abstractmethod
+    def listeners(self, gate: Host) -> list[Json]:
+        """Each rule names its resources in full. A gate can then tell which store's proof a resource needs."""
+
+    @abstractmethod
+    def client(self, gate: Host, resources: Resources, token: int) -> Client: ...
+
+
+def label(resources: Resources) -> str:
+    return "_and_".join(resources)
+
+
+def fences(resources: Resources, token: Json) -> Json:
+    return {"fences": [{"resource": resource, "token": token} for resource in resources]}
+
+
+def whole_lines(file: Path) -> list[str]:
+    """Without a line that is being written."""
+    return file.read_text().split("\n")[:-1]

@@ -1,0 +1,41 @@
+"""All servers of a run."""
+
+import asyncio
+from collections import Counter
+
+from checker import Finding, Kind
+from etcd import Etcd
+from gates import Gate
+from network import Network
+from process import call
+from records import Order
+from stores import KINDS
+
+
+class World:
+    def __init__(self, program: str, stores: list[str], active: str) -> None:
+        self.program = program
+        self.active = active
+        self.network = Network()
+        self.etcd = Etcd(self.network)
+        self.gates = [Gate(self.network.add(f"gate{number}"), program) for number in (1, 2, 3)]
+        self.stores = [KINDS[name](self.network.add(name)) for name in stores]
+        self.faults: Counter[str] = Counter()
+        self.findings: list[Finding] = []
+
+    async def start(self) -> None:
+        for gate in self.gates:
+            gate.configure(self.etcd, self.stores, self.active)
+        await call([self.program, "check", "-c", str(self.gates[0].file)])
+        await self.network.build()
+        await asyncio.gather(self.etcd.start(), *(store.start() for store in self.stores))
+        await asyncio.gather(*(gate.start() for gate in self.gates))
+
+    async def revive(self, gate: Gate) -> None:
+        """Notes it if the gate has ended although no fault has ended it, and starts it again."""
+        if gate.process.returncode is not None:
+            self.findings.append(Finding(Kind.CRASH, f"{gate.name} has ended with the code {gate.process.returncode}"))
+            await gate.start()
+
+    async def orders(self) -> dict[str, Order]:
+        return {store.name: await store.order() for store in self.stores}

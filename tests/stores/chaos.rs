@@ -1,0 +1,33 @@
+//! A short run of `.ci/chaos`, and the tests of its checker.
+
+use std::process::Command;
+
+use crate::harness::backends::{python, run};
+use crate::harness::{gate, pages, skip};
+
+/// The exit code if a program is missing, or the machine allows no namespaces.
+const SKIPPED: i32 = 77;
+
+fn script(file: &str) -> Command {
+    let mut script = Command::new(python());
+    script.arg("-B").arg(pages::at(file));
+    script
+}
+
+#[test]
+fn three_active_gates_let_no_late_write_through_while_things_go_wrong() {
+    let seed = std::env::var("FENCEGATE_SEED").unwrap_or_else(|_| "1".into());
+    let printed = run(script("tests/chaos/run.py")
+        .args(["10", "--seed", &seed])
+        .env("FENCEGATE", gate::program()));
+    if printed.code == Some(SKIPPED) {
+        return skip(printed.out.trim());
+    }
+    assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+}
+
+#[test]
+fn the_checker_finds_each_kind_of_violation() {
+    let printed = run(&mut script("tests/chaos/test_checker.py"));
+    assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+}
