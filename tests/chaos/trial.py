@@ -67,7 +67,12 @@ class Trial:
         await self.world.start()
         for gate in self.world.gates:
             shutil.copy(gate.file, LOGS)
-        if stuck := await self.holders.probe(self.holders.steady, self.everywhere):
+        probe = asyncio.create_task(self.holders.probe(self.holders.steady, self.everywhere))
+        while not probe.done():
+            if ended := [gate.name for gate in self.world.gates if gate.process.returncode is not None]:
+                raise Failure(f"{ended[0]} has ended before the first fault: see its log")
+            await asyncio.wait([probe], timeout=0.2)
+        if stuck := probe.result():
             raise Failure(f"the gates don't serve even without faults: {stuck[0].text}")
         # The start is no pause.
         self.journal.locks.clear()

@@ -99,6 +99,8 @@ impl Subject<'_> {
                 Compare::value(mark(), CompareOp::Less, order(format, above)),
             ],
             Test::WantIs(revision) => vec![revision_is(keys.want(self.id), revision.0)],
+            #[cfg(fence_mistakes)]
+            Test::NoOthers if crate::mistakes::makes("raise-ignores-users") => Vec::new(),
             Test::NoOthers => {
                 // A comparison holds for all keys of its range, and takes an empty range for a missing key.
                 let (all, own) = (keys.uses(self.id), keys.used_by(self.id, self.me));

@@ -46,6 +46,10 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
             Err(Missed::Over(reason)) => return reason,
             Err(Missed::Failure(failure)) => {
                 tracing::debug!(%failure, "the next member of etcd is asked for news");
+                #[cfg(fence_mistakes)]
+                if crate::mistakes::makes("no-renewal") {
+                    watch.renewed(boot_now(), member.cluster.settings.owner_ttl);
+                }
                 if boot_now() > watch.validity.until() {
                     member.cluster.unanswered(&failure);
                 }

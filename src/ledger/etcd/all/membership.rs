@@ -78,6 +78,8 @@ impl Membership {
     pub(super) fn wait_for(&self, gate: &Gate, name: Option<&str>) -> Option<Wait> {
         match (gate.value.state, gate.legacy.as_ref().zip(self.resident())) {
             (State::Active, _) => None,
+            #[cfg(fence_mistakes)]
+            (State::Retired, _) if crate::mistakes::makes("no-wait-after-retiring") => Some(Wait::Over),
             (State::Stopped, _) => Some(Wait::Over),
             (State::Ended | State::Retired, None) => Some(Wait::Proof),
             (State::Ended | State::Retired, Some((legacy, resident))) => {
