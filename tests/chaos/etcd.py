@@ -83,8 +83,8 @@ class Etcd:
     async def is_full(self) -> bool:
         return "NOSPACE" in await self._control("alarm", "list")
 
-    async def revoke(self, pid: int | None = None) -> None:
-        """Ends all leases early, or those of one process. etcd does that by itself after a pause of its leader."""
+    async def leases(self, pid: int | None = None) -> set[int]:
+        """Those of all gates, or of one process."""
         keys = (await self._ask("get", "--prefix", PREFIX)).get("kvs", [])
         leases = {_name(key): key["lease"] for key in keys if key.get("lease")}
         if pid is not None:
@@ -94,7 +94,11 @@ class Etcd:
             leases = {name: lease for name, lease in leases.items() if name in names}
         if not leases:
             raise Failure("there is no such lease")
-        await asyncio.gather(*(self._control("lease", "revoke", f"{lease:x}") for lease in set(leases.values())))
+        return set(leases.values())
+
+    async def revoke(self, leases: set[int]) -> None:
+        """etcd does this by itself after a pause of its leader."""
+        await asyncio.gather(*(self._control("lease", "revoke", f"{lease:x}") for lease in leases))
 
     async def dump(self) -> str:
         return await self._control("get", "--prefix", PREFIX)

@@ -62,11 +62,13 @@ class Fault:
 
     async def write_off_gate(self) -> None:
         """The others take the gate for dead at once, and it can't hear of that."""
+        self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
+        leases = await self.world.etcd.leases(self.gate.process.pid)
         async with self.world.network.cut([(member.host, self.gate.host) for member in self.world.etcd.members]):
-            with suppress(Failure):
-                await self.world.etcd.revoke(self.gate.process.pid)
-                self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
-                await self._last("gate cut off from etcd, and its lease revoked", self.gate.name)
+            await self.world.etcd.revoke(leases)
+            self._treat(self.random.choice(("calm", "delay", "delay")))
+            await self._last("gate cut off from etcd, and its lease revoked", self.gate.name)
+            self._treat("calm")
 
     async def delay_writes(self) -> None:
         await self._relay("writes delayed", "delay")
@@ -109,7 +111,7 @@ class Fault:
         self._note("etcd compacted", "all members")
 
     async def revoke_leases(self) -> None:
-        await self.world.etcd.revoke()
+        await self.world.etcd.revoke(await self.world.etcd.leases())
         self._note("all leases revoked", "all gates")
 
     async def _member(self) -> Member:

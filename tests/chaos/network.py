@@ -54,10 +54,12 @@ class Network:
     async def cut(self, ways: list[Way]) -> AsyncIterator[None]:
         """Drops all packets on these ways, silently. Cuts may overlap."""
         self._cuts.update(ways)
-        await self._apply(ways)
-        yield
-        self._cuts.subtract(ways)
-        await self._apply(ways)
+        try:
+            await self._apply(ways)
+            yield
+        finally:
+            self._cuts.subtract(ways)
+            await self._apply(ways)
 
     async def _connect(self, host: Host) -> None:
         steps = f"link set lo up\naddress add {host.address}/24 dev eth0\nlink set eth0 up"
