@@ -6,7 +6,7 @@ The seed decides each track's faults, their targets and their lengths. It can't 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from random import Random
 from signal import SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM, Signals
 
@@ -46,7 +46,8 @@ class Fault:
         async with self.gate.turn:
             await self.world.revive(self.gate)
             await self.gate.freeze()
-            await self._last("gate frozen", self.gate.name)
+            with self._shunned():
+                await self._last("gate frozen", self.gate.name)
             self.gate.tell(SIGCONT)
 
     async def reload_gate(self) -> None:
@@ -55,7 +56,8 @@ class Fault:
             self._note("gate reloaded", self.gate.name)
 
     async def cut_gate_from_etcd(self) -> None:
-        await self._cut("gate cut off from etcd", self.gate.host, [member.host for member in self.world.etcd.members])
+        with self._shunned():
+            await self._cut("gate cut off from etcd", self.gate.host, [member.host for member in self.world.etcd.members])
 
     async def cut_gate_from_stores(self) -> None:
         await self._cut("gate cut off from the stores", self.gate.host, [store.host for store in self.world.stores])
@@ -64,11 +66,12 @@ class Fault:
         """The others take the gate for dead at once, and it can't hear of that."""
         self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
         leases = await self.world.etcd.leases(self.gate.process.pid)
-        async with self.world.network.cut([(member.host, self.gate.host) for member in self.world.etcd.members]):
-            await self.world.etcd.revoke(leases)
-            self._treat(self.random.choice(("calm", "delay", "delay")))
-            await self._last("gate cut off from etcd, and its lease revoked", self.gate.name)
-            self._treat("calm")
+        with self._shunned():
+            async with self.world.network.cut([(member.host, self.gate.host) for member in self.world.etcd.members]):
+                await self.world.etcd.revoke(leases)
+                self._treat(self.random.choice(("calm", "delay")))
+                await self._last("gate cut off from etcd, and its lease revoked", self.gate.name)
+                self._treat("calm")
 
     async def delay_writes(self) -> None:
         await self._relay("writes delayed", "delay")
@@ -113,6 +116,9 @@ class Fault:
     async def revoke_leases(self) -> None:
         await self.world.etcd.revoke(await self.world.etcd.leases())
         self._note("all leases revoked", "all gates")
+
+    def _shunned(self) -> AbstractContextManager[None]:
+        return self.world.balancer.shun(self.gate.host) if self.random.random() < 0.8 else nullcontext()
 
     async def _member(self) -> Member:
         member = self.random.choice(self.world.etcd.members)

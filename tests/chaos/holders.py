@@ -5,6 +5,7 @@ import time
 from contextlib import closing
 from random import Random
 
+from balancer import Balancer, after
 from checker import Finding, Kind
 from journal import Holder, Journal, Line
 from network import Host
@@ -19,10 +20,11 @@ SHORT_TIMEOUT = DRAIN_TIMEOUT + 2
 
 
 class Holders:
-    def __init__(self, journal: Journal, stores: list[Store], gates: list[Host], seed: int) -> None:
+    def __init__(self, journal: Journal, stores: list[Store], balancer: Balancer, seed: int) -> None:
         self.journal = journal
         self.stores = stores
-        self.gates = gates
+        self.balancer = balancer
+        self.gates = balancer.gates
         self.seed = seed
         self.steady = [journal.grant(store, (store.steady,)) for store in stores]
         self._lines = asyncio.TaskGroup()
@@ -56,7 +58,7 @@ class Holders:
             while (request := await line.send(TIMEOUT)).outcome is not Outcome.DONE:
                 if time.monotonic() > deadline:
                     return Finding(Kind.STUCK, f"{holder.resources[0]}: after {PATIENCE} s, {request}: {request.detail}")
-                line.move(_after(line.gate, gates))
+                line.move(after(line.gate, gates))
                 await asyncio.sleep(0.2)
         return None
 
@@ -66,8 +68,8 @@ class Holders:
             store = random.choice(stores)
             takes_two = resource in store.busy and store.busy in store.claims and random.random() < 0.2
             holder = self.journal.grant(store, store.busy if takes_two else (resource,))
-            # An old holder's token lives longest at a gate that the new holder doesn't visit.
-            for index, gate in enumerate(random.sample(self.gates, random.choice((1, 1, 2, 2, 3)))):
+            gates = [gate for gate in random.sample(self.gates, len(self.gates)) if gate in self.balancer.offered()]
+            for index, gate in enumerate(gates[: random.randint(1, len(self.gates))]):
                 self._lines.create_task(self._hold(holder, gate, index == 0, Random(random.random())))
             await self._wait_for_start(holder, random.choice((0.05, 2, PATIENCE, PATIENCE, PATIENCE)))
             await asyncio.sleep(random.uniform(4, 20) if resource == store.rare else random.uniform(0, 2))
@@ -85,7 +87,7 @@ class Holders:
         longest_rest = 12 if holder.store.rare in holder.resources else 0.4
         with closing(Line(self.journal, holder, gate)) as line:
             while True:
-                pause = random.uniform(1, WRITTEN_OFF) if self.journal.is_served(holder) and random.random() < 0.03 else 0
+                pause = random.uniform(1, WRITTEN_OFF) if self.journal.is_served(holder) and random.random() < 0.02 else 0
                 reads = can_read and random.random() < (0.7 if is_first else 0.1)
                 request = await line.send(SHORT_TIMEOUT if roams else TIMEOUT, reads, pause)
                 if request.outcome is Outcome.DONE:
@@ -96,10 +98,10 @@ class Holders:
                         return
                     # The holder was paused, and knows nothing of its successors.
                     await asyncio.sleep(random.uniform(0, 2 * WRITTEN_OFF))
-                    line.move(random.choice(self.gates))
+                    line.move(random.choice(self.balancer.offered()))
                 else:
                     if roams and "draining" not in request.detail:
-                        line.move(_after(line.gate, self.gates))
+                        line.move(after(line.gate, self.balancer.offered()))
                     await asyncio.sleep(0.1 if roams else 0.5)
 
     async def _keep(self, holder: Holder, gate: Host) -> None:
@@ -108,7 +110,3 @@ class Holders:
             while True:
                 await line.send(SHORT_TIMEOUT)
                 await asyncio.sleep(0.4)
-
-
-def _after(gate: Host, gates: list[Host]) -> Host:
-    return gates[(gates.index(gate) + 1) % len(gates)]

@@ -28,7 +28,7 @@ class Trial:
         self.options = options
         self.world = World(options.program, options.stores, options.active)
         self.journal = Journal()
-        self.holders = Holders(self.journal, self.world.stores, [gate.host for gate in self.world.gates], options.seed)
+        self.holders = Holders(self.journal, self.world.stores, self.world.balancer, options.seed)
         self.everywhere = options.active == "all"
 
     async def run(self) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 
+from balancer import Balancer
 from checker import Finding, Kind
 from etcd import Etcd
 from gates import Gate
@@ -19,6 +20,7 @@ class World:
         self.network = Network()
         self.etcd = Etcd(self.network)
         self.gates = [Gate(self.network.add(f"gate{number}"), program) for number in (1, 2, 3)]
+        self.balancer = Balancer([gate.host for gate in self.gates])
         self.stores = [KINDS[name](self.network.add(name)) for name in stores]
         self.faults: Counter[str] = Counter()
         self.findings: list[Finding] = []
