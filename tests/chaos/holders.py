@@ -66,19 +66,23 @@ class Holders:
         random = Random(f"{self.seed} {resource}")
         while True:
             store = random.choice(stores)
-            takes_two = resource in store.busy and store.busy in store.claims and random.random() < 0.2
+            takes_two = random.random() < 0.2 and resource in store.busy and store.busy in store.claims
             holder = self.journal.grant(store, store.busy if takes_two else (resource,))
             gates = [gate for gate in random.sample(self.gates, len(self.gates)) if gate in self.balancer.offered()]
             for index, gate in enumerate(gates[: random.randint(1, len(self.gates))]):
                 self._lines.create_task(self._hold(holder, gate, index == 0, Random(random.random())))
-            await self._wait_for_start(holder, random.choice((0.05, 2, PATIENCE, PATIENCE, PATIENCE)))
-            await asyncio.sleep(random.uniform(4, 20) if resource == store.rare else random.uniform(0, 2))
+            term = random.uniform(4, 20) if resource == store.rare else random.uniform(0, 2)
+            if await self._starts(resource, holder.token, random.choice((0.05, 2, PATIENCE, PATIENCE, PATIENCE))):
+                await asyncio.sleep(term)
 
-    async def _wait_for_start(self, holder: Holder, patience: float) -> None:
-        """If the patience ends first, several new holders compete."""
-        deadline, waiting = time.monotonic() + patience, self.journal.locks[holder.resources[0]].waiting
-        while not self.journal.is_served(holder) and (time.monotonic() < deadline or len(waiting) > 2):
+    async def _starts(self, resource: str, token: int, patience: float) -> bool:
+        """Waits until this token or a higher one is served. If the patience ends first, several new holders compete."""
+        deadline, lock = time.monotonic() + patience, self.journal.locks[resource]
+        while lock.served < token:
             await asyncio.sleep(0.05)
+            if self.journal.is_deserted(resource) or (time.monotonic() > deadline and len(lock.waiting) < 3):
+                break
+        return lock.served >= token
 
     async def _hold(self, holder: Holder, gate: Host, roams: bool, random: Random) -> None:
         """Works through one gate until that gate refuses. A line that roams goes to the next gate after an error."""

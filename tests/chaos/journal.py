@@ -23,6 +23,7 @@ class Holder:
 class Lock:
     """The holders of one resource."""
 
+    newest: Holder | None = None
     # The highest token that has had an answer from a store, and the time of the last such answer.
     served: int = 0
     served_at: float = 0.0
@@ -51,11 +52,17 @@ class Journal:
     def grant(self, store: Store, resources: Resources) -> Holder:
         holder = Holder(store, resources, next(self._tokens))
         for resource in resources:
+            self.locks[resource].newest = holder
             self.locks[resource].waiting.append((holder.token, time.time()))
         return holder
 
     def is_served(self, holder: Holder) -> bool:
         return any(self.locks[resource].served >= holder.token for resource in holder.resources)
+
+    def is_deserted(self, resource: str) -> bool:
+        """Whether its newest holder has lost the other of its two locks. That holder may never be served."""
+        holder = self.locks[resource].newest
+        return holder is not None and any(self.locks[other].newest is not holder for other in holder.resources)
 
     def is_replaced(self, holder: Holder) -> bool:
         return any(self.locks[resource].served > holder.token for resource in holder.resources)
