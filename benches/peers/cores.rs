@@ -24,6 +24,10 @@ pub fn count() -> usize {
     CORES.len()
 }
 
+pub fn all() -> String {
+    CORES.join(",")
+}
+
 pub fn last(cores: usize) -> String {
     CORES[count() - cores..].join(",")
 }

@@ -65,7 +65,7 @@ const MYSQL_CASES: [Case; 4] = [
 pub fn measure(table: &mut Table) {
     if POSTGRES_CASES.iter().any(|case| is_selected(case.0)) {
         let (port, folder) = (free_port(), server_folder());
-        let server = start_postgres(port, folder.path());
+        let server = start_postgres(port, folder.path(), "scram-sha-256");
         let peers = ["haproxy", "haproxy-splice", "pgbouncer"];
         compare(
             table,
@@ -155,12 +155,13 @@ fn mariadb(proxy: &Proxy, (_, clients, queries, sql): Case, token: u32, script: 
     (0..clients).map(client).collect()
 }
 
-pub fn start_postgres(port: u16, folder: &Path) -> Process {
+/// `method` is how the server checks passwords.
+pub fn start_postgres(port: u16, folder: &Path, method: &str) -> Process {
     let command = |name, options: &str| server_command(postgres_program(name), options, folder);
     fs::write(folder.join("password"), PASSWORD).unwrap();
     output(&mut command(
         "initdb",
-        "-D data -U me -A scram-sha-256 --pwfile password --no-sync",
+        &format!("-D data -U me -A {method} --pwfile password --no-sync"),
     ));
     let address = format!("-h 127.0.0.1 -p {port}");
     let server = Process::listening(command("postgres", &address).args(["-D", "data", "-k", ""]), port);
@@ -170,7 +171,8 @@ pub fn start_postgres(port: u16, folder: &Path) -> Process {
 
 pub fn start_mariadb(port: u16, folder: &Path) -> Process {
     let sql = format!(
-        "CREATE DATABASE app;\nCREATE USER me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON app.* TO me;\n"
+        "CREATE DATABASE app;\nCREATE USER me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON app.* TO me;\n\
+         GRANT PROCESS, CONNECTION ADMIN ON *.* TO me;\n"
     );
     fs::write(folder.join("users.sql"), sql).unwrap();
     let path = folder.display();

@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use crate::options::{Candidate, candidates, is_selected};
+use crate::options::{Candidate, candidates, is_selected, marks};
 use crate::process::{Process, free_port};
 use crate::proxy::Setup;
 use crate::store::imported_store;
@@ -17,9 +17,7 @@ pub fn measure(table: &mut Table) {
     if !is_selected("list") {
         return;
     }
-    let marks = env::var("FENCEGATE_MARKS").map_or(1_000_000, |marks| {
-        marks.parse().expect("FENCEGATE_MARKS is a number")
-    });
+    let marks = marks();
     let (builds, setup) = (candidates(&[]), Setup::http(http1::serve()));
     let (store, port) = (imported_store(setup, &builds[0], marks), free_port());
     let config = store.join("config.yaml");

@@ -12,12 +12,14 @@
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
 //! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
-//! - `FENCEGATE_MARKS` is the number of marks in the case `list`. The default is a million.
+//! - `FENCEGATE_MARKS` is the number of marks in the cases `list` and `gates-start`. The default is a million.
+//! - `FENCEGATE_TRIAL=1` gives the cases `gates-` short waits and little load. That shows only that they work.
 
 mod configs;
 mod cores;
 mod databases;
 mod forgetting;
+mod gates;
 mod http;
 mod http1;
 mod listing;
@@ -46,5 +48,8 @@ fn main() {
     store::measure(&mut table);
     listing::measure(&mut table);
     forgetting::measure(&mut table);
-    table.print();
+    let has_other_tables = gates::measure();
+    if !table.is_empty() || !has_other_tables {
+        table.print();
+    }
 }

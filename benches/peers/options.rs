@@ -82,6 +82,12 @@ pub fn turns() -> usize {
         .max(1)
 }
 
+pub fn marks() -> usize {
+    env::var("FENCEGATE_MARKS").map_or(1_000_000, |marks| {
+        marks.parse().expect("FENCEGATE_MARKS is a number")
+    })
+}
+
 /// A folder under `target/` that stays between runs.
 pub fn cache() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("peers");

@@ -1,24 +1,38 @@
 //! Starts and stops child processes, and reads their processor time and memory.
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 /// A process that is killed on drop.
-pub struct Process(Child);
+pub struct Process {
+    id: u32,
+    child: Mutex<Child>,
+}
 
 impl Process {
-    /// Starts a server, and waits until it listens at `port`.
-    pub fn listening(command: &mut Command, port: u16) -> Process {
-        let log = tempfile::NamedTempFile::new().unwrap();
+    /// Starts a server that writes its standard error to `log`.
+    pub fn start(command: &mut Command, log: File) -> Process {
         let child = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(log.reopen().unwrap())
+            .stderr(log)
             .spawn();
-        let mut process =
-            Process(child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}")));
+        let child = child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
+        Process {
+            id: child.id(),
+            child: Mutex::new(child),
+        }
+    }
+
+    /// Starts a server, and waits until it listens at `port`.
+    pub fn listening(command: &mut Command, port: u16) -> Process {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let process = Process::start(command, log.reopen().unwrap());
         wait_until(&format!("{command:?}"), || {
             assert!(
                 !process.has_ended(),
@@ -31,23 +45,27 @@ impl Process {
     }
 
     /// Asks for a graceful shutdown, and waits for it.
-    pub fn stop(mut self) {
+    pub fn stop(self) {
         self.signal(libc::SIGTERM);
-        wait_until("a graceful shutdown", || self.has_ended());
+        self.wait();
+    }
+
+    pub fn wait(&self) {
+        wait_until("the end of a process", || self.has_ended());
     }
 
     pub fn signal(&self, signal: libc::c_int) {
         // SAFETY: the call gets no pointer.
-        unsafe { libc::kill(self.0.id().cast_signed(), signal) };
+        unsafe { libc::kill(self.id.cast_signed(), signal) };
     }
 
-    fn has_ended(&mut self) -> bool {
-        self.0.try_wait().unwrap().is_some()
+    pub fn has_ended(&self) -> bool {
+        self.child.lock().try_wait().unwrap().is_some()
     }
 
     /// The resident memory in KiB.
     pub fn resident_kib(&self) -> f64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("the process runs");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id)).expect("the process runs");
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
@@ -64,10 +82,7 @@ impl Process {
         );
         // SAFETY: each call writes only to the variable that it gets.
         unsafe {
-            assert_eq!(
-                libc::clock_getcpuclockid(self.0.id().cast_signed(), &mut clock),
-                0
-            );
+            assert_eq!(libc::clock_getcpuclockid(self.id.cast_signed(), &mut clock), 0);
             assert_eq!(libc::clock_gettime(clock, &mut time), 0);
         }
         time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
@@ -76,8 +91,9 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
+        let child = self.child.get_mut();
+        child.kill().unwrap();
+        child.wait().unwrap();
     }
 }
 
@@ -110,7 +126,14 @@ pub fn is_root() -> bool {
     unsafe { libc::geteuid() == 0 }
 }
 
+/// Never the same port twice, because the server that got it may not listen yet.
 pub fn free_port() -> u16 {
-    let socket = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    socket.local_addr().unwrap().port()
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    loop {
+        let socket = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        if GIVEN.lock().insert(port) {
+            return port;
+        }
+    }
 }

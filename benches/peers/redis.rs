@@ -81,3 +81,12 @@ pub fn server(port: u16) -> Process {
     }
     Process::listening(&mut command, port)
 }
+
+/// The words of `text` as a command of Redis.
+pub fn command(text: &str) -> String {
+    let words: Vec<_> = text
+        .split(' ')
+        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
+        .collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
+}

@@ -91,6 +91,10 @@ impl Table {
         });
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     pub fn print(mut self) {
         assert!(
             !self.rows.is_empty(),
@@ -165,19 +169,19 @@ fn cost(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
     (proxy.process.cpu() - before) * 1e6 / units as f64
 }
 
-fn cell(values: &[f64]) -> String {
+pub fn cell(values: &[f64]) -> String {
     let [lowest, highest] =
         [f64::min, f64::max].map(|pick| number(values.iter().copied().fold(values[0], pick)));
     format!("{} ({lowest}–{highest})", number(median(values)))
 }
 
-fn median(values: &[f64]) -> f64 {
+pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
-fn number(value: f64) -> String {
+pub fn number(value: f64) -> String {
     let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
     format!("{value:.decimals$}")
 }

@@ -18,6 +18,7 @@ use crate::databases::{server_folder, start_mariadb, start_postgres};
 use crate::options::is_selected;
 use crate::process::{Process, free_port};
 use crate::proxy::{Proxy, Setup};
+use crate::redis::command;
 use crate::table::{Table, in_turns};
 
 const POSTGRES: &str = "    protocol: postgres
@@ -46,7 +47,7 @@ const PIPELINES: usize = 200;
 pub fn measure(table: &mut Table) {
     if is_selected("transactions-postgres") {
         let (port, folder) = (free_port(), server_folder());
-        let server = start_postgres(port, folder.path());
+        let server = start_postgres(port, folder.path(), "scram-sha-256");
         compare::<Postgres>(table, "transactions-postgres", Setup::tcp(port, POSTGRES));
         server.stop();
     }
@@ -271,13 +272,4 @@ fn pipelines(table: &mut Table, case: &str, len: usize) {
         &times,
         |[new, known]| new / known,
     );
-}
-
-/// The words of `text` as a command of Redis.
-fn command(text: &str) -> String {
-    let words: Vec<_> = text
-        .split(' ')
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
-        .collect();
-    format!("*{}\r\n{}", words.len(), words.concat())
 }
