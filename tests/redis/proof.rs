@@ -16,8 +16,11 @@ use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, un
 struct Trap {
     port: u16,
     server: Arc<AtomicU16>,
-    kept: Arc<Mutex<Vec<(TcpStream, Vec<u8>)>>>,
+    kept: Arc<Mutex<Vec<Kept>>>,
 }
+
+/// A connection to the server, and the bytes for it.
+type Kept = (TcpStream, Vec<u8>);
 
 impl Trap {
     fn before(server: &Server) -> Trap {

@@ -179,7 +179,8 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
         let (store, head) = Store::open(&folder.join("marks"), &mut |_, _| ()).unwrap();
         assert!(store.commit(&head_of(head), [].iter(), None, edit).is_ok());
     };
-    let others: [(&str, &dyn Fn(&Path)); 6] = [
+    type Meddling<'c> = &'c dyn Fn(&Path);
+    let others: [(&str, Meddling<'_>); 6] = [
         ("a commit of an older version", &|folder| {
             commit(
                 folder,
