@@ -17,10 +17,13 @@ use crate::options::is_selected;
 pub const KILL: &str = "gates-kill";
 pub const LOST: &str = "gates-lost-answer";
 
-/// A scene holds this while it starts its gates, and for [`ALONE`] after its failure. So the scenes don't slow down
-/// each other's short waits.
+/// A scene holds this while it starts its gates, and from its failure until its short waits are over. So the scenes
+/// don't slow these waits down for each other.
 static STAGE: Mutex<()> = Mutex::new(());
-const ALONE: Duration = Duration::from_millis(400);
+/// A wait that takes longer than this goes on beside the next scene.
+const SHORT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// After a kill the stage stays free for this much longer, for the proof of a gate that has just started.
+const AFTER_KILL: Duration = Duration::from_millis(400);
 
 const MODES: [Mode; 3] = [Mode::All, Mode::One, Mode::File];
 
@@ -76,6 +79,13 @@ fn ended<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap()
 }
 
+fn wait_shortly<T>(threads: &[ScopedJoinHandle<'_, T>]) {
+    let started = Instant::now();
+    while started.elapsed() < SHORT_WAIT_MAX && !threads.iter().all(ScopedJoinHandle::is_finished) {
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
 /// Kills the first gate. Returns the seconds until the first write of a present holder, of the new holder of a resource
 /// that this gate has left, and of the new holder of a resource that it was using.
 fn kill(plan: &Plan<'_>) -> [Outcome; 3] {
@@ -124,7 +134,10 @@ fn kill(plan: &Plan<'_>) -> [Outcome; 3] {
             scope.spawn(|| take_over(&mut left, killed)),
             scope.spawn(|| take_over(&mut used, killed)),
         ];
-        thread::sleep(ALONE);
+        if plan.mode != Mode::One {
+            wait_shortly(&waits[..2]);
+        }
+        thread::sleep(AFTER_KILL);
         drop(stage);
         waits.map(ended)
     })
@@ -140,7 +153,7 @@ fn lose(plan: &Plan<'_>, at: usize) -> Outcome {
     assert!(old.write(LOSE).is_err(), "the relay has not lost the answer");
     thread::scope(|scope| {
         let wait = scope.spawn(|| take_over(&mut new, sent));
-        thread::sleep(ALONE);
+        wait_shortly(std::slice::from_ref(&wait));
         drop(stage);
         ended(wait)
     })

@@ -16,6 +16,8 @@ use super::{is_trial, sized};
 const GATES: [usize; 3] = [1, 3, 10];
 const GATES_WORKED_OUT: f64 = 100.0;
 const RAISES: usize = 40;
+/// Many, because the fit multiplies the error that the calls of idle gates leave in this small count.
+const LONE_RAISES: usize = 1000;
 /// The time for what gates do after they have answered, such as the events of a watch.
 const AFTERMATH: Duration = Duration::from_millis(20);
 
@@ -87,31 +89,35 @@ impl Fleet {
 
     /// The counts for each of [`ROWS`].
     fn count(mut self) -> [Counts; ROWS.len()] {
-        let mut own = self.gates[0].holder("own", 1);
+        let mut own = [self.gates[0].holder("own", 1)];
         let mut holders: Vec<_> = self.gates.iter().map(|gate| gate.holder("shared", 1)).collect();
-        holders.iter_mut().chain([&mut own]).for_each(Holder::must_write);
-        let (first, others) = holders.split_at_mut(1);
-        let mut steps = [std::slice::from_mut(&mut own), first, others];
-        let mut rows = [
-            self.meter.idle,
-            Counts::default(),
-            Counts::default(),
-            Counts::default(),
-        ];
-        thread::sleep(AFTERMATH);
-        self.meter.reset();
+        own[0].must_write();
+        self.meter.beyond_idle();
+        (0..sized(LONE_RAISES)).for_each(|_| write_next_token(&mut own));
+        let lone = self
+            .meter
+            .beyond_idle()
+            .map(|count| count / sized(LONE_RAISES) as f64);
+
+        write_next_token(&mut holders);
+        self.meter.beyond_idle();
+        let mut means = [Counts::default(); 2];
         for _ in 0..sized(RAISES) {
-            for (holders, sums) in steps.iter_mut().zip(&mut rows[1..]) {
-                for holder in holders.iter_mut() {
-                    holder.token += 1;
-                    holder.must_write();
-                }
-                thread::sleep(AFTERMATH);
+            let steps: [_; 2] = holders.split_at_mut(1).into();
+            for (holders, mean) in steps.into_iter().zip(&mut means) {
+                write_next_token(holders);
                 let counts = self.meter.beyond_idle();
-                *sums = array::from_fn(|at| sums[at] + counts[at] / sized(RAISES) as f64);
+                *mean = array::from_fn(|at| mean[at] + counts[at] / sized(RAISES) as f64);
             }
         }
-        rows.map(|counts| counts.map(|count| count.max(0.0)))
+        [self.meter.idle, lone, means[0], means[1]].map(|counts| counts.map(|count| count.max(0.0)))
+    }
+}
+
+fn write_next_token(holders: &mut [Holder]) {
+    for holder in holders {
+        holder.token += 1;
+        holder.must_write();
     }
 }
 
@@ -135,6 +141,7 @@ impl Meter {
     }
 
     fn beyond_idle(&mut self) -> Counts {
+        thread::sleep(AFTERMATH);
         let (counts, seconds) = self.read();
         array::from_fn(|at| counts[at] - self.idle[at] * seconds)
     }
