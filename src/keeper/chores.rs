@@ -175,7 +175,9 @@ impl Keeper {
         match (was_unstored, answer) {
             (false, Err(error)) => {
                 // Only for the first of several raises that fail together.
-                if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 {
+                // The end of a tenure has its own line in the log.
+                if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner)
+                {
                     tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
                 }
             }

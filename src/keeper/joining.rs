@@ -279,7 +279,9 @@ impl Keeper {
         if let Some((before, (offer, source, _))) = raise {
             self.tell_raise(&name, offer.level, before, source);
         }
-        if let Err(error) = &answer {
+        if let Err(error) = &answer
+            && !matches!(error, StoreError::NotOwner)
+        {
             paced!(error, resource = &*name, %error, "the use of a resource can't be recorded: its requests get 503");
         }
         waiting.into_iter().for_each(Waker::wake);
