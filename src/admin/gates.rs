@@ -81,11 +81,12 @@ pub(super) fn why_standing_by(admin: &Admin) -> String {
         return admin.keeper().why_no_owner().1.to_owned();
     };
     let status = agent.status();
-    let unreachable = status
-        .unreachable
-        .map(|why| format!("etcd gives no answer: {why}"));
+
     let other_owner = status.owner.filter(|owner| *owner != instance());
-    let why = status.history.or(unreachable).or_else(|| agent.why_standing_by());
+    let why = status
+        .history
+        .or(status.unreachable)
+        .or_else(|| agent.why_standing_by());
     why.or_else(|| other_owner.map(|owner| format!("{owner} is the active gate")))
         .unwrap_or_else(|| "etcd has not confirmed yet that this gate may be active".to_owned())
 }

@@ -55,8 +55,9 @@ impl Doubts {
     /// For a keeper whose raises may have to wait for `hold` from `begun` on.
     pub(super) fn after(left: Option<Left>, begun: Instant, hold: Duration) -> Doubts {
         let doubts = Doubts::default();
-        if !hold.is_zero() {
-            let legacy = Legacy::new(left.unwrap_or_default(), begun + hold, hold, &doubts.docket);
+        let left = left.unwrap_or_default();
+        if !hold.is_zero() || !left.sessions.is_empty() {
+            let legacy = Legacy::new(left, begun + hold, hold.max(OUT_OF_SIGHT_MIN), &doubts.docket);
             doubts.legacy.store(Some(Arc::new(legacy)));
         }
         doubts
@@ -141,11 +142,13 @@ impl Keeper {
     pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
         let now = Instant::now();
         let is_news = |(case, finding): (Arc<Case>, Finding)| {
-            let is_news = case.note(finding.clone(), now);
-            if is_news {
+            if case
+                .finding()
+                .is_none_or(|known| known != finding && known != Finding::Gone)
+            {
                 self.metrics.count_finding(&finding);
             }
-            is_news
+            case.note(finding, now)
         };
         if findings
             .into_iter()
@@ -227,6 +230,17 @@ impl Keeper {
         ends.push(until);
     }
 
+    /// Whether a session that may have had writes under way was never seen to end.
+    pub(super) fn has_open_cases(&self) -> bool {
+        let (legacy, now) = (self.doubts.legacy.load(), Instant::now());
+        let is_open =
+            |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(self.docket(), now) != Wait::Over;
+        legacy
+            .as_ref()
+            .is_some_and(|legacy| legacy.wait(None, self.docket(), now) != Wait::Over)
+            || self.doubts.lost.lock().iter().any(is_open)
+    }
+
     /// Asks the other gates to look for a session, if this one can't.
     fn share(&self, lost: &mut LostSession) {
         let Presence::Shared(crew) = self.ledger.footprint().presence else {
@@ -242,7 +256,8 @@ impl Keeper {
             && lost.case.session.identity.is_some()
         {
             lost.is_shared = true;
-            crew.lose(lost.number, lost.case.session.clone());
+            let resources = self.ids_of(lost.doubts.iter().map(|(key, _)| *key));
+            crew.lose(lost.number, lost.case.session.clone(), resources);
         }
     }
 
@@ -313,3 +328,6 @@ impl Keeper {
         }
     }
 }
+
+/// How long a session of an earlier run counts after it was last seen alive, even if that run has stopped cleanly.
+const OUT_OF_SIGHT_MIN: Duration = Duration::from_secs(1);

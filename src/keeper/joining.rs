@@ -400,6 +400,17 @@ impl Resident for Keeper {
         Keeper::is_settled(self)
     }
 
+    fn follows_marks(&self) -> bool {
+        self.issuers().is_some()
+    }
+
+    fn hear_of_mark(&self, name: &str, exists: bool) {
+        match exists {
+            true => self.note_raise(name),
+            false => self.note_forgotten(name),
+        }
+    }
+
     fn docket(&self) -> &Docket {
         &self.doubts.docket
     }

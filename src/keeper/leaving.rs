@@ -1,7 +1,7 @@
 //! The resources that this gate has joined. It leaves those that it doesn't use any more, so that their new holders
 //! need not wait for it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 
@@ -20,6 +20,13 @@ impl Keeper {
     pub(super) fn note_use(&self, key: Key, name: &str) {
         let id = NameId::of(name);
         self.in_use.0.lock().insert(key, id);
+    }
+
+    /// The ids of some of these resources: as many as fit into a small record.
+    pub(super) fn ids_of(&self, keys: impl Iterator<Item = Key>) -> Vec<NameId> {
+        let in_use = self.in_use.0.lock();
+        let ids: BTreeSet<NameId> = keys.filter_map(|key| in_use.get(&key).copied()).collect();
+        ids.into_iter().take(1000).collect()
     }
 
     /// Leaves the resources that were not used since the last call.

@@ -134,7 +134,10 @@ impl Keeper {
         };
         let clock = Clock::new();
         let left = footprint.sessions.and_then(|sessions| sessions.left());
-        if let Some(sessions) = footprint.sessions.filter(|_| hold.is_zero()) {
+        if let Some(sessions) = footprint
+            .sessions
+            .filter(|_| hold.is_zero() && left.as_ref().is_none_or(|left| left.sessions.is_empty()))
+        {
             sessions.drop_left();
         }
         let keeper = Arc::new(Keeper {
@@ -184,7 +187,7 @@ impl Keeper {
         match self.ledger.is_shared() {
             true => (
                 Reason::NotOwner,
-                "this instance does not own the fences: another one may",
+                "this instance is not active now: another one may be",
             ),
             false if self.is_sealed() => (
                 Reason::Draining,
@@ -233,7 +236,7 @@ impl Keeper {
     /// How many fences there are.
     #[must_use]
     pub fn fences(&self) -> usize {
-        self.table.count()
+        self.table.count().saturating_sub(self.table.unused_bare())
     }
 
     /// How many writes were admitted and have not ended. While writes begin and end, the number may be too
@@ -278,6 +281,9 @@ impl Keeper {
     pub fn close(&self, clean: bool) -> Result<(), StoreError> {
         self.timer.stop();
         self.sweeper.stop();
+        if let Some(sessions) = self.ledger.footprint().sessions.filter(|_| self.has_open_cases()) {
+            sessions.keep();
+        }
         self.ledger.close(clean)
     }
 

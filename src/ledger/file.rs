@@ -237,7 +237,7 @@ fn begin(
     let marker = take_over(Some(found), settle_after).marker;
     let now = Instant::now();
     let mut book = Book::new(
-        (!found.clean).then(|| store.journal(&head, folder.vouches())),
+        (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.vouches())),
         now,
     );
     if is_for_keeper {

@@ -49,10 +49,13 @@ pub(crate) trait Sessions: Send + Sync {
     fn erase(&self, number: u64);
 
     /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
-    /// until [`Sessions::drop_left`] or a clean stop.
+    /// until [`Sessions::drop_left`], or a clean stop without [`Sessions::keep`].
     fn left(&self) -> Option<Left> {
         None
     }
+
+    /// Some sessions were never seen to end. So their records outlast also a clean stop, which follows.
+    fn keep(&self);
 
     /// Nothing waits for the runs before any more. Never blocks on I/O.
     fn drop_left(&self) {}
@@ -106,7 +109,7 @@ pub(crate) trait Crew: Send + Sync {
     fn forget_by(&self, rules: Arc<Forgetting>);
 
     /// Asks the other gates to look for a recorded session whose answer is lost.
-    fn lose(&self, number: u64, session: Session);
+    fn lose(&self, number: u64, session: Session, resources: Vec<NameId>);
 
     /// A case has a new finding.
     fn reconsider(&self);
@@ -137,6 +140,12 @@ pub(crate) trait Resident: Send + Sync {
 
     /// Whether no write of this keeper is in flight or in doubt.
     fn is_settled(&self) -> bool;
+
+    /// Whether the keeper needs [`Resident::hear_of_mark`].
+    fn follows_marks(&self) -> bool;
+
+    /// Some gate has written this mark, or has deleted it.
+    fn hear_of_mark(&self, name: &str, exists: bool);
 
     fn docket(&self) -> &Docket;
 }

@@ -40,7 +40,7 @@ impl Finding {
 pub(crate) enum Wait {
     /// Not at all.
     Over,
-    /// The time is over, but nobody has looked for a session yet.
+    /// The time is over, but a session was never seen to end.
     Unlooked,
     /// Until this moment, unless there is proof before.
     Until(Instant),
@@ -68,6 +68,8 @@ pub struct Case {
 #[derive(Debug)]
 struct State {
     finding: Option<Finding>,
+    /// Raises wait for one more look.
+    is_demanded: bool,
     /// The end of the wait without proof.
     until: Instant,
 }
@@ -88,7 +90,7 @@ impl Case {
             // If the session gets out of sight, it is like one whose answer was lost at that moment.
             state.until = state.until.max(now + self.settle_after);
         }
-        state.finding.replace(finding.clone()) != Some(finding)
+        std::mem::take(&mut state.is_demanded) | (state.finding.replace(finding.clone()) != Some(finding))
     }
 
     pub(crate) fn wait(&self, docket: &Docket, now: Instant) -> Wait {
@@ -97,10 +99,15 @@ impl Case {
         match state.finding {
             Some(Finding::Gone) => Wait::Over,
             Some(Finding::Alive) => Wait::Proof,
-            Some(Finding::Unprovable(_)) => timed,
-            None if docket.provers.lock().contains(&self.session.upstream) => Wait::Proof,
-            None if now > state.until + UNLOOKED_MAX => Wait::Over,
-            None => timed.max(Wait::Unlooked),
+            Some(Finding::Unprovable(_)) if self.session.identity.is_none() => timed,
+            _ if (state.finding.is_none() || state.is_demanded)
+                && docket.provers.lock().contains(&self.session.upstream) =>
+            {
+                Wait::Proof
+            }
+            _ if now > state.until + UNLOOKED_MAX => Wait::Over,
+            // Another login, or a later look, may still see the session.
+            Some(Finding::Unprovable(_)) | None => timed.max(Wait::Unlooked),
         }
     }
 
@@ -132,13 +139,19 @@ impl Docket {
     /// Opens a case. Without proof, its writes count as settled at `until`.
     pub(crate) fn open(&self, session: Session, until: Instant, settle_after: Duration) -> Arc<Case> {
         let is_unknown = session.identity.is_none();
-        let finding = is_unknown.then(|| Finding::Unprovable("it has not said who a session is".into()));
+        let finding = is_unknown.then(|| {
+            Finding::Unprovable("it has not said who a session is, for example because of a pooler".into())
+        });
         #[cfg(fence_mistakes)]
         let finding = crate::mistakes::instead("proof-without-looking", Some(Finding::Gone), finding);
         let case = Arc::new(Case {
             session,
             settle_after,
-            state: Mutex::new(State { finding, until }),
+            state: Mutex::new(State {
+                finding,
+                is_demanded: false,
+                until,
+            }),
         });
         let mut cases = self.cases.lock();
         if cases.len() == cases.capacity() {
@@ -164,6 +177,17 @@ impl Docket {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
+    /// A new holder has come. Its raise waits for one more look at the sessions of this upstream whose time is over.
+    /// The caller tells [`Docket::opened`].
+    pub(crate) fn demand(&self, upstream: &str) {
+        let now = Instant::now();
+        for case in self.cases() {
+            if case.session.upstream == upstream && case.wait(self, now) == Wait::Unlooked {
+                case.state.lock().is_demanded = true;
+            }
+        }
+    }
+
     pub(crate) fn provers(&self) -> HashSet<String> {
         self.provers.lock().clone()
     }
@@ -173,5 +197,5 @@ impl Docket {
     }
 }
 
-/// How long after its time a case stays open for a client's login.
+/// How long after its time a case stays open.
 const UNLOOKED_MAX: Duration = Duration::from_secs(3600);

@@ -58,13 +58,6 @@ impl Proposal {
         };
         other.states.iter().try_for_each(check).err()
     }
-
-    /// Whether the gate that has declared `text` keeps earlier names.
-    pub(super) fn has_old_names(text: &str) -> bool {
-        let states = Declaration::read(text).map(|other| other.states);
-        let mut listeners = states.iter().flatten().flatten();
-        listeners.any(|listener| !listener.earlier.is_empty())
-    }
 }
 
 /// The comparison with one other gate. Each `Err` is an objection.
@@ -110,6 +103,9 @@ impl Comparison<'_> {
             let its_twin = counterpart(mine, own, theirs);
             for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
                 let are_twins = its_twin == Some(its);
+                if are_twins && self.proposal.occasion == Occasion::Start && self.lacks_names_of(mine, its) {
+                    return Err(old_names(its));
+                }
                 if !are_twins && its.upstream != mine.upstream || self.share_names(mine, its)? {
                     continue;
                 }
@@ -122,6 +118,13 @@ impl Comparison<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the other listener keeps earlier names that a start doesn't have. A holder from before their change is
+    /// known only under them.
+    fn lacks_names_of(&self, mine: &Declared, its: &Declared) -> bool {
+        let is_mine = |earlier: &String| self.renaming(earlier, mine) == Ok(Renaming::Same);
+        !its.earlier.is_empty() && mine.earlier.is_empty() && !its.earlier.iter().any(is_mine)
     }
 
     /// Whether each request that both listeners fence has a name at both.
@@ -185,15 +188,26 @@ fn counterpart<'d>(listener: &Declared, all: &[Declared], others: &'d [Declared]
     })
 }
 
+fn old_names(its: &Declared) -> String {
+    format!(
+        "its listener {:?} still fences under earlier names of resources, so a holder from before their change could pass \
+         at this gate; start this gate with the earlier rules and reload it, or end the rename with `fencegate reload \
+         --forget-old-names` at each running gate",
+        its.name
+    )
+}
+
 fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
     let cure = match occasion {
         Occasion::Start => {
-            "start this gate with the rules of the running gates, or first reload each of them with the new rules"
+            "give this gate the rules of the running gates; to rename resources, reload each gate with the new rules"
         }
         Occasion::Reload => {
             "first bring all gates to the same rules, then reload each of them with the new ones"
         }
-        Occasion::ForgetOldNames => "reload every gate with the new rules before you use --forget-old-names",
+        Occasion::ForgetOldNames => {
+            "reload every gate, also this one, with the new rules before you use --forget-old-names"
+        }
     };
     format!(
         "its listener {:?} names some resources differently from this gate's listener {:?}, so an old holder could pass \

@@ -95,16 +95,9 @@ fn objection(own: Declaration, config: &Config, occasion: Occasion) -> Objection
         if answers.len() >= ANSWERS_MAX {
             answers.clear();
         }
-        let answer = answers.entry(digest_of(text)).or_insert_with(|| {
-            let objection = proposal.objection(text);
-            if objection.is_none() && occasion == Occasion::Start && Proposal::has_old_names(text) {
-                tracing::warn!(
-                    "another gate still fences under earlier names of resources, and a start forgets them: a holder from \
-                     before their change could pass at this gate"
-                );
-            }
-            objection
-        });
+        let answer = answers
+            .entry(digest_of(text))
+            .or_insert_with(|| proposal.objection(text));
         answer.clone()
     })
 }

@@ -46,8 +46,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
     }
 }
 
-/// Finds the marks that other gates make and forget. Each gate watches those that it has joined, so this matters
-/// when one of them dies. It never returns.
+/// Finds the marks of other gates whose news this gate has missed. It never returns.
 async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
     let mut took = Duration::ZERO;
     loop {

@@ -20,6 +20,8 @@ for_both!(
     user_without_rights_waits_until_the_session_has_gone,
     session_that_is_seen_alive_outlasts_settle_after,
     new_session_shows_no_trace_of_the_gates_questions,
+    session_that_was_never_seen_to_end_outlasts_a_clean_stop,
+    session_that_the_gates_user_can_not_see_is_ended_by_a_late_holder,
     new_holder_at_another_active_gate_ends_a_lost_session_and_one_of_a_killed_gate,
 );
 
@@ -90,6 +92,33 @@ fn statement_of_a_killed_gate_is_ended_and_no_other_session(db: &Database) {
     drop(lock);
     assert_eq!(new.run(LATCH), ["0"]);
     bystander.run("SELECT 1");
+}
+
+fn session_that_was_never_seen_to_end_outlasts_a_clean_stop(db: &Database) {
+    let relay = db.relay();
+    let mut gate = db.setup("").settle_after("1s").start(relay.port);
+    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
+    for _ in 0..2 {
+        assert_eq!(gate.stop(), Some(0));
+        gate.start();
+    }
+    let mut new = db.holder(&gate, 34);
+    drop(lock);
+    assert_eq!(new.run(LATCH), ["0"]);
+}
+
+fn session_that_the_gates_user_can_not_see_is_ended_by_a_late_holder(db: &Database) {
+    let relay = db.relay();
+    let setup = db.setup("").settle_after("1s").upstream("username: unknown");
+    let password = format!("password_file: {:?}", PKI.path("password"));
+    let gate = setup.upstream(&password).start(relay.port);
+    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    gate.wait_for_log("there is no proof");
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
+    let mut new = db.holder(&gate, 34);
+    drop(lock);
+    assert_eq!(new.run(LATCH), ["0"]);
 }
 
 fn answer_that_is_lost_while_the_new_holder_waits_needs_no_time(db: &Database) {

@@ -95,7 +95,7 @@ fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
     };
     costs_one(&gate, 100);
     costs_one(&gate, 101);
-    for (token, status) in [(112, 400), (100, 412), (111, 200)] {
+    for (token, status) in [(112, 422), (100, 412), (111, 200)] {
         assert_eq!(gate.stop(), Some(0));
         gate.start();
         wait_active(&gate);
@@ -287,6 +287,7 @@ fn an_idle_resource_is_left_and_then_forgotten_below_a_floor_for_all_gates() {
         gate.send(put("/busy/1", 3)).is_ok();
     }
     two.send(put("/gone/1", 7)).is_ok();
+    one.send(put("/new/1", 2)).is(412, "stale-token");
     let floor = admin(&two, "GET", "floors", "").json()["floors"][0]["pattern"].to_string();
     admin(
         &two,
@@ -295,7 +296,7 @@ fn an_idle_resource_is_left_and_then_forgotten_below_a_floor_for_all_gates() {
         &format!(r#"{{"pattern":{floor},"token":"1","reason":"r"}}"#),
     )
     .is_ok();
-    one.send(put("/new/1", 2)).is_ok();
+    wait_until("the lower floor", || one.send(put("/new/1", 2)).status == 200);
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn renamed() -> String {
 // ---- rules
 
 #[test]
-fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_them_too() {
+fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_only_them() {
     let stage = Stage::new();
     let mut old = stage.ready(RULE);
     let new = stage.start("all", &renamed());
@@ -97,8 +97,9 @@ fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_them_
     );
     old.setup.rules = renamed();
     old.reload();
+    wait_for_standby(&new, &["still fences under earlier names"]);
+    says(&old.try_reload(&["--forget-old-names"]), 0, &[]);
     wait_active(&new);
-    new.wait_for_log("a start forgets them");
 }
 
 #[test]

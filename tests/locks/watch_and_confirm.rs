@@ -192,6 +192,17 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     wait_for_mark(&third, next + 1);
     write(&third, next).is(412, "stale-token");
     write(&third, last).is_ok();
+    // The only gate that has used this resource goes before its holder.
+    etcd.control().put("locks/other/a", "");
+    let (holder, mut third) = (etcd.control().revision(), third);
+    let write_other = |gate: &Gate| gate.send(ask("PUT", "/other/report").token(holder).body("text"));
+    write_other(&third).is_ok();
+    assert_eq!(third.stop(), Some(0));
+    etcd.control().delete("locks/other/a");
+    wait_until("the watch", || {
+        fences(&second)[1]["highest"] == (holder + 1).to_string()
+    });
+    write_other(&second).is(412, "stale-token");
 }
 
 #[test]

@@ -59,7 +59,8 @@ def values(name, value, path=""):
 def answer(name, found):
     """The status, the header fields and the body of an HTTP answer."""
     yield f"{name} status {found.status}"
-    for field, value in found.getheaders():
+    # `connection` depends on whether the request's body had arrived.
+    for field, value in (pair for pair in found.getheaders() if pair[0].lower() != "connection"):
         field = field.lower()
         yield f"{name} header {field}" + (f" = {value}" if field in ("content-type", "fencegate-reason") else "")
     kind = found.getheader("content-type", "")

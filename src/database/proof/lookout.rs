@@ -126,6 +126,10 @@ async fn admit_looking<'k, D: Witness>(
     // Without a token, the client's next statement could be one that asks about its last one.
     let (mut lookout, looks) = (Lookout::new(holder), holder.has_token());
     if looks {
+        if Sight::has_news(holder) {
+            lookout.keeper.docket().demand(&lookout.upstream);
+            lookout.keeper.docket().opened.notify_waiters();
+        }
         lookout.first_look::<D>(line).await?;
         holder.sight.seen = lookout.seen;
     }

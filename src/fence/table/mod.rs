@@ -206,6 +206,14 @@ impl<S> Table<S> {
         }
     }
 
+    /// How many fences have neither a mark nor a user.
+    pub(crate) fn unused_bare(&self) -> usize {
+        self.pins
+            .iter()
+            .filter(|pins| !pins.is_indexed && pins.users == 0)
+            .count()
+    }
+
     /// The keys of the fences that may have no mark. The time for this doesn't grow with the marks.
     pub(crate) fn bare_keys(&self) -> Vec<Key> {
         let bare = self.pins.iter().filter(|pins| !pins.is_indexed);

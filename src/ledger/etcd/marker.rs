@@ -68,7 +68,7 @@ impl MarkerWriter<'_> {
     async fn release(&self, marker: Marker) -> Result<(), StoreError> {
         let keys = &self.cluster.keys;
         let mut writes = vec![self.put(marker), TxnOp::delete(keys.owner(), None)];
-        if marker.clean {
+        if marker.clean && !self.tenure.keeps_sessions.load(Ordering::SeqCst) {
             writes.push(TxnOp::delete(
                 keys.sessions(),
                 Some(DeleteOptions::new().with_prefix()),

@@ -2,11 +2,13 @@
 //!
 //! The record is never complete, because holders go on while etcd is away. So it can only make the next owner wait
 //! longer: for as long as one of these sessions is alive. That owner deletes the keys when its wait is over, and a
-//! clean stop deletes them all.
+//! clean stop deletes them all, unless one was never seen to end.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
@@ -29,6 +31,7 @@ pub(super) struct OwnSessions {
     notes: UnboundedSender<Note>,
     /// The sessions of earlier runs. `None` if they have left no key.
     left: Mutex<Option<Vec<Session>>>,
+    keeps: Arc<AtomicBool>,
 }
 
 enum Note {
@@ -56,6 +59,10 @@ impl Sessions for OwnSessions {
             sessions,
             ..Left::default()
         })
+    }
+
+    fn keep(&self) {
+        self.keeps.store(true, Ordering::SeqCst);
     }
 
     fn drop_left(&self) {
@@ -109,6 +116,7 @@ pub(super) async fn begin<'t>(cluster: &'t Cluster, tenure: &'t Tenure) -> (OwnS
     let sessions = OwnSessions {
         notes: sender,
         left: Mutex::new(left),
+        keeps: Arc::clone(&tenure.keeps_sessions),
     };
     let writer = SessionWriter {
         cluster,

@@ -9,6 +9,7 @@
 
 use std::cell::Cell;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(super) struct Tenure {
     /// Whether the validity ended so long ago that this instance counts as a standby. Only the agent's thread
     /// uses it.
     pub(super) is_long_lapsed: AtomicBool,
+    /// Whether the keys of sessions outlast a clean stop.
+    pub(super) keeps_sessions: Arc<AtomicBool>,
 }
 
 /// A lease as etcd has granted it.
@@ -74,6 +77,7 @@ impl Tenure {
             valid_until: AtomicU64::new(until.0),
             over: Mutex::new(None),
             is_long_lapsed: AtomicBool::new(false),
+            keeps_sessions: Arc::default(),
         }
     }
 

@@ -74,6 +74,10 @@ impl Sessions for FileLedger {
         self.left.lock().clone()
     }
 
+    fn keep(&self) {
+        self.shared.inbox.keeps.store(true, Ordering::Release);
+    }
+
     fn drop_left(&self) {
         if self.left.lock().take().is_some() {
             self.post(Note::DropLeft, None);

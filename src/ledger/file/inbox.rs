@@ -12,6 +12,8 @@ pub(super) struct Inbox {
     pub(super) pending: Mutex<Pending>,
     /// Whether [`Note::Begin`] was sent.
     pub(super) has_begun: AtomicBool,
+    /// Whether the journal outlasts a clean stop.
+    pub(super) keeps: AtomicBool,
 }
 
 /// The keeper bounds how many calls wait. The other notes are taken within a second.

@@ -273,7 +273,8 @@ impl Writer {
             !batch.is_empty() || of_floors.is_some() || marker != self.marker || self.needs_commit();
         let is_open = self.come_back(false);
         let (turn, started) = (self.begin_turn(batch), Instant::now());
-        let edit = if marker.clean { &Edit::Delete } else { &turn.edit };
+        let is_over = marker.clean && !self.shared.inbox.keeps.load(Ordering::Acquire);
+        let edit = if is_over { &Edit::Delete } else { &turn.edit };
         let is_needed = is_asked_for || !matches!(edit, Edit::Keep);
         let result = is_open.and_then(|()| match is_needed {
             true => self.write(marker, batch, of_floors, edit),
@@ -475,7 +476,7 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
 
 /// Brings our page and the folder in line with a commit that is durable.
 pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, book: &Book) -> Result<(), Trouble> {
-    let counts = book.has_begun() && head.journal.is_some();
+    let counts = book.has_begun() && head.journal.is_some() && !head.clean;
     folder.vouch(counts);
     match counts {
         true => disk.declare(head.settle_ms),

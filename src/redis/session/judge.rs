@@ -226,6 +226,7 @@ impl<'a> Session<'a> {
             flight
         } else {
             self.check_login()?;
+            self.demand_look();
             let (mut alarm, stated) = (Alarm::default(), self.profile.stated());
             // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
             let own_place = (has_raised && gate.wait_limit.free() == 0).then(|| WaitLimit::new(1));

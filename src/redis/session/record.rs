@@ -37,6 +37,8 @@ pub(super) struct Record {
     is_prefixed: bool,
     /// There has been a chance to ask.
     has_tried: bool,
+    /// The docket's count when the client's login has last brought a look.
+    demanded_at: u64,
     learned: Learned,
     recorded: Option<Box<(proof::Session, Recorded)>>,
 }
@@ -270,6 +272,14 @@ impl Session<'_> {
             username: username.transpose().ok()?,
             password: Secret::of_password(std::str::from_utf8(password).ok()?)?,
         }))
+    }
+
+    /// The client comes to a fence. Its login may see old sessions that the gate has not seen.
+    pub(super) fn demand_look(&mut self) {
+        let docket = self.keeper.docket();
+        if std::mem::replace(&mut self.record.demanded_at, docket.count()) != docket.count() {
+            docket.demand(&self.gate.listener.upstream.to_string());
+        }
     }
 
     /// The client waits at a fence. Until the result is dropped, the gate may end old sessions with its login.

@@ -166,6 +166,7 @@ impl Session<'_> {
         write: bool,
         drain_timeout: Duration,
     ) -> Result<bool, NotSent> {
+        self.demand_look();
         let (gate, keeper, pool) = (self.gate, self.keeper, &self.core.pool);
         let (asks, stated, mut alarm) = (asks(resources), self.profile.stated(), Alarm::default());
         let admission = keeper.admit(&asks, &gate.wait_limit, write, Actor::Client(self.peer.ip));

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
@@ -166,9 +167,9 @@ impl Desk {
             Order::Reconsider => self.member.has_to_reconsider.set(true),
             Order::Forget(rules) => *self.member.forgetting.borrow_mut() = rules,
             Order::Record(number, session, caller) => drop(self.sessions.insert(number, (session, caller))),
-            Order::Lose(number, session) => {
+            Order::Lose(number, session, resources) => {
                 self.lost.insert(number);
-                spawn_local(lost::publish(Rc::clone(&self.member), number, session));
+                spawn_local(lost::publish(Rc::clone(&self.member), number, session, resources));
             }
             Order::Erase(number) => {
                 if self.erased.is_empty() && !self.seats.has_leaving() {
@@ -397,15 +398,20 @@ impl Desk {
         member.board.members.lock().clear();
         let (keys, me) = (&member.cluster.keys, member.id);
         self.record.cover(member.cluster.settings.settle_after.get());
-        let last = self
+        let is_over = clean && !member.board.keeps_sessions.load(Ordering::SeqCst);
+        let mut last = self
             .record
             .gate()
-            .with_state(if clean { State::Stopped } else { State::Ended });
+            .with_state(if is_over { State::Stopped } else { State::Ended });
+        if clean {
+            // At most a session that is seen alive makes the others wait.
+            last.settle_after_ms = 0;
+        }
         let mut operations = vec![
             TxnOp::put(keys.of_gate(GATE, me), json(&last), None),
             TxnOp::delete(keys.of_gate(ALIVE, me), None),
         ];
-        operations.extend(clean.then(|| delete_below(keys.sessions_of(me))));
+        operations.extend(is_over.then(|| delete_below(keys.sessions_of(me))));
         let insist = async {
             loop {
                 match self.turn.end(&member.cluster, operations.clone()).await {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::entering::grant;
 use super::membership::Membership;
 use super::turn::RETIRED;
-use super::values::{ALIVE, EMPTY, TURN, WATCHED};
+use super::values::{ALIVE, EMPTY, FLOORS, TURN, WATCHED};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::ledger::etcd::cluster::{Answer, ranges_read};
@@ -180,6 +180,9 @@ impl Heart<'_> {
                 continue;
             };
             match event.event_type() {
+                EventType::Put if keys.inside(FLOORS, kv.key()).is_some() => {
+                    member.floors_listed.set(kv.mod_revision())
+                }
                 EventType::Put => roster
                     .put(keys, kv)
                     .map_err(|error| Missed::Over(error.to_string()))?,

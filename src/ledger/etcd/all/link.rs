@@ -65,6 +65,8 @@ pub(in crate::ledger::etcd) struct Board {
     pub(in crate::ledger::etcd) members: Mutex<Vec<Member>>,
     /// The rules, and the way to the present membership. A membership begins only with the latest rules.
     pub(super) declared: Mutex<(Option<Declared>, Option<WeakUnboundedSender<Order>>)>,
+    /// See [`Sessions::keep`].
+    pub(super) keeps_sessions: AtomicBool,
     /// For each resource whose change waits, what it waits for.
     pub(super) waits: Mutex<HashMap<Arc<str>, String>>,
 }
@@ -108,7 +110,7 @@ pub(super) enum Order {
     Reconsider,
     Forget(Arc<Forgetting>),
     Record(u64, Session, Caller),
-    Lose(u64, Session),
+    Lose(u64, Session, Vec<NameId>),
     Erase(u64),
     Describe(Vec<Reach>, Option<SyncSender<Result<(), StoreError>>>),
     Pending(String, usize, SyncSender<Vec<Pending>>),
@@ -180,8 +182,8 @@ impl Crew for Link {
         self.send(Order::Forget(rules));
     }
 
-    fn lose(&self, number: u64, session: Session) {
-        self.send(Order::Lose(number, session));
+    fn lose(&self, number: u64, session: Session, resources: Vec<NameId>) {
+        self.send(Order::Lose(number, session, resources));
     }
 
     fn reconsider(&self) {
@@ -207,6 +209,10 @@ impl Sessions for Link {
 
     fn record(&self, number: u64, session: Session, done: Done) {
         self.send(Order::Record(number, session, Caller::new(done)));
+    }
+
+    fn keep(&self) {
+        self.board.keeps_sessions.store(true, Ordering::SeqCst);
     }
 
     fn erase(&self, number: u64) {

@@ -14,16 +14,17 @@ use super::values::{LostValue, Sighting, revision_is};
 use crate::crew::GateId;
 use crate::ledger::etcd::values::{FORMAT_ALL, json};
 use crate::ledger::etcd::writer::Written;
-use crate::proof::{Case, Finding, Session};
+use crate::proof::{Case, Finding, NameId, Session};
 
 /// Shows the others a session of this gate, for as long as that is recorded. If this fails, only time settles it.
-pub(super) async fn publish(member: Rc<Membership>, number: u64, session: Session) {
+pub(super) async fn publish(member: Rc<Membership>, number: u64, session: Session, resources: Vec<NameId>) {
     let _room = member.room.acquire().await;
     let keys = &member.cluster.keys;
     let (key, recorded) = (keys.lost(member.id, number), keys.session(member.id, number));
     let value = LostValue {
         format: FORMAT_ALL,
         session,
+        resources: resources.iter().map(ToString::to_string).collect(),
         sighting: None,
     };
     let when = [
@@ -48,6 +49,10 @@ pub(super) async fn run(member: &Membership) -> Written {
         sleep(TICK).await;
         let lost = member.roster.borrow().lost.clone();
         cases.retain(|id, _| lost.contains_key(id));
+        member
+            .lost_cases
+            .borrow_mut()
+            .retain(|id, _| lost.contains_key(id));
         taken.retain(|number, _| lost.contains_key(&(member.id, *number)));
         let Some(resident) = member.resident() else {
             continue;
@@ -68,6 +73,10 @@ pub(super) async fn run(member: &Membership) -> Written {
                 let case = resident
                     .docket()
                     .open(value.session.clone(), Instant::now() + wait, wait);
+                member
+                    .lost_cases
+                    .borrow_mut()
+                    .insert((gate, number), Arc::clone(&case));
                 resident.docket().opened.notify_waiters();
                 (case, None)
             });

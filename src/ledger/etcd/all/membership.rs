@@ -1,6 +1,7 @@
 //! What the tasks of one membership share.
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -8,12 +9,12 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::link::Board;
 use super::roster::{Gate, Roster};
-use super::values::State;
+use super::values::{Sighting, State};
 use crate::crew::GateId;
 use crate::ledger::Resident;
 use crate::ledger::etcd::cluster::Cluster;
 use crate::ledger::etcd::tenure::Tenure;
-use crate::proof::Wait;
+use crate::proof::{Case, Finding, NameId, Wait};
 use crate::rules::Forgetting;
 
 pub(super) struct Membership {
@@ -23,6 +24,8 @@ pub(super) struct Membership {
     pub tenure: Arc<Tenure>,
     pub roster: RefCell<Roster>,
     pub resident: RefCell<Option<Weak<dyn Resident>>>,
+    /// This gate's cases for the lost sessions of others.
+    pub lost_cases: RefCell<HashMap<(GateId, u64), Arc<Case>>>,
     pub forgetting: RefCell<Arc<Forgetting>>,
     /// The revision of the floors in the latest listing.
     pub floors_listed: Cell<i64>,
@@ -48,6 +51,7 @@ impl Membership {
             tenure: Arc::clone(tenure),
             roster: RefCell::default(),
             resident: RefCell::default(),
+            lost_cases: RefCell::default(),
             forgetting: RefCell::default(),
             floors_listed: Cell::new(0),
             has_to_reconsider: Cell::new(false),
@@ -88,12 +92,31 @@ impl Membership {
         }
     }
 
-    /// Whether an owner that has recorded no uses may still write this resource. A wait up to `bearable` counts as
-    /// over.
+    /// A lost session that was last seen alive, and may write this resource. Its gate may have left the resource.
+    pub(super) fn alive_for(&self, name: &str) -> Option<String> {
+        let (roster, cases) = (self.roster.borrow(), self.lost_cases.borrow());
+        let mut alive = roster.lost.iter().filter(|(id, (value, _))| {
+            match cases.get(id).and_then(|case| case.finding()) {
+                Some(Finding::Gone) => false,
+                Some(Finding::Alive) => true,
+                Some(Finding::Unprovable(_)) | None => value.sighting == Some(Sighting::Alive),
+            }
+        });
+        let (_, (value, _)) =
+            alive.find(|(_, (value, _))| value.resources.contains(&NameId::of(name).to_string()))?;
+        Some(format!(
+            "an old session is still alive at {}",
+            value.session.upstream
+        ))
+    }
+
+    /// Whether something without a recorded use may still write this resource: such a session, or an owner that was
+    /// active alone. A wait up to `bearable` counts as over.
     pub(super) fn is_held(&self, name: Option<&str>, bearable: Wait) -> bool {
         let roster = self.roster.borrow();
         let mut owners = roster.gates.values().filter(|gate| gate.value.uses_all);
         roster.listed_at == 0
+            || name.is_some_and(|name| self.alive_for(name).is_some())
             || owners.any(|gate| self.wait_for(gate, name).is_none_or(|wait| wait > bearable))
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `desk.rs` carries out
-//! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers, and
-//! `forgetting.rs` with idle marks.
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
+//! `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
 mod desk;
@@ -13,6 +13,7 @@ mod heartbeat;
 mod link;
 mod lost;
 mod membership;
+mod news;
 mod outside;
 mod pending;
 mod record;
@@ -77,6 +78,7 @@ impl Service {
             written = Box::pin(self.desk.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
             never = Box::pin(lost::run(&self.member)) => never,
+            never = Box::pin(news::run(&self.member)) => never,
             never = Box::pin(forgetting::run(&self.member)) => never,
         }
     }

@@ -9,7 +9,7 @@ use etcd_client::{Txn, TxnOp};
 
 use super::acts::Subject;
 use super::membership::Membership;
-use super::values::{GATE, GateValue, State, TURN, read, revision_is};
+use super::values::{EMPTY, FLOORS, GATE, GateValue, State, TURN, read, revision_is};
 use crate::crew::{Act, GateId, Level, Test, Want};
 use crate::ledger::etcd::cluster::{Answer, keys_read};
 use crate::ledger::etcd::failure::Failure;
@@ -133,6 +133,7 @@ pub(super) async fn reset_floor(member: &Membership, change: &FloorChange) -> Re
             .map_err(|unread| unread.told())?;
         let audit = keys.audit(next_audit(cluster).await.map_err(|failure| failure.told())?);
         let mut writes = held.writes(keys, &held.floors.after(change));
+        writes.push(TxnOp::put(keys.at(FLOORS), EMPTY, None));
         writes.push(TxnOp::put(audit.clone(), entry.clone(), None));
         let transaction = Txn::new()
             .when([

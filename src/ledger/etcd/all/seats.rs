@@ -379,6 +379,7 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
     if gates.len() > SHOWN_MAX {
         parts.push(format!("{} more gates", gates.len() - SHOWN_MAX));
     }
+    parts.extend(member.alive_for(name));
     parts.join("; ")
 }
 

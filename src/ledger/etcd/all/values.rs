@@ -22,6 +22,8 @@ pub(super) const GATE: &str = "all:gate/";
 pub(super) const ALIVE: &str = "all:alive/";
 pub(super) const WANT: &str = "all:want/";
 pub(super) const LOST: &str = "all:lost/";
+/// Written with each reset of a floor, so that the others hear of it.
+pub(super) const FLOORS: &str = "all:floors";
 pub(super) const ABOUT: &str = "about:";
 pub(super) const TURN: &str = "turn:";
 pub(super) const USE: &str = "use:";
@@ -171,6 +173,8 @@ pub(super) struct AboutValue {
 pub(super) struct LostValue {
     pub format: u32,
     pub session: Session,
+    /// The hashes of the resources that its writes were for.
+    pub resources: Vec<String>,
     pub sighting: Option<Sighting>,
 }
 
