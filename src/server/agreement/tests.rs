@@ -64,10 +64,13 @@ fn objection(config: &Config, text: &str) -> Option<String> {
     Proposal::new(declared(config), config, Occasion::Start).objection(text)
 }
 
-/// Whether the gates can run together. That must not depend on which one starts first.
+/// Whether the gates can run together. That must not depend on which one asks.
 #[track_caller]
 fn agree(one: &Config, other: &Config) -> bool {
-    let answers = [(one, other), (other, one)].map(|(new, old)| objection(new, &declared(old).text()));
+    let asked = |(new, old): (&Config, &Config)| {
+        Proposal::new(declared(new), new, Occasion::Reload).objection(&declared(old).text())
+    };
+    let answers = [(one, other), (other, one)].map(asked);
     assert_eq!(answers[0].is_none(), answers[1].is_none(), "{answers:?}");
     answers[0].is_none()
 }
@@ -157,6 +160,9 @@ fn a_gate_with_both_names_agrees_with_either_but_not_with_a_third() {
     for other in [&old, &new, &both] {
         assert!(agree(&both, other) && agree(&still_both, other));
     }
+    let text = declared(&both).text();
+    assert!(objection(&old, &text).is_none(), "a start with the old names");
+    assert!(objection(&new, &text).unwrap().contains("earlier names"));
     assert!(!agree(&both, &gate(&rules("third"))));
     assert!(!agree(&both, &reloaded(&old, &rules("third"))));
 }
