@@ -14,7 +14,7 @@ use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
 use super::fence_ref::FenceRef;
 use super::flight::Flight;
-use super::joining::Joins;
+use super::joining::{Begun, Joins};
 use super::lapse_waiters::LapseWaiter;
 use super::raises::{Access, Source};
 use super::{Chores, Fence, Keeper, joining};
@@ -225,8 +225,12 @@ impl<'k> Admission<'k, '_> {
                 .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
     }
 
-    /// Whether the request has started a raise.
-    pub(crate) fn has_raised(&self) -> bool {
+    /// What the request has started, which goes on without it.
+    pub(crate) fn begun(&self) -> Option<Begun> {
+        self.joins.begun(self.raised)
+    }
+
+    fn has_raised(&self) -> bool {
         self.raised || self.joins.has_raised()
     }
 

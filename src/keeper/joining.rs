@@ -35,7 +35,32 @@ struct Request {
     offer: Option<(Offer, Source, Arc<AtomicBool>)>,
 }
 
+/// A raise or a join that a request has started.
+#[derive(Debug)]
+pub(crate) struct Begun {
+    is_raise: bool,
+    has_join_raised: Option<Arc<AtomicBool>>,
+}
+
+impl Begun {
+    /// Whether the request's token is known by now to be the first of its kind.
+    pub(crate) fn has_raised(&self) -> bool {
+        self.is_raise
+            || self
+                .has_join_raised
+                .as_ref()
+                .is_some_and(|flag| flag.load(Ordering::Acquire))
+    }
+}
+
 impl Joins {
+    pub(super) fn begun(&self, is_raise: bool) -> Option<Begun> {
+        (is_raise || self.has_waited).then(|| Begun {
+            is_raise,
+            has_join_raised: self.has_raised.clone(),
+        })
+    }
+
     /// Notes a join if the fence needs one. With `source`, it may raise the mark too. False if a join has failed that
     /// the request has waited for.
     pub(super) fn note(

@@ -50,6 +50,7 @@ use self::doubts::Doubts;
 pub use self::flight::{Cut, Flight, Lost, Watch};
 use self::floors::KeptFloors;
 pub use self::issuers::{Issuers, LockNews};
+pub(crate) use self::joining::Begun;
 pub use self::lapse_waiters::LapseWaiter;
 // The name that the first release had for it.
 pub use self::lapse_waiters::LapseWaiter as Place;

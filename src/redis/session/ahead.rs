@@ -15,7 +15,7 @@ use super::resource::{Resource, Resources, asks};
 use super::{Session, fence};
 use crate::admission::ask;
 use crate::fence::Claim;
-use crate::keeper::Ask;
+use crate::keeper::{Ask, Begun};
 use crate::observe::events::Actor;
 use crate::observe::statement::Stated;
 use crate::redis::classify::Kind;
@@ -29,8 +29,8 @@ use crate::wire::resp::{Read, Requests};
 /// The commands whose raises were started before their turn.
 #[derive(Debug, Default)]
 pub(super) struct RaisedAhead {
-    /// Their numbers, in order.
-    numbers: VecDeque<u64>,
+    /// Their numbers, in order. A join counts too, and shows only later whether it raises.
+    numbers: VecDeque<(u64, Begun)>,
     /// The number of the present command. It counts only while there are `numbers`.
     present: u64,
 }
@@ -41,14 +41,19 @@ impl RaisedAhead {
         self.numbers.is_empty()
     }
 
-    /// Whether the present command is one of them.
+    /// Whether the present command is one of them, and has raised a mark.
     pub(super) fn has_present(&self) -> bool {
-        self.numbers.front() == Some(&self.present)
+        self.of_present().is_some_and(Begun::has_raised)
+    }
+
+    fn of_present(&self) -> Option<&Begun> {
+        let (number, begun) = self.numbers.front()?;
+        (*number == self.present).then_some(begun)
     }
 
     /// The present command was sent or answered.
     pub(super) fn next_command(&mut self) {
-        if self.has_present() {
+        if self.of_present().is_some() {
             self.numbers.pop_front();
         }
         self.present += 1;
@@ -112,9 +117,9 @@ impl Session<'_> {
             let mut admission = admission.described(&raise.stated, |index| raise.resources[index].access());
             // The raise goes on without its admission, which would keep a place of `max_waiting` from others.
             let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
-            if admission.has_raised() {
-                self.ahead.numbers.push_back(raise.number);
-            }
+            self.ahead
+                .numbers
+                .extend(admission.begun().map(|begun| (raise.number, begun)));
         }
     }
 
