@@ -200,7 +200,7 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     assert_eq!(third.stop(), Some(0));
     etcd.control().delete("locks/other/a");
     wait_until("the watch", || {
-        fences(&second)[1]["highest"] == (holder + 1).to_string()
+        fences(&second)[1]["highest"].as_str() == Some(&(holder + 1).to_string())
     });
     write_other(&second).is(412, "stale-token");
 }

@@ -23,27 +23,86 @@ pub(super) struct Subject<'s> {
 }
 
 impl Subject<'_> {
-    /// Carries the acts out, and reads the mark before them and the view after them.
+    /// Carries the acts out, and reads the view after them. A branch that writes the mark knows its view from its
+    /// tests, and reads none: each read makes etcd's work on a raise longer.
     pub(super) fn operation(&self, acts: &[Act]) -> TxnOp {
-        let mark = || TxnOp::get(self.keys.mark(self.name), None);
-        let uses = GetOptions::new().with_prefix().with_keys_only();
-        let view = [
-            mark(),
-            TxnOp::get(self.keys.want(self.id), None),
-            TxnOp::get(self.keys.uses(self.id), Some(uses)),
-        ];
-        let all: Vec<TxnOp> = [mark()].into_iter().chain(self.acts(acts)).chain(view).collect();
-        TxnOp::txn(Txn::new().and_then(all))
+        match fork(acts) {
+            Some(fork) => self.forked(&fork, &[]),
+            None => TxnOp::txn(Txn::new().and_then(self.branch(acts, &[]))),
+        }
     }
 
-    /// Reads the answer to [`Subject::operation`]: the mark before, and the view.
-    pub(super) fn read(&self, answer: Option<TxnOpResponse>) -> Result<(Option<Level>, View), OpenError> {
+    /// `earlier` are the acts of the forks above. They move into each branch.
+    fn forked(&self, fork: &Fork<'_>, earlier: &[Act]) -> TxnOp {
+        let earlier = [earlier, fork.earlier].concat();
+        let mut then = self.branch(fork.then, &earlier);
+        if fork
+            .tests
+            .iter()
+            .any(|test| matches!(test, Test::MarkBetween(..)))
+        {
+            then.insert(0, TxnOp::get(self.keys.mark(self.name), None));
+        }
+        let tested = Txn::new().when(self.when(fork.tests, fork.then));
+        TxnOp::txn(
+            tested
+                .and_then(then)
+                .or_else(self.branch(fork.otherwise, &earlier)),
+        )
+    }
+
+    fn branch(&self, acts: &[Act], earlier: &[Act]) -> Vec<TxnOp> {
+        if let Some(fork) = fork(acts) {
+            return vec![self.forked(&fork, earlier)];
+        }
+        let mut operations = self.acts(&[earlier, acts].concat());
+        if written(acts).is_none() {
+            let uses = GetOptions::new().with_prefix().with_keys_only();
+            operations.extend([
+                TxnOp::get(self.keys.mark(self.name), None),
+                TxnOp::get(self.keys.want(self.id), None),
+                TxnOp::get(self.keys.uses(self.id), Some(uses)),
+            ]);
+        }
+        operations
+    }
+
+    /// Reads the answer to [`Subject::operation`] in the transaction of this revision: the mark that an offer has
+    /// raised, and the view.
+    pub(super) fn read(
+        &self,
+        mut acts: &[Act],
+        mut answer: Option<TxnOpResponse>,
+        revision: Revision,
+    ) -> Result<(Option<Level>, View), OpenError> {
         let strange = || OpenError::Failed("etcd's answer doesn't fit the request".to_owned());
-        let Some(TxnOpResponse::Txn(answer)) = answer else {
-            return Err(strange());
+        let mut is_user = false;
+        let reads: Vec<Vec<KeyValue>> = loop {
+            let Some(TxnOpResponse::Txn(taken)) = answer else {
+                return Err(strange());
+            };
+            if let Some(fork) = fork(acts) {
+                is_user |= fork.earlier.contains(&Act::Use);
+                acts = if taken.succeeded() {
+                    fork.then
+                } else {
+                    fork.otherwise
+                };
+            }
+            if fork(acts).is_none() {
+                break ranges_read(&taken).collect();
+            }
+            answer = taken.op_responses().pop();
         };
-        let reads: Vec<Vec<KeyValue>> = ranges_read(&answer).collect();
-        let [before, mark, want, uses] = reads.try_into().map_err(|_| strange())?;
+        if let Some(level) = written(acts) {
+            let view = View {
+                mark: Some((level, revision)),
+                is_user: is_user || acts.contains(&Act::Use),
+                ..View::default()
+            };
+            return Ok((reads.iter().flatten().next().map(read_level).transpose()?, view));
+        }
+        let [mark, want, uses] = reads.try_into().map_err(|_| strange())?;
         let at = |kv: &KeyValue| Revision(kv.mod_revision());
         let mut view = View::default();
         if let Some(kv) = mark.first() {
@@ -58,7 +117,19 @@ impl Subject<'_> {
                 (_, gate) => view.others.push(gate),
             }
         }
-        Ok((before.first().map(read_level).transpose()?, view))
+        Ok((None, view))
+    }
+
+    fn when(&self, tests: &[Test], then: &[Act]) -> Vec<Compare> {
+        let audit = self.audit.as_ref().filter(|_| then.contains(&Act::Audit));
+        let is_free = audit.map(|(number, _)| revision_is(self.keys.audit(*number), 0));
+        // etcd stops at the first comparison that fails, and those of ranges cost most.
+        let (ranges, keys): (Vec<Test>, Vec<Test>) = tests.iter().partition(|test| **test == Test::NoOthers);
+        keys.into_iter()
+            .chain(ranges)
+            .flat_map(|test| self.test(test))
+            .chain(is_free)
+            .collect()
     }
 
     fn acts(&self, acts: &[Act]) -> Vec<TxnOp> {
@@ -69,10 +140,7 @@ impl Subject<'_> {
         let (keys, audit) = (self.keys, || self.audit.clone().expect("a reset has its entry"));
         match act {
             Act::If(tests, then, otherwise) => {
-                let mut when: Vec<Compare> = tests.iter().flat_map(|test| self.test(*test)).collect();
-                if then.contains(&Act::Audit) {
-                    when.push(revision_is(keys.audit(audit().0), 0));
-                }
+                let when = self.when(tests, then);
                 TxnOp::txn(
                     Txn::new()
                         .when(when)
@@ -115,6 +183,35 @@ impl Subject<'_> {
     }
 }
 
+/// Acts that end with tests on which a write of the mark depends.
+struct Fork<'a> {
+    earlier: &'a [Act],
+    tests: &'a [Test],
+    then: &'a [Act],
+    otherwise: &'a [Act],
+}
+
+fn fork(acts: &[Act]) -> Option<Fork<'_>> {
+    let (Act::If(tests, then, otherwise), earlier) = acts.split_last()? else {
+        return None;
+    };
+    let may_write = |acts: &[Act]| written(acts).is_some() || fork(acts).is_some();
+    (may_write(then) || may_write(otherwise)).then_some(Fork {
+        earlier,
+        tests,
+        then,
+        otherwise,
+    })
+}
+
+/// The mark that these acts write. After that there is no want, and no other user.
+fn written(acts: &[Act]) -> Option<Level> {
+    acts.iter().find_map(|act| match act {
+        Act::Mark(level) => Some(*level),
+        _ => None,
+    })
+}
+
 /// Whether the acts may add to the audit trail.
 pub(super) fn audits(acts: &[Act]) -> bool {
     acts.iter()
@@ -123,5 +220,5 @@ pub(super) fn audits(acts: &[Act]) -> bool {
 
 /// About how many bytes the acts for this resource add to a request.
 pub(super) fn bytes(name: &str) -> usize {
-    8 * name.len() + 2048
+    10 * name.len() + 2048
 }

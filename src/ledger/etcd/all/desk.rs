@@ -307,8 +307,8 @@ impl Desk {
                 resident.set_floors(self.seats.floors.clone());
             }
         }
-        for (id, _) in batch.seats {
-            match self.subject(id).read(answers.next()) {
+        for (id, acts) in batch.seats {
+            match self.subject(id).read(&acts, answers.next(), Revision(revision)) {
                 Ok((before, view)) => {
                     self.seats.see(id, view, before, Revision(revision));
                 }

@@ -61,7 +61,11 @@ pub(super) async fn lift(
             .cluster
             .transact(&Txn::new().and_then([subject.operation(&acts)]))
             .await?;
-        let (_, view) = subject.read(answer.op_responses().pop())?;
+        let (_, view) = subject.read(
+            &acts,
+            answer.op_responses().pop(),
+            Revision(answer.origin()?.revision),
+        )?;
         let at = |revision: Option<Revision>| revision.unwrap_or_default();
         let (mark_at, want_at) = (at(view.mark.map(|mark| mark.1)), at(view.want.map(|want| want.1)));
         if !acts.is_empty() && mark_at.max(want_at).0 == answer.origin()?.revision {
