@@ -231,7 +231,8 @@ fn rules_that_do_not_fit_into_the_text_can_still_be_reloaded() {
     let proposal = Proposal::new(declared(&both).after(&declared(&old)), &both, Occasion::Reload);
     assert_eq!(proposal.objection(&text), None);
     assert_eq!(proposal.objection(&declared(&both).text()), None);
-    assert_eq!(objection(&new, &declared(&both).text()), None);
+    let forgetting = Proposal::new(declared(&new), &new, Occasion::ForgetOldNames);
+    assert_eq!(forgetting.objection(&declared(&both).text()), None);
 }
 
 /// Gates of other versions read this text. A new key of `match` or `token` must stay out of it at its default.
