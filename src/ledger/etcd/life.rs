@@ -339,7 +339,7 @@ impl Life {
                     self.turn(&announced, Turn::Lapsed);
                 }
                 tokio::select! {
-                    reason = &mut renewing => Written::Over(reason),
+                    reason = tenure.lost_by(&mut renewing) => Written::Over(reason),
                     () = stopped(&mut stop) => {
                         let _known = marker.resign(false).await;
                         return false;

@@ -106,6 +106,16 @@ impl Tenure {
         self.valid_until.store(0, Ordering::Release);
     }
 
+    /// Gives the reason why `renewing` has ended, unless a stop has ended the tenure first. That stop deletes the key
+    /// that renewals look for, and must get its own answer.
+    pub(super) async fn lost_by(&self, renewing: impl Future<Output = String>) -> String {
+        let reason = renewing.await;
+        if self.over().is_some() {
+            std::future::pending::<()>().await;
+        }
+        reason
+    }
+
     fn publish(&self, until: Moment) {
         // The lock is held during the store, so that no validity is published after the end.
         let over = self.over.lock();

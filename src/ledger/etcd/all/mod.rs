@@ -73,8 +73,9 @@ impl Service {
 
     /// Serves until the membership is over or the ledger is closed.
     pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> Written {
+        let renewing = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell));
         tokio::select! {
-            reason = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell)) => Written::Over(reason),
+            reason = self.member.tenure.lost_by(renewing) => Written::Over(reason),
             written = Box::pin(self.desk.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
             never = Box::pin(lost::run(&self.member)) => never,
