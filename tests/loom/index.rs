@@ -86,7 +86,7 @@ fn a_write_never_commits_at_a_door_that_has_retired() {
         if has_left {
             door.renew();
             door.shut();
-            door.open(TOKEN);
+            door.open(Some(TOKEN), true);
         }
         assert_ne!(write.join().unwrap(), has_left);
     });
