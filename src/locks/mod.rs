@@ -8,6 +8,7 @@
 
 mod barrier;
 mod consul;
+mod election;
 pub(crate) mod etcd;
 mod exec;
 mod lease;
@@ -29,6 +30,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
+pub(crate) use self::election::{Election, Identity, Standing};
 pub use self::exec::asked;
 pub(crate) use self::exec::{is_asked, unblock_signals};
 pub use self::lease::{Lease, Next};
@@ -213,6 +215,7 @@ struct Service {
     observe: Observe,
     /// How its numbers are written.
     format: TokenFormat,
+    follow: Option<Follow>,
     open_barrier: Option<OpenBarrier>,
 }
 
@@ -221,6 +224,8 @@ type Open = fn(&Url, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, String
 
 /// Makes a client that only reads.
 type Observe = fn(&Url) -> Result<Box<dyn Observer>, String>;
+/// Makes a client that reads the election of this URL.
+type Follow = fn(&Url, Identity) -> Result<Box<dyn Election>, String>;
 /// Opens a barrier for this number of parties.
 type OpenBarrier = fn(&Url, usize, Duration) -> Result<Box<dyn Lock>, String>;
 
@@ -282,13 +287,7 @@ pub(crate) fn open_named(
         });
     }
     let service = service_of(text)?;
-    let url = Url::of_lock(text, name, (service.port, service.form), &mut warnings)?;
-    if url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name)) {
-        warnings.push(format!(
-            "other users of this machine can read the password in the lock's URL; put it into {} instead",
-            service.password
-        ));
-    }
+    let url = service.lock_url(text, name, &mut warnings)?;
     let lock = match (parties, service.open_barrier) {
         (None, _) => (service.open)(&url, ttl, &mut warnings)?,
         (Some(parties), Some(open)) => open(&url, parties, ttl)?,
@@ -296,15 +295,51 @@ pub(crate) fn open_named(
             return Err("a barrier needs a URL of etcd or ZooKeeper, as etcd://10.0.0.1:2379/nightly".into());
         }
     };
-    // A wrongly written URL can have a part of its password where the name stands.
-    let is_in_path = service.form == Form::Name && !url.is_named_apart;
-    let may_be_secret = is_in_path && Doubtful::of(text).hidden_in(&url.name) != url.name;
     Ok(Opened {
         lock,
         warnings,
-        name: (parties.is_none() && !may_be_secret).then(|| service.naming.plain(&url.name).to_owned()),
+        name: service.name_for_gate(text, &url).filter(|_| parties.is_none()),
         rank: Some(service.naming.rank(&url, service.schemes[0])),
     })
+}
+
+/// The election that a URL names, and the name under which an [`Observer`] finds its leader.
+pub(crate) fn follow(
+    text: &str,
+    name: Option<&str>,
+    identity: Identity,
+    warnings: &mut Vec<String>,
+) -> Result<(Box<dyn Election>, Option<String>), String> {
+    let service = service_of(text).ok();
+    let Some((service, follow)) = service.and_then(|service| Some((service, service.follow?))) else {
+        return Err(
+            "--follow needs the URL of an election, as kubernetes://NAMESPACE/NAME, zookeeper://HOST:PORT/PATH or \
+             etcd://HOST:PORT/NAME"
+                .into(),
+        );
+    };
+    let url = service.lock_url(text, name, warnings)?;
+    Ok((follow(&url, identity)?, service.name_for_gate(text, &url)))
+}
+
+impl Service {
+    fn lock_url(&self, text: &str, name: Option<&str>, warnings: &mut Vec<String>) -> Result<Url, String> {
+        let url = Url::of_lock(text, name, (self.port, self.form), warnings)?;
+        if url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name)) {
+            warnings.push(format!(
+                "other users of this machine can read the password in the lock's URL; put it into {} instead",
+                self.password
+            ));
+        }
+        Ok(url)
+    }
+
+    fn name_for_gate(&self, text: &str, url: &Url) -> Option<String> {
+        // A wrongly written URL can have a part of its password where the name stands.
+        let is_in_path = self.form == Form::Name && !url.is_named_apart;
+        let may_be_secret = is_in_path && Doubtful::of(text).hidden_in(&url.name) != url.name;
+        (!may_be_secret).then(|| self.naming.plain(&url.name).to_owned())
+    }
 }
 
 fn service_of(text: &str) -> Result<&'static Service, String> {

@@ -41,6 +41,7 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, warnings| Ok(Box::new(ConsulLock::new(url, ttl, warnings)?)),
     observe: |url| Ok(Box::new(ConsulObserver::new(Agents::new(url, OBSERVER_TTL)?))),
     format: TokenFormat::Pair,
+    follow: None,
     open_barrier: None,
 };
 

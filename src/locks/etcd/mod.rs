@@ -45,6 +45,7 @@ pub(super) const SERVICE: Service = Service {
         )?)))
     },
     format: TokenFormat::Integer,
+    follow: None,
     open_barrier: Some(|url, parties, ttl| {
         let mut places = EtcdLock::new(url, ttl)?;
         // Apart from barriers of the same name for another number of parties.

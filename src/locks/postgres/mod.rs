@@ -28,6 +28,7 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, warnings| Ok(Box::new(lock(url, ttl, warnings)?)),
     observe: |url| Ok(Box::new(lock(url, OBSERVER_TTL, &mut Vec::new())?)),
     format: TokenFormat::Integer,
+    follow: None,
     open_barrier: None,
 };
 

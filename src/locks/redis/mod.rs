@@ -55,6 +55,7 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, _| Ok(Box::new(RedisLock::new(url, ttl)?)),
     observe: |url| Ok(Box::new(RedisObserver::new(url)?)),
     format: TokenFormat::Integer,
+    follow: None,
     open_barrier: None,
 };
 

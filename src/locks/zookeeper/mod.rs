@@ -42,6 +42,7 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(Ensemble::of(url)?, &url.name, ttl))),
     observe: |url| Ok(Box::new(ZookeeperObserver::new(Ensemble::of(url)?))),
     format: TokenFormat::Integer,
+    follow: None,
     open_barrier: Some(|url, parties, ttl| {
         let meeting = ZookeeperMeeting::new(Ensemble::of(url)?, &url.name, parties, ttl);
         Ok(Box::new(Barrier::new(meeting, parties)))

@@ -1,0 +1,95 @@
+//! Reads the result of an election in which another process takes part, for `fencegate hold --follow`.
+//!
+//! That process gets one number, the one of its first term. So an [`Election`] has to see each term that began after
+//! [`Election::begin`], or say that it may have missed one.
+
+use super::{Doing, Number};
+
+/// One election at some service. It only reads. Only one call is under way at a time, and a call may be dropped.
+pub(crate) trait Election {
+    /// Notes the state before the process starts. No record that exists now makes it the leader.
+    fn begin(&mut self) -> Doing<'_, ()>;
+
+    /// Where the process stands. No answer is older than the question.
+    ///
+    /// The answers go from `Waits` to `Leads` to `Out` and never back, and `Leads` always has the same number.
+    fn ask(&mut self) -> Doing<'_, Standing>;
+
+    /// Returns when the answer may have changed, and after a few seconds at most.
+    fn changed(&mut self) -> Doing<'_, ()>;
+}
+
+/// Where a process stands in its election.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    /// It has never led. `leader` is the identity of the process that leads now.
+    Waits { leader: Option<String> },
+    /// It is in its first term.
+    Leads { number: Number, identity: String },
+    /// It can get no number any more: its term has ended, or it may have had one unseen. The text says why.
+    Out(String),
+}
+
+/// The identities under which a process may take part. `*` stands for any text, and `?` for one character.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity(regex::Regex);
+
+impl Identity {
+    pub(crate) fn read(pattern: &str) -> Result<Identity, String> {
+        if pattern.trim().is_empty() || pattern.len() > PATTERN_MAX {
+            return Err(format!(
+                "--identity must have 1 to {PATTERN_MAX} bytes; it is the name that the command has in its election, \
+                 as \"$(hostname)_*\""
+            ));
+        }
+        let (mut expression, mut characters) = (String::from("(?s)^"), pattern.chars());
+        while let Some(character) = characters.next() {
+            match character {
+                '*' => expression += ".*",
+                '?' => expression += ".",
+                '\\' => {
+                    let plain = characters.next().unwrap_or('\\');
+                    expression += &regex::escape(&plain.to_string());
+                }
+                plain => expression += &regex::escape(&plain.to_string()),
+            }
+        }
+        let expression = regex::Regex::new(&(expression + "$"));
+        expression
+            .map(Identity)
+            .map_err(|error| format!("--identity: {error}"))
+    }
+
+    /// Whether the whole identity matches. An empty one is nobody's.
+    pub(crate) fn matches(&self, identity: &str) -> bool {
+        !identity.is_empty() && self.0.is_match(identity)
+    }
+}
+
+const PATTERN_MAX: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::Identity;
+
+    #[test]
+    fn a_pattern_matches_whole_identities() {
+        for (pattern, identity, matches) in [
+            ("web-1_*", "web-1_0b9c", true),
+            ("web-1_*", "web-10_0b9c", false),
+            ("web-1_*", "old-web-1_0b9c", false),
+            ("web-1", "web-1", true),
+            ("web-1", "web-10", false),
+            ("web-1", "web-1\n", false),
+            ("10.0.0.1:*", "10a0b0c1:80", false),
+            ("[::1]:80??", "[::1]:8080", true),
+            (r"a\*", "a*", true),
+            (r"a\*", "ab", false),
+            ("*", "", false),
+        ] {
+            let found = Identity::read(pattern).unwrap().matches(identity);
+            assert_eq!(found, matches, "{pattern} and {identity:?}");
+        }
+        assert!(Identity::read(" ").is_err());
+    }
+}
