@@ -1,0 +1,56 @@
+{{/*
+Refuses an upgrade after which an old holder's token could pass. Takes the plan, the root, and the hash of the gates' pod.
+`lookup` finds nothing under `helm template`.
+*/}}
+{{- define "fencegate.checkUpgrade" -}}
+{{- $plan := index . 0 }}{{ $root := index . 1 }}{{ $pod := index . 2 -}}
+{{- $name := include "fencegate.name" $root }}{{ $namespace := $root.Release.Namespace -}}
+{{- $running := lookup "v1" "ConfigMap" $namespace $name -}}
+{{- $before := dig "data" "fencegate.yaml" "" $running | fromYaml -}}
+{{- $none := include "fencegate.noListeners" $root | fromYamlArray | toJson -}}
+{{- $wasConfigured := and $before.listeners (ne (toJson $before.listeners) $none) -}}
+{{- if and $wasConfigured (eq (toJson $plan.config.listeners) $none) -}}
+  {{- fail "config.listeners is empty, so the gate would refuse all requests. Give your values again with -f FILE, or add --reuse-values" -}}
+{{- end -}}
+
+{{- with (lookup "v1" "ConfigMap" $namespace (print $name "-marks")).data -}}
+  {{- $cure := printf "A gate would start there without marks, and old tokens would pass. Undo the change, or follow \"Moving the marks\" in docs/kubernetes.md. If no token from before can come again, stop the gates and run `kubectl -n %s delete configmap %s-marks`" $namespace $name -}}
+  {{- if ne .place $plan.record.place -}}
+    {{- fail (printf "the marks are in %s, but these values name %s. %s" .place $plan.record.place $cure) -}}
+  {{- end -}}
+  {{- if and $plan.etcd ($before.store).endpoints -}}
+    {{- $members := `//[^/",]+` }}{{ $stays := false -}}
+    {{- $earlier := regexFindAll $members (toJson $before.store.endpoints) -1 -}}
+    {{- range regexFindAll $members (toJson $plan.config.store.endpoints) -1 }}{{ $stays = or $stays (has . $earlier) }}{{ end -}}
+    {{- if and $earlier (not $stays) -}}
+      {{- fail (printf "config.store.endpoints has none of the earlier members, so this may be another etcd. If it is the same, keep an earlier member for one upgrade. If not: %s" $cure) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if and $wasConfigured (ne $pod (dig "metadata" "annotations" "checksum/pod" $pod $running)) -}}
+  {{- range $old := $before.listeners -}}
+    {{- $byName := list }}{{ $byUrl := list -}}
+    {{- range $plan.config.listeners -}}
+      {{- if eq .name $old.name }}{{ $byName = append $byName . }}{{ end -}}
+      {{- if eq (toJson .upstream.url) (toJson $old.upstream.url) }}{{ $byUrl = append $byUrl . }}{{ end -}}
+    {{- end -}}
+    {{- $heirs := $byName | default $byUrl }}{{ $kept := not $heirs -}}
+    {{- range $heirs -}}
+      {{- $kept = or $kept (hasPrefix (include "fencegate.naming" $old) (include "fencegate.naming" .)) -}}
+    {{- end -}}
+    {{- if not $kept -}}
+      {{- fail (printf "this upgrade restarts the gates, and may give the resources of the listener %s other names. Only a reload goes on fencing under the earlier names. Make two upgrades: first all other changes, then the rules alone, with reload_on_change" $old.name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* What decides the names of a listener's resources, a line for each rule. A rule at the end renames nothing. */}}
+{{- define "fencegate.naming" -}}
+{{- range .rules -}}
+  {{- $fences := list -}}
+  {{- range .fences }}{{ $fences = append $fences (omit . "token") }}{{ end -}}
+  {{- list .match .resource .fold_case $fences | toJson | println -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,139 @@
+# docs/kubernetes.md in fencegate's repository explains these values.
+
+# No image is published. Build it, and push it to your registry.
+image:
+  repository: fencegate
+  # If empty, the chart's version.
+  tag: ""
+  # sha256:…, in place of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The configuration of fencegate, with its own keys (docs/configuration.md). The chart adds `version`, `store.path`,
+# `store.active`, `admin` and `reload_on_change`. Without listeners, the gate refuses all requests on port 8080.
+# A file /secrets/NAME/KEY is the key KEY of the Secret NAME; the chart mounts it.
+config: {}
+#  store:                          # leave it out for one gate with a volume
+#    kind: etcd
+#    endpoints: ["http://etcd-0.etcd:2379", "http://etcd-1.etcd:2379", "http://etcd-2.etcd:2379"]
+#    prefix: /fencegate/orders/
+#  listeners:
+#    - name: orders
+#      bind: ":8080"
+#      upstream: { url: "http://store:9000" }
+#      rules:
+#        - name: bucket
+#          match: { path: "/{bucket}/{*key}" }
+#          resource: "bucket/{bucket}"
+#          token: { header: Fencing-Token }
+
+# The number of gates. If left out, 1 with a volume and 3 with etcd.
+replicas: null
+
+# The volume for the marks, unless they are in etcd. `helm uninstall` keeps it.
+volume:
+  size: 1Gi
+  # If left out, the cluster's default class.
+  storageClass: null
+  # ReadWriteOncePod is stricter, but needs a CSI driver.
+  accessMode: ReadWriteOnce
+  # A PersistentVolumeClaim of your own.
+  existingClaim: ""
+
+# Copies the marks from their earlier place, while `replicas` is 0: `claim: NAME`, or `store:` as in the configuration.
+importMarks: {}
+
+admin:
+  # A Secret with the token of the admin address. If empty, the chart makes one. Set it if you use `helm template`,
+  # Argo CD or another tool that can't read the cluster: each run would make another token.
+  existingSecret: ""
+  secretKey: token
+  # With config.admin.tls.client_ca_file: the options with which the probes run `fencegate health`.
+  healthOptions: []
+
+# Runs `fencegate check` in a pod before each upgrade. A wrong configuration or image then changes nothing.
+checkBeforeUpgrade: true
+
+# If left out, drain_delay and shutdown_timeout together, and 5 more.
+terminationGracePeriodSeconds: null
+
+service:
+  type: ClusterIP
+  annotations: {}
+  # Further fields of the Service's spec, such as externalTrafficPolicy or ipFamilyPolicy.
+  spec: {}
+
+# Lets a drain of nodes take one gate at a time.
+disruptionBudget: true
+
+networkPolicy:
+  # Only the gates, the store's own pods and `alsoFrom` may connect to these pods.
+  stores: []
+  #  - podSelector: { matchLabels: { app: store } }
+  #    namespace: storage          # if left out, that of the gates
+  #    alsoFrom: []                # as `from` in a NetworkPolicy
+  # Who may connect to the gates. Both lists are as `from` in a NetworkPolicy.
+  gates:
+    enabled: false
+    # To the listeners. If empty, everybody.
+    clients: []
+    # To the admin address. If empty, only the pod's own node.
+    admin: []
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+rbac:
+  # For each entry of config.locks with kubernetes://NAMESPACE: the right to read the Leases there.
+  create: true
+
+monitoring:
+  # For the Prometheus Operator.
+  podMonitor:
+    enabled: false
+    labels: {}
+    interval: 30s
+    # With config.admin.tls.
+    tlsConfig: {}
+  # The alerts and the board cover all gates that Prometheus knows, so one release with them is enough.
+  prometheusRule:
+    enabled: false
+    labels: {}
+  # A ConfigMap for Grafana's sidecar.
+  dashboard:
+    enabled: false
+    labels: { grafana_dashboard: "1" }
+
+# A gate that is killed for its memory has crashed, and new holders then wait. So there is no limit by default.
+resources:
+  requests: { cpu: 100m, memory: 64Mi }
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
+# These have the same meaning as in a pod.
+env: []
+extraVolumes: []
+extraVolumeMounts: []
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# If empty, several gates are spread over nodes and zones where that is possible.
+topologySpreadConstraints: []
+
+# The name of the Service and of most other objects. If empty, RELEASE-fencegate.
+fullnameOverride: ""

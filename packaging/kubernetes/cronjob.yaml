@@ -1,0 +1,64 @@
+# A job that runs under the Lease `nightly`. Its writes go through the gate with the Lease's number, so the gate
+# refuses what an earlier run still writes. See docs/kubernetes.md.
+#
+# Change the two images, the command, and the address of the gate. Then: kubectl -n NAMESPACE apply -f cronjob.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata: { name: nightly }
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      template:
+        spec:
+          serviceAccountName: nightly
+          restartPolicy: Never
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            seccompProfile: { type: RuntimeDefault }
+          initContainers:
+            # The program is statically linked, so it runs in every image.
+            - name: fencegate
+              image: fencegate:0.6.0
+              command: [cp, /usr/local/bin/fencegate, /fencegate/]
+              volumeMounts: [{ name: fencegate, mountPath: /fencegate }]
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
+          containers:
+            - name: job
+              image: registry.example/nightly:1
+              command: [/fencegate/fencegate, hold, --lock, "kubernetes:///nightly", --via, "STORE=http://fencegate:8080", --]
+              # Your own command. It finds the store at $STORE.
+              args: [/app/nightly]
+              volumeMounts: [{ name: fencegate, mountPath: /fencegate, readOnly: true }]
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
+          volumes: [{ name: fencegate, emptyDir: {} }]
+---
+# The right to create can't be limited to one name. With the Lease made here, the job doesn't need that right.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: { name: nightly }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: { name: nightly }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: { name: nightly }
+rules:
+  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [nightly], verbs: [get, update] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: { name: nightly }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: nightly }
+subjects: [{ kind: ServiceAccount, name: nightly }]
