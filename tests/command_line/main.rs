@@ -16,6 +16,7 @@ mod documents;
 mod examples;
 mod history;
 mod install;
+mod kubernetes;
 mod listing;
 mod patterns;
 mod released;

@@ -5,26 +5,26 @@ A Service's name begins with a letter and has no dot, and a StatefulSet's has at
 changed for this gets a hash, so that two releases never share it.
 */}}
 {{- define "fencegate.name" -}}
-{{- $name := ternary .Release.Name (print .Release.Name "-fencegate") (contains "fencegate" .Release.Name) -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-" .Chart.Name) (contains .Chart.Name .Release.Name) -}}
 {{- if .Values.fullnameOverride -}}
   {{- .Values.fullnameOverride -}}
 {{- else if regexMatch "^[a-z][-a-z0-9]{0,49}$" $name -}}
   {{- $name -}}
 {{- else -}}
-  {{- $plain := regexReplaceAll "^([0-9])" (replace "." "-" $name) "gate-${1}" -}}
+  {{- $plain := regexReplaceAll "^([0-9])" (regexReplaceAll "[^a-z0-9]" (lower $name) "-") "gate-${1}" -}}
   {{- printf "%s-%s" (trunc 41 $plain | trimAll "-") (sha256sum $name | trunc 8) -}}
 {{- end -}}
 {{- end -}}
 
 {{/* Only the gates have all three. The pods of the hooks are other components. */}}
 {{- define "fencegate.selector" -}}
-app.kubernetes.io/name: fencegate
+app.kubernetes.io/name: {{ .Chart.Name | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: gate
 {{- end -}}
 
 {{- define "fencegate.labels" -}}
-app.kubernetes.io/name: fencegate
+app.kubernetes.io/name: {{ .Chart.Name | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}

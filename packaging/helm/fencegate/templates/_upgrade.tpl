@@ -13,10 +13,14 @@ Refuses an upgrade after which an old holder's token could pass. Takes the plan,
   {{- fail "config.listeners is empty, so the gate would refuse all requests. Give your values again with -f FILE, or add --reuse-values" -}}
 {{- end -}}
 
-{{- with (lookup "v1" "ConfigMap" $namespace (print $name "-marks")).data -}}
-  {{- $cure := printf "A gate would start there without marks, and old tokens would pass. Undo the change, or follow \"Moving the marks\" in docs/kubernetes.md. If no token from before can come again, stop the gates and run `kubectl -n %s delete configmap %s-marks`" $namespace $name -}}
-  {{- if ne .place $plan.record.place -}}
-    {{- fail (printf "the marks are in %s, but these values name %s. %s" .place $plan.record.place $cure) -}}
+{{- /* By its labels, because fullnameOverride may have changed. */ -}}
+{{- range (lookup "v1" "ConfigMap" $namespace "").items -}}
+  {{- $labels := .metadata.labels | default dict -}}
+  {{- $isOurs := and (eq (get $labels "app.kubernetes.io/instance") $root.Release.Name) (eq (get $labels "app.kubernetes.io/name") $root.Chart.Name) -}}
+  {{- if not (and $isOurs (.data).place) }}{{ continue }}{{ end -}}
+  {{- $cure := printf "A gate would start there without marks, and old tokens would pass. Undo the change, or follow \"Moving the marks\" in docs/kubernetes.md. If no token from before can come again, stop the gates and run `kubectl -n %s delete configmap %s`" $namespace .metadata.name -}}
+  {{- if ne .data.place $plan.record.place -}}
+    {{- fail (printf "the marks are in %s, but these values name %s. %s" .data.place $plan.record.place $cure) -}}
   {{- end -}}
   {{- if and $plan.etcd ($before.store).endpoints -}}
     {{- $members := `//[^/",]+` }}{{ $stays := false -}}
