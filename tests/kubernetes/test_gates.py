@@ -170,3 +170,12 @@ def without_drain_delay_the_service_s_lag_fails_writes(namespace):
         namespace.helm("upgrade", given=restarted(given))
         namespace.gates(after=old)
     assert writer.failures()
+
+
+@test()
+def a_wrong_first_install_is_repaired_by_one_upgrade(namespace):
+    namespace.helm("install", given=values(listener(rule={"resource": "{none}"}), image={"repository": "none"}))
+    broken = until("a pod without its image", lambda: [pod for pod in namespace.pods() if pod.lacks])
+    namespace.helm("upgrade", given=values())
+    namespace.gates(after=broken)
+    assert namespace.put(34) == 204

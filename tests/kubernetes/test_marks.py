@@ -81,6 +81,7 @@ def resources_get_other_names_only_by_a_reload(namespace):
     namespace.helm("install", given=values(**given))
     old = namespace.gates(2)
     assert namespace.put(34) == 204
+    namespace.kubectl("rollout", "status", "deployment/fencegate")
     renamed = values(listener(rule={"resource": "folder/{bucket}"}), **given)
     assert "Make two upgrades" in namespace.refusal("upgrade", "--set", "image.tag=2", given=renamed)
 

@@ -32,7 +32,9 @@ Refuses an upgrade after which an old holder's token could pass. Takes the plan,
   {{- end -}}
 {{- end -}}
 
-{{- if and $wasConfigured (ne $pod (dig "metadata" "annotations" "checksum/pod" $pod $running)) -}}
+{{- /* Without a gate that could reload, a refusal would only be in the way of a repair. */ -}}
+{{- $gates := lookup "apps/v1" (ternary "Deployment" "StatefulSet" $plan.etcd) $namespace $name -}}
+{{- if and $wasConfigured ($gates.status).readyReplicas (ne $pod (dig "metadata" "annotations" "checksum/pod" $pod $running)) -}}
   {{- range $old := $before.listeners -}}
     {{- $byName := list }}{{ $byUrl := list -}}
     {{- range $plan.config.listeners -}}
