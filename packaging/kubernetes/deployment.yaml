@@ -3,6 +3,32 @@
 #
 # Change the two images, the command, the Lease's name, and the address of the gate. Then:
 # kubectl -n NAMESPACE apply -f deployment.yaml
+
+# The right to create can't be limited to one name. With the Lease made here, the service doesn't need that right.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: { name: worker }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: { name: worker }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: { name: worker }
+rules:
+  # For the service's own election.
+  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, update] }
+  # For `hold --follow`.
+  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, list, watch] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: { name: worker }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: worker }
+subjects: [{ kind: ServiceAccount, name: worker }]
+---
+# Last, so that its first pods find their rights.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: worker }
@@ -52,27 +78,3 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
       volumes: [{ name: fencegate, emptyDir: {} }]
----
-# The right to create can't be limited to one name. With the Lease made here, the service doesn't need that right.
-apiVersion: coordination.k8s.io/v1
-kind: Lease
-metadata: { name: worker }
----
-apiVersion: v1
-kind: ServiceAccount
-metadata: { name: worker }
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: { name: worker }
-rules:
-  # For the service's own election.
-  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, update] }
-  # For `hold --follow`.
-  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, list, watch] }
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata: { name: worker }
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: worker }
-subjects: [{ kind: ServiceAccount, name: worker }]
