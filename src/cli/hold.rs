@@ -14,18 +14,18 @@ use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, or the gate refused a claim or a write; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, the term has ended, or the gate refused a claim or a write; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
     // First, because clap takes the values of each later field out of the matches.
     #[command(flatten)]
     locks: Locks,
-    /// The lock: etcd://HOST:PORT/NAME, zookeeper://HOST:PORT/PATH, consul://HOST:PORT/KEY,
+    /// The lock: kubernetes://NAMESPACE/NAME, etcd://HOST:PORT/NAME, zookeeper://HOST:PORT/PATH, consul://HOST:PORT/KEY,
     /// redis://HOST:PORT/NAME, postgres://USER@HOST/DATABASE?lock=NAME, mysql://USER@HOST/DATABASE?lock=NAME,
     /// or exec:COMMAND, which prints a number while this machine is the leader. Give it several times to
     /// hold up to 64 locks: hold takes them in one fixed order, and the loss of one is the loss of all.
-    #[arg(long, value_name = "URL", required_unless_present = "barrier")]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["barrier", "follow"])]
     lock: Vec<String>,
     /// The lock's name. The URL is then that of the service alone, as applications have it: with its database
     /// and its options. It belongs to the --lock before it; several names there are several locks.
@@ -45,10 +45,19 @@ pub(super) struct Arguments {
     /// How many calls of hold start together at the barrier.
     #[arg(long, value_name = "N", requires = "barrier", conflicts_with = "lock", value_parser = clap::value_parser!(u16).range(1..))]
     parties: Option<u16>,
+    /// Instead of taking a lock, start the command at once, and give its writes a number while it leads its own
+    /// election: kubernetes://NAMESPACE/NAME, zookeeper://HOST:PORT/PATH or etcd://HOST:PORT/NAME. When its term
+    /// ends, hold ends it and exits with 76.
+    #[arg(long, value_name = "URL", requires = "identity", conflicts_with_all = ["lock", "barrier", "parties", "once", "at_least", "ttl", "claim"])]
+    follow: Option<String>,
+    /// The name that the command has in the election of --follow. `*` stands for any text, and `?` for one
+    /// character. It must match no other running process.
+    #[arg(long, value_name = "PATTERN", requires = "follow", conflicts_with_all = ["lock", "barrier"])]
+    identity: Option<String>,
     /// Give up at once if another process has one of the locks.
     #[arg(long = "try", conflicts_with = "wait")]
     once: bool,
-    /// Give up if the locks can't all be taken within this time.
+    /// Give up if the locks can't all be taken within this time, or the election of --follow can't be read.
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     wait: Option<Duration>,
     /// Keep the lock at least this long, even if the command ends sooner. With --try, a short job that several
@@ -58,8 +67,8 @@ pub(super) struct Arguments {
     /// How long the lock lasts after its holder has failed.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = some_duration)]
     ttl: Duration,
-    /// After a lost lock, how long the command may take to end before it is killed; a third of the ttl if
-    /// left out.
+    /// After a lost lock or term, how long the command may take to end before it is killed; a third of the ttl
+    /// if left out, and 5s with --follow.
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     grace: Option<Duration>,
     /// Set the variable NAME to the same URL with a local port, which forwards to the gate at URL and adds
@@ -89,7 +98,10 @@ impl Locks {
             let places = matches.indices_of(id).into_iter().flatten();
             places.zip(values).map(move |(at, value)| (at, id, value.clone()))
         };
-        let mut all: Vec<_> = given("lock").chain(given("barrier")).collect();
+        let mut all: Vec<_> = ["lock", "barrier", "follow"]
+            .into_iter()
+            .flat_map(given)
+            .collect();
         if let [(at, ..)] = &mut all[..] {
             // The names of a single URL may also stand before it.
             *at = 0;
@@ -104,7 +116,7 @@ impl Locks {
         };
         for (_, id, value) in all {
             match (id, locks.last_mut()) {
-                ("lock" | "barrier", _) => locks.push(new(value, None)),
+                ("lock" | "barrier" | "follow", _) => locks.push(new(value, None)),
                 (_, None) => {
                     return Err(
                         "with several --lock, put each --name and --lock-name after its --lock".into(),
@@ -151,6 +163,7 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
     hold::run(&Options {
         locks: arguments.locks.0,
         no_lock_name: arguments.no_lock_name,
+        identity: arguments.identity,
         parties: arguments.parties.map(usize::from),
         once: arguments.once,
         wait: arguments.wait,

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use super::Options;
 use super::presented::encoded;
-use crate::locks::{self, Lock, Rank};
+use crate::locks::{self, Election, Identity, Lock, Rank};
 use crate::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 
 /// One lock, as the arguments name it.
@@ -27,6 +27,28 @@ pub(super) struct Chosen {
     /// For messages: `the lock`, and its name if there are several.
     pub(super) shown: String,
     rank: Option<Rank>,
+}
+
+/// The election of `--follow`.
+pub(super) struct Followed {
+    pub(super) election: Box<dyn Election>,
+    /// The name that the gate gets.
+    pub(super) name: Option<String>,
+}
+
+/// The election in which the command takes part under this pattern, and warnings. Nothing is connected yet.
+pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<String>), String> {
+    let [wanted] = &options.locks[..] else {
+        return Err("--follow has only one --name".into());
+    };
+    let (identity, mut warnings) = (Identity::read(pattern)?, Vec::new());
+    if pattern.chars().all(|sign| sign == '*') {
+        warnings
+            .push("--identity matches every process, so the command can get another leader's number".into());
+    }
+    let (election, own_name) = locks::follow(&wanted.url, wanted.name.as_deref(), identity, &mut warnings)?;
+    let name = wanted.name_for_gate(options, own_name)?;
+    Ok((Followed { election, name }, warnings))
 }
 
 /// The locks in the order in which they are taken, and warnings. Nothing is connected yet.
@@ -61,21 +83,23 @@ pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), Stri
 }
 
 impl Wanted {
+    fn name_for_gate(&self, options: &Options, own: Option<String>) -> Result<Option<String>, String> {
+        let fits = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
+        match &self.lock_name {
+            Some(name) if fits(name) => Ok(Some(name.clone())),
+            Some(_) => Err(format!(
+                "--lock-name must have 1 to {NAME_BYTES_MAX} bytes; to send no name, give --no-lock-name"
+            )),
+            None if options.no_lock_name => Ok(None),
+            // A gate has no lock with a longer name.
+            None => Ok(own.filter(fits)),
+        }
+    }
+
     fn open(&self, options: &Options, warnings: &mut Vec<String>) -> Result<Chosen, String> {
         let opened = locks::open_named(&self.url, self.name.as_deref(), options.parties, options.ttl)?;
         warnings.extend(opened.warnings);
-        let fits = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
-        let name = match &self.lock_name {
-            Some(name) if fits(name) => Some(name.clone()),
-            Some(_) => {
-                return Err(format!(
-                    "--lock-name must have 1 to {NAME_BYTES_MAX} bytes; to send no name, give --no-lock-name"
-                ));
-            }
-            None if options.no_lock_name => None,
-            // A gate has no lock with a longer name.
-            None => opened.name.filter(fits),
-        };
+        let name = self.name_for_gate(options, opened.name)?;
         let shown = match (&name, options.locks.len()) {
             (_, 1) => "the lock".to_owned(),
             (Some(name), _) => format!("the lock {name:?}"),

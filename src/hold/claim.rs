@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::gate::{GateUrl, Protocol};
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
+use super::term::Term;
 use super::{FAILED, LOST, RETRY, SILENT_MAX, Stop};
 use crate::net::ask;
 
@@ -39,7 +40,8 @@ impl Claim {
     }
 
     /// Claims the resource. Returns once the older writes have settled.
-    pub(super) async fn make(&self, presented: &Presented, header: &str) -> Result<(), Stop> {
+    pub(super) async fn make(&self, term: &Term, header: &str) -> Result<(), Stop> {
+        let presented = term.presented().expect("--claim needs a lock");
         let url = &self.shown;
         let mut has_told = false;
         let mut tell_once = |message: String| {
@@ -78,7 +80,7 @@ impl Claim {
                     FAILED,
                     "; name the header field that the rule reads with --header",
                 ),
-                other => (FAILED, presented.cure(other)),
+                other => (FAILED, term.cure(other)),
             };
             let message = format!("{url} can't be claimed: {reason}: {detail}{advice}");
             return Err(Stop::new(exit_code, message));

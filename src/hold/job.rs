@@ -37,6 +37,7 @@ pub(super) struct Job {
     /// got it: `timeout`, for example, passes signals on to its group itself.
     owed: Vec<(i32, i32)>,
     was_asked_to_end: bool,
+    was_told_to_stop: bool,
     /// The sessions whose processes belong to the job.
     sessions: Vec<i32>,
     includes_daemons: bool,
@@ -86,6 +87,7 @@ impl Job {
             },
             owed: Vec::new(),
             was_asked_to_end: false,
+            was_told_to_stop: false,
             sessions: vec![own_session()],
             includes_daemons: false,
             has_told_of_rest: false,
@@ -98,6 +100,7 @@ impl Job {
     /// may be its way to clean up.
     pub(super) fn signal(&mut self, signal: Signal) {
         self.was_asked_to_end |= signal.asks_to_end();
+        self.was_told_to_stop |= matches!(signal.number, libc::SIGTERM | libc::SIGINT);
         let running = match signal.number {
             libc::SIGKILL => self.running(),
             _ => {
@@ -150,6 +153,11 @@ impl Job {
     /// Whether the job has got TERM, or a similar signal.
     pub(super) fn was_asked_to_end(&self) -> bool {
         self.was_asked_to_end
+    }
+
+    /// Whether the job has got TERM or INT. A service outlives HUP, and some outlive QUIT.
+    pub(super) fn was_told_to_stop(&self) -> bool {
+        self.was_told_to_stop
     }
 
     /// Waits until the whole job has ended, and returns the exit code of the command.

@@ -4,10 +4,11 @@
 //! [`hold`] takes the locks one after the other (`choice.rs`, `taking.rs`), and renews them from then on
 //! (`keeping.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
-//! command.
+//! command. With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
 
 mod choice;
 mod claim;
+mod following;
 mod gate;
 mod job;
 mod keeping;
@@ -17,6 +18,7 @@ mod running;
 mod say;
 mod signals;
 mod taking;
+mod term;
 mod tls_options;
 mod via;
 
@@ -46,6 +48,8 @@ pub(crate) struct Options {
     /// At least one.
     pub(crate) locks: Vec<Wanted>,
     pub(crate) no_lock_name: bool,
+    /// With it, the only entry of `locks` is the election that is followed.
+    pub(crate) identity: Option<String>,
     /// Only a barrier has parties.
     pub(crate) parties: Option<usize>,
     /// `--try`
@@ -117,6 +121,9 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     let mut signals =
         Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
     let plan = Plan::new(options).map_err(Stop::failed)?;
+    if let Some(pattern) = &options.identity {
+        return following::follow(pattern, &plan, &mut signals).await;
+    }
     let (mut locks, warnings) = choice::open(options).map_err(Stop::failed)?;
     for warning in warnings {
         say!("warning: {warning}");
@@ -211,7 +218,8 @@ impl Plan<'_> {
         }
         Ok(Plan {
             options,
-            lease: Lease::new(options.ttl, options.grace)?,
+            // An election has no lease of `hold` that the grace has to fit.
+            lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
         })

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::base::Reason;
+use super::Options;
 use crate::locks::Number;
 use crate::rules::BY_LOCK;
 
@@ -30,8 +30,8 @@ pub(super) struct Held {
 }
 
 impl Presented {
-    /// `program` is the command without its arguments. `has_lock_name` says that the user gave `--lock-name`.
-    pub(super) fn new(locks: &[Held], program: &OsStr, has_lock_name: bool) -> Presented {
+    pub(super) fn new(locks: &[Held], options: &Options) -> Presented {
+        let has_lock_name = options.locks.iter().any(|lock| lock.lock_name.is_some());
         let name_of = |lock: &Held| lock.name.as_ref().map(|name| encoded(name.as_bytes()));
         let (token, name, list) = match locks {
             [one] => (one.number.to_string(), name_of(one), None),
@@ -46,7 +46,7 @@ impl Presented {
             token,
             name,
             list,
-            holder: holder(program),
+            holder: holder(&options.command[0]),
         }
     }
 
@@ -70,24 +70,9 @@ impl Presented {
         &self.holder
     }
 
-    /// The variables of the job. One without a value may be left from an outer `hold`, and has to go.
-    pub(super) fn variables(&self) -> impl Iterator<Item = (String, Option<String>)> {
-        let values = [Some(self.token.clone()), self.name.clone(), self.list.clone()];
-        VARIABLES.map(str::to_owned).into_iter().zip(values)
-    }
-
-    /// What the user can do about a refusal, as the end of a message. `why` begins with the reason.
-    pub(super) fn cure(&self, why: &str) -> &'static str {
-        let is = |reason: Reason| why.replace(' ', "-").starts_with(reason.as_str());
-        // Without an entry, the gate's text has the cure.
-        if is(Reason::WrongLock) && !why.contains("no entry of locks") {
-            ". Add the resource's lock with another --lock. If hold has it under another name, give the gate's name \
-             for it with --lock-name"
-        } else if is(Reason::MalformedToken) && self.list.is_some() {
-            ". Several locks need a gate of version 0.3.0 or newer, and rules with the format of each lock's numbers"
-        } else {
-            ""
-        }
+    /// The values of [`VARIABLES`].
+    pub(super) fn values(&self) -> [Option<String>; 3] {
+        [Some(self.token.clone()), self.name.clone(), self.list.clone()]
     }
 
     /// The words behind the token, in the command `FENCE` and in the first line of plain TCP.
@@ -118,7 +103,8 @@ pub(super) fn is_holder(text: &str) -> bool {
     keys.take(3).eq(["host", "pid", "program"])
 }
 
-fn holder(program: &OsStr) -> String {
+/// `program` is the command without its arguments.
+pub(super) fn holder(program: &OsStr) -> String {
     let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     let program = Path::new(program).file_name().unwrap_or(program);
     format!(

@@ -10,6 +10,7 @@ use super::keeping::Keepers;
 use super::presented::{Held, Presented};
 use super::say::say;
 use super::signals::{Signal, Signals};
+use super::term::Term;
 use super::via::Ports;
 use super::{LOST, Plan, Stop};
 use crate::base::clock::boot_now;
@@ -22,15 +23,14 @@ pub(super) async fn run_under_locks(
     plan: &Plan<'_>,
     signals: &mut Signals,
 ) -> Result<u8, Stop> {
-    let has_lock_name = plan.options.locks.iter().any(|lock| lock.lock_name.is_some());
-    let presented = Arc::new(Presented::new(held, &plan.options.command[0], has_lock_name));
-    let mut ports = Ports::open(&plan.vias, &presented, &plan.options.header)
-        .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))?;
+    let presented = Presented::new(held, plan.options);
+    let term = Arc::new(Term::of(presented, &plan.options.command[0]));
+    let mut ports = open_ports(plan, &term)?;
     let (mut job, began) = (None, boot_now());
     let lost = tokio::select! {
         biased;
         lost = keepers.loss() => lost,
-        outcome = run_command(plan, &presented, &mut ports, signals, &mut job) => {
+        outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
             ports.close().await;
             if outcome.is_ok() {
                 ports.warn_of_unused();
@@ -39,10 +39,7 @@ pub(super) async fn run_under_locks(
             if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
                 keepers.keep_until(began.plus(at_least), signals).await;
             }
-            return match (outcome, ports.refusal()) {
-                (Ok(0), Some(refusal)) => Err(Stop::new(LOST, format!("the command has reported success, but {refusal}"))),
-                (outcome, _) => outcome,
-            };
+            return judge(outcome, &ports);
         }
     };
     // The job ends before any of the leases does.
@@ -58,24 +55,40 @@ pub(super) async fn run_under_locks(
     })
 }
 
+pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Stop> {
+    Ports::open(&plan.vias, term, &plan.options.header)
+        .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
+}
+
+/// A command whose write was refused has not succeeded.
+pub(super) fn judge(outcome: Result<u8, Stop>, ports: &Ports) -> Result<u8, Stop> {
+    match (outcome, ports.refusal()) {
+        (Ok(0), Some(refusal)) => Err(Stop::new(
+            LOST,
+            format!("the command has reported success, but {refusal}"),
+        )),
+        (outcome, _) => outcome,
+    }
+}
+
 /// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and
 /// the gate has got all its writes. `running` gets the job, so that the caller can end it if the lock is
 /// lost.
-async fn run_command(
+pub(super) async fn run_command(
     plan: &Plan<'_>,
-    presented: &Presented,
+    term: &Term,
     ports: &mut Ports,
     signals: &mut Signals,
     running: &mut Option<Job>,
 ) -> Result<u8, Stop> {
     for claim in &plan.claims {
         tokio::select! {
-            claimed = claim.make(presented, &plan.options.header) => claimed?,
+            claimed = claim.make(term, &plan.options.header) => claimed?,
             signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
         }
     }
     let of_ports = ports.variables().into_iter().map(|(name, url)| (name, Some(url)));
-    let variables = of_ports.chain(presented.variables()).collect();
+    let variables = of_ports.chain(term.variables()).collect();
     let job = running.insert(Job::start(&plan.options.command, variables)?);
     let code = loop {
         tokio::select! {

@@ -36,8 +36,9 @@ use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
 use self::refusals::Refusals;
 use super::gate::{GATES, GateUrl, Protocol};
-use super::presented::{Presented, VARIABLES};
+use super::presented::VARIABLES;
 use super::say::say;
+use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::net::Stream;
 
@@ -63,7 +64,7 @@ struct Port {
     number: u16,
     variable: String,
     gate: GateUrl,
-    presented: Arc<Presented>,
+    term: Arc<Term>,
     /// The header field for the token, in HTTP.
     header: String,
     guard: Arc<Guard>,
@@ -89,7 +90,7 @@ impl Via {
             // The text is not shown: it may be a part of a login.
             return Err("--via: the text before the = is not the name of a variable".into());
         }
-        if VARIABLES.contains(&name) {
+        if VARIABLES.contains(&name) || name == FOLLOWER {
             return Err(format!(
                 "--via {name}: hold sets this variable itself; choose another name"
             ));
@@ -108,7 +109,7 @@ impl Via {
 }
 
 impl Ports {
-    pub(super) fn open(vias: &[Via], presented: &Arc<Presented>, header: &str) -> io::Result<Ports> {
+    pub(super) fn open(vias: &[Via], term: &Arc<Term>, header: &str) -> io::Result<Ports> {
         let (connections, finishing) = (Arc::default(), watch::Sender::new(false));
         let mut ports = Ports {
             ports: Vec::new(),
@@ -117,9 +118,7 @@ impl Ports {
             connections,
             finishing,
         };
-        let guard = Arc::new(Guard::new(
-            presented.list().unwrap_or(presented.token()).to_owned(),
-        ));
+        let guard = Arc::new(Guard::new(term.mark().to_owned()));
         let gates = vias.iter().flat_map(|via| {
             let gates = via.gate.for_each_port().into_iter();
             gates.map(|gate| (&via.variable, gate))
@@ -130,11 +129,11 @@ impl Ports {
                 number: listener.local_addr()?.port(),
                 variable: variable.clone(),
                 gate,
-                presented: Arc::clone(presented),
+                term: Arc::clone(term),
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
                 is_used: AtomicBool::new(false),
-                refusals: Arc::new(Refusals::of(variable, presented)),
+                refusals: Arc::new(Refusals::of(variable, term)),
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
                 is_from_reply: false,

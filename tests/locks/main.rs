@@ -10,6 +10,7 @@ mod databases;
 mod documentation;
 mod elections;
 mod etcd;
+mod follow;
 mod hold;
 mod names;
 mod random_leases;

@@ -22,6 +22,8 @@ use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Endpoint, connect};
 use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
+use crate::hold::presented::Presented;
+use crate::hold::term::Silence;
 use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_request};
 
 struct Http {
@@ -71,12 +73,20 @@ impl Dialect for Http {
     type Note = Note;
 
     async fn requests(&self, requests: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let term = &session.port.term;
+        let mut has_token = true;
         while let Some(len) = receive_head(requests).await? {
             let bytes: Vec<u8> = requests.received.drain(..len).collect();
             let parsed = parse_request(&bytes, &mut HeaderStorage::new())
                 .map(|head| (head.framing, head.wants_upgrade));
             let mut head = Head::read(&bytes);
-            let mut request = self.prepare(&mut head, session.port).await;
+            let mut request = match term.settle().await {
+                Ok(presented) => {
+                    has_token = presented.is_some();
+                    self.prepare(&mut head, presented, session.port).await
+                }
+                Err(silence) => unsettled(&head, &silence),
+            };
             if request.note.own_answer.is_some() {
                 session.expect(Some(request));
                 return Ok(());
@@ -92,7 +102,8 @@ impl Dialect for Http {
         }
         // The client has ended its side, the gate will refuse the request, or the protocol has changed. No other
         // request can begin after that.
-        requests.pass_all().await
+        requests.settle(term);
+        session.until_outdated(has_token, requests.pass_all()).await
     }
 
     async fn answers(&self, answers: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
@@ -107,7 +118,7 @@ impl Dialect for Http {
 
 impl Http {
     /// Makes the head that the gate gets.
-    async fn prepare(&self, head: &mut Head, port: &Port) -> Request<Note> {
+    async fn prepare(&self, head: &mut Head, presented: Option<&Presented>, port: &Port) -> Request<Note> {
         let (what, is_write) = head.describe();
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let mut note = Note {
@@ -116,7 +127,10 @@ impl Http {
             signature: port.signed.kind(head).filter(|_| is_for_port),
             ..Note::default()
         };
-        fields::present(head, port);
+        match presented {
+            Some(presented) => fields::present(head, presented, port),
+            None => fields::withhold(head, port),
+        }
         if note.signature.is_some() {
             note.own_answer = port.signed.refusal(head, port).await;
         } else if is_for_port {
@@ -124,6 +138,21 @@ impl Http {
         }
         Request::new(what, is_write, note)
     }
+}
+
+/// A request that is not sent, because nobody knows whether it needs a number.
+fn unsettled(head: &Head, silence: &Silence) -> Request<Note> {
+    let (what, is_write) = head.describe();
+    let text = format!("fencegate hold: {silence}");
+    let note = Note {
+        own_answer: Some(own_answer(
+            "503 Service Unavailable",
+            "text/plain; charset=utf-8",
+            &text,
+        )),
+        ..Note::default()
+    };
+    Request::new(what, is_write, note)
 }
 
 /// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is

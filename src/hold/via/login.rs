@@ -1,6 +1,7 @@
 //! What `hold` puts into the login of PostgreSQL or MySQL: the token, its lock or a list, and the holder.
 
 use super::Port;
+use crate::hold::presented::Presented;
 use crate::rules::database::Label;
 
 /// The changes to a login's startup options or connection attributes.
@@ -11,8 +12,29 @@ pub(super) struct Changes {
 }
 
 /// `token` is the token's usual name, and the other names begin with `prefix`. `own` are the client's settings.
-pub(super) fn changes(port: &Port, token: &str, prefix: &str, own: &[(Vec<u8>, Vec<u8>)]) -> Changes {
-    let (token, presented) = (port.token_name(token), &port.presented);
+pub(super) fn changes(
+    (port, presented): (&Port, Option<&Presented>),
+    token: &str,
+    prefix: &str,
+    own: &[(Vec<u8>, Vec<u8>)],
+) -> Changes {
+    let token = port.token_name(token);
+    let Some(presented) = presented else {
+        let tokens = own
+            .iter()
+            .filter(|(name, _)| name.eq_ignore_ascii_case(token.as_bytes()));
+        let has_holder = own
+            .iter()
+            .any(|(name, _)| Label::named(name) == Some(Label::Holder));
+        let holder = (
+            format!("{prefix}{}", Label::Holder.word()),
+            port.term.holder().to_owned(),
+        );
+        return Changes {
+            removed: tokens.map(|(name, _)| name.clone()).collect(),
+            added: (!has_holder).then_some(holder).into_iter().collect(),
+        };
+    };
     // The client's locks go with its token. If it has none in this place, they belong to another fence's token.
     let replaces = own
         .iter()

@@ -28,6 +28,7 @@ struct Handshake {
     sequence: u8,
     login: Option<LoginPacket>,
     has_tls: bool,
+    has_token: bool,
 }
 
 /// Follows the gate's packets.
@@ -57,27 +58,10 @@ impl Dialect for Handshake {
     type Note = ();
 
     async fn requests(&self, commands: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        let mut wraps = false;
-        while commands.fill(HEADER).await? {
-            let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
-            // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
-            let is_command = sequence == 0 && !wraps;
-            wraps = sequence == u8::MAX && len > 0;
-            let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
-            if is_command && commands.fill(start).await? {
-                let command = &commands.received[HEADER..start];
-                session.expect(request(command));
-                if let Some(payload) = self
-                    .change_user(command, session.port)
-                    .filter(|_| len <= LOGIN_MAX)
-                {
-                    commands.received.splice(..start, packet(0, &payload));
-                    len = payload.len();
-                }
-            }
-            commands.pass_next(HEADER + len).await?;
-        }
-        Ok(())
+        commands.settle(&session.port.term);
+        session
+            .until_outdated(self.has_token, self.pass_commands(commands, session))
+            .await
     }
 
     async fn answers(&self, packets: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
@@ -149,6 +133,7 @@ impl Handshake {
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
         self.has_tls = place.uses_tls(greeting.offers_tls())?;
         let mut login = self.greet(client, &greeting).await?;
+        self.has_token = port.term.settle().await?.is_some();
         add_token(&mut login, port);
         if self.has_tls {
             gate.send(&packet(1, &login.tls_request())).await?;
@@ -160,6 +145,30 @@ impl Handshake {
         self.relay_password_check((client, &mut gate), port, switch)
             .await?;
         Ok(gate)
+    }
+
+    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        let mut wraps = false;
+        while commands.fill(HEADER).await? {
+            let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
+            // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
+            let is_command = sequence == 0 && !wraps;
+            wraps = sequence == u8::MAX && len > 0;
+            let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
+            if is_command && commands.fill(start).await? {
+                let command = &commands.received[HEADER..start];
+                session.expect(request(command));
+                if let Some(payload) = self
+                    .change_user(command, session.port)
+                    .filter(|_| len <= LOGIN_MAX)
+                {
+                    commands.received.splice(..start, packet(0, &payload));
+                    len = payload.len();
+                }
+            }
+            commands.pass_next(HEADER + len).await?;
+        }
+        Ok(())
     }
 
     /// The command with the token, if it is a `COM_CHANGE_USER`. The gate refuses a malformed one.
@@ -261,7 +270,12 @@ fn add_token(login: &mut LoginPacket, port: &Port) {
     // The login decides which resource the token is for, and `mysqldump` names its database only later.
     let database = port.gate.resource().split(['?', '#']).next();
     login.set_default_database(&database.and_then(percent::decoded).unwrap_or_default());
-    let changes = changes(port, "fencing_token", "fencing_", &login.attributes);
+    let changes = changes(
+        (port, port.term.presented()),
+        "fencing_token",
+        "fencing_",
+        &login.attributes,
+    );
     login
         .attributes
         .retain(|(name, _)| !changes.removed.contains(name));

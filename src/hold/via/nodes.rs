@@ -72,7 +72,7 @@ impl Port {
             number,
             variable: self.variable.clone(),
             gate,
-            presented: Arc::clone(&self.presented),
+            term: Arc::clone(&self.term),
             header: self.header.clone(),
             guard: Arc::clone(&self.guard),
             is_used: AtomicBool::new(false),

@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
 use super::opening::Endpoint;
+use crate::hold::say::say;
+use crate::hold::term::Term;
 use crate::net::{Duplex, Stream};
 
 pub(super) struct OneWay {
@@ -19,6 +21,8 @@ pub(super) struct OneWay {
     receiver: Arc<Health>,
     /// If the receiver has left, the bytes are thrown away. Answers are still read for refusals then.
     outlives_receiver: bool,
+    /// It is settled for all bytes that come.
+    term: Option<Arc<Term>>,
 }
 
 /// What both directions know of one side. The kernel reports an error only once, to a read or to a write.
@@ -32,6 +36,8 @@ pub(super) struct Health {
 pub(super) enum Broken {
     Sender,
     Receiver,
+    /// Neither. `hold` can't give the requests the token that they need, and resets both sides.
+    ByHold,
 }
 
 impl OneWay {
@@ -47,6 +53,7 @@ impl OneWay {
             sender: Arc::clone(sender),
             receiver: Arc::clone(receiver),
             outlives_receiver,
+            term: None,
         };
         (
             new(from_client, to_gate, &client, &gate, false),
@@ -66,12 +73,24 @@ impl OneWay {
         Arc::clone(&self.sender)
     }
 
+    /// From now on, [`Term::presented`] is true for all bytes that were received.
+    pub(super) fn settle(&mut self, term: &Arc<Term>) {
+        self.term = Some(Arc::clone(term));
+    }
+
     /// Waits for more bytes. False if the sender has ended its side.
     pub(super) async fn receive(&mut self) -> Result<bool, Broken> {
         self.received.reserve(BUF_BYTES);
         let len = self.from.read_buf(&mut self.received).await;
         let len = len.inspect_err(|error| self.sender.note(error));
-        len.map(|len| len > 0).map_err(|_| Broken::Sender)
+        let has_more = len.map_err(|_| Broken::Sender)? > 0;
+        if let Some(term) = self.term.as_ref().filter(|_| has_more)
+            && let Err(silence) = term.settle().await
+        {
+            say!("a connection is reset, because {silence}");
+            return Err(Broken::ByHold);
+        }
+        Ok(has_more)
     }
 
     /// Waits until `len` bytes are there. False if the sender ends its side before.

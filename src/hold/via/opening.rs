@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Port;
 use crate::base::{Buf, Reason};
 use crate::hold::say::say;
+use crate::hold::term::Silence;
 use crate::net::{Alarm, Duplex, Stream, linger};
 use crate::wire::Malformed;
 
@@ -22,6 +23,7 @@ pub(super) enum NotOpened {
     Malformed(Malformed),
     /// The connection to the gate failed.
     Unreachable(io::Error),
+    Unsettled(Silence),
 }
 
 impl Endpoint {
@@ -66,6 +68,7 @@ impl Endpoint {
             NotOpened::ClientLeft => return,
             NotOpened::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
             NotOpened::Unreachable(error) => (Reason::UpstreamUnreachable, port.gate.unreachable(error)),
+            NotOpened::Unsettled(silence) => (Reason::StoreUnavailable, silence.to_string()),
         };
         say!("{message}");
         let answer = answer(reason, &format!("fencegate hold: {message}"));
@@ -84,6 +87,12 @@ impl Endpoint {
 impl From<io::Error> for NotOpened {
     fn from(error: io::Error) -> NotOpened {
         NotOpened::Unreachable(error)
+    }
+}
+
+impl From<Silence> for NotOpened {
+    fn from(silence: Silence) -> NotOpened {
+        NotOpened::Unsettled(silence)
     }
 }
 

@@ -12,6 +12,7 @@ use socket2::Type;
 
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries};
+use crate::hold::term::FOLLOWER;
 use crate::rules::BY_LOCK;
 
 /// The client's end of a connection.
@@ -38,7 +39,7 @@ pub(super) enum Denied {
 /// Decides which clients may use the local ports. A check takes microseconds.
 #[derive(Debug)]
 pub(super) struct Guard {
-    /// The lock's number, or the list of several locks.
+    /// The lock's number, the list of several locks, or the mark of a followed command.
     token: String,
     strangers: Mutex<Strangers>,
 }
@@ -161,7 +162,7 @@ fn token_of(pid: i32) -> Option<Vec<u8>> {
         variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
     };
     let [token, _, list] = VARIABLES;
-    let token = value_of(token)?;
+    let token = value_of(token).or_else(|| value_of(FOLLOWER))?;
     let list = value_of(list).filter(|_| token == BY_LOCK.as_bytes());
     Some(list.unwrap_or(token).to_vec())
 }

@@ -1,8 +1,11 @@
 //! PostgreSQL: puts the token into the options of the startup packet, and finds the gate's errors among the
-//! answers. The local side has no TLS.
+//! answers. The local side has no TLS. A session that is older than the command's term gets the token by a `SET`.
 
 use std::io;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
 
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::one_way::{Broken, OneWay};
@@ -11,32 +14,40 @@ use super::refusals::{Request, database_refusal, statement};
 use super::relay::{Dialect, Session, relay};
 use super::{Port, login};
 use crate::hold::gate::Place;
+use crate::hold::presented::Presented;
 use crate::hold::tls_options::Mode;
 use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
 
 /// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
-struct Postgres;
+struct Postgres {
+    has_token: bool,
+    /// The status in the last ReadyForQuery.
+    status: AtomicU8,
+}
+
+/// A query of `hold` itself has this, and learns by it whether it has succeeded.
+type Own = Option<oneshot::Sender<bool>>;
 
 pub(super) async fn serve(mut client: Endpoint, port: &Port) {
     match open(&mut client, port).await {
-        Ok(gate) => {
-            let session = Session::new(port);
-            session.expect(Some(Request::new("the login".into(), false, ())));
-            relay(&Postgres, session, client, gate).await;
+        Ok((gate, has_token)) => {
+            let (session, status) = (Session::new(port), AtomicU8::new(b'I'));
+            session.expect(Some(Request::new("the login".into(), false, None)));
+            relay(&Postgres { has_token, status }, session, client, gate).await;
         }
         Err(why) => client.refuse(why, port, fatal).await,
     }
 }
 
 impl Dialect for Postgres {
-    type Note = ();
+    type Note = Own;
 
-    async fn requests(&self, messages: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+    async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
         let mut is_in_request = false;
-        let note = |start: &[u8]| {
+        let mut note = |start: &[u8]| {
             let what = statement_in(start);
             match what {
-                Some(what) if !is_in_request => session.expect(Some(Request::new(what, true, ()))),
+                Some(what) if !is_in_request => session.expect(Some(Request::new(what, true, None))),
                 // Drivers send the start of a transaction together with its first statement.
                 Some(what) => session.change_last(|last| {
                     if last.what == "BEGIN" && start[0] == b'P' {
@@ -48,25 +59,43 @@ impl Dialect for Postgres {
             is_in_request = matches!(start[0], b'P' | b'B') || is_in_request && !b"SQF".contains(&start[0]);
             false
         };
+        if !self.has_token {
+            let term = &session.port.term;
+            messages.settle(term);
+            let needs_token =
+                |start: &[u8]| term.presented().is_some() && b"QPBEF".contains(&start[0]) || note(start);
+            let (Some(_), Some(presented)) =
+                (messages.pass_until(len_of, needs_token).await?, term.presented())
+            else {
+                return Ok(());
+            };
+            self.set_token(presented, messages, session).await?;
+        }
         messages.pass_until(len_of, note).await.map(drop)
     }
 
-    async fn answers(&self, messages: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        let mut idle = "the rest of an idle session";
-        let note = |start: &[u8]| {
+    async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
+        let mut has_failed = false;
+        let mut is_kept_back = |start: &[u8]| {
+            let is_own = || session.look_at_first(|first| first.note.is_some()) == Some(true);
+            let is_kept_back = !self.has_token && matches!(start[0], b'C' | b'Z') && is_own();
             match start {
                 [b'Z', .., status] => {
-                    session.answered();
-                    idle = if *status == b'I' {
-                        "the rest of an idle session"
-                    } else {
-                        "an open transaction"
-                    };
+                    self.status.store(*status, Relaxed);
+                    let has_failed = std::mem::take(&mut has_failed);
+                    if let Some(own) = session.answered().and_then(|request| request.note) {
+                        let _has_left = own.send(!has_failed);
+                    }
                 }
                 // If the client leaves now, nobody has to wait for the rest of a long result.
                 [b'T' | b'H', ..] => session.change_first(|first| first.is_write = false),
                 [b'E', ..] => {
+                    has_failed = true;
                     if let Some(why) = refusal(&start[HEADER..]) {
+                        let idle = match self.status.load(Relaxed) {
+                            b'I' => "the rest of an idle session",
+                            _ => "an open transaction",
+                        };
                         let what = session.take_first().map(|request| request.what);
                         session
                             .port
@@ -76,9 +105,39 @@ impl Dialect for Postgres {
                 }
                 _ => {}
             }
-            false
+            is_kept_back
         };
-        messages.pass_until(len_of, note).await.map(drop)
+        while let Some(len) = messages.pass_until(len_of, &mut is_kept_back).await? {
+            messages.received.drain(..len.min(messages.received.len()));
+        }
+        Ok(())
+    }
+}
+
+impl Postgres {
+    /// Gives the token to an open session. A transaction may have read before the older writes had settled.
+    async fn set_token(
+        &self,
+        own: &Presented,
+        messages: &mut OneWay,
+        session: &Session<'_, Own>,
+    ) -> Result<(), Broken> {
+        if self.status.load(Relaxed) != b'I' || session.look_at_first(|_| ()).is_some() {
+            return Err(session.outdated("it is in a transaction"));
+        }
+        // No name and no value has a quote of its kind.
+        let lock = own.name().map(|name| format!("SET fencegate.lock = '{name}'; "));
+        let name = session.port.token_name(TOKEN).replace('.', "\".\"");
+        let query = format!("{}SET \"{name}\" = '{}'\0", lock.unwrap_or_default(), own.token());
+        let (tell, succeeded) = oneshot::channel();
+        session.expect(Some(Request::new("a statement".into(), true, Some(tell))));
+        messages.send(&message(b'Q', query.as_bytes())).await?;
+        match succeeded.await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(session.outdated("it can't take a token")),
+            // The gate ends the session, and the client gets its error.
+            Err(_) => Err(Broken::Receiver),
+        }
     }
 }
 
@@ -109,8 +168,8 @@ fn refusal(fields: &[u8]) -> Option<String> {
     database_refusal(field(b'M').filter(|_| field(b'V') == Some(b"FATAL"))?)
 }
 
-/// Connects to the gate, and sends the client's startup packet or its cancel request.
-async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
+/// Connects to the gate, and sends the client's startup packet or its cancel request. Also says whether a token went with it.
+async fn open(client: &mut Endpoint, port: &Port) -> Result<(Endpoint, bool), NotOpened> {
     let (last, others) = port.gate.places.split_last().expect("a URL has a host");
     loop {
         let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
@@ -125,12 +184,13 @@ async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened>
                 }
                 return match connect(last, &packet).await {
                     Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
-                    gate => Ok(gate?),
+                    gate => Ok((gate?, false)),
                 };
             }
             FirstPacket::Startup(mut startup) => {
+                let presented = port.term.settle().await?;
                 // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
-                let changes = login::changes(port, "fencegate.token", "fencing.", &startup.settings());
+                let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
                 for name in &changes.removed {
                     startup.remove(name);
                 }
@@ -139,7 +199,7 @@ async fn open(client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened>
                 }
                 let mut gate = first_that_serves(others, last, &startup.to_bytes()).await?;
                 hide_channel_binding(client, &mut gate).await?;
-                return Ok(gate);
+                return Ok((gate, presented.is_some()));
             }
         }
     }
@@ -199,5 +259,6 @@ async fn hide_channel_binding(client: &mut Endpoint, gate: &mut Endpoint) -> Res
     Ok(())
 }
 
+const TOKEN: &str = "fencegate.token";
 /// The start of an Authentication message that lists SASL mechanisms.
 const SASL: &[u8] = &[0, 0, 0, 10];

@@ -56,8 +56,12 @@ impl Dialect for Redis {
     type Note = Note;
 
     async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let (mut requests, mut commands) = (Requests::default(), Commands::new(&session.port.presented));
-        let mut out = commands.fence();
+        let (mut requests, mut commands) = (Requests::default(), Commands::default());
+        let (term, mut out) = (&session.port.term, Vec::new());
+        if let Some(presented) = term.presented() {
+            commands.present(presented, &mut out);
+        }
+        client.settle(term);
         loop {
             let mut at = 0;
             let is_readable = loop {
@@ -67,7 +71,7 @@ impl Dialect for Redis {
                     &client.received[at..],
                     &mut out,
                     session,
-                ) {
+                )? {
                     Some(len @ 1..) => at += len,
                     rest => break rest.is_some(),
                 }
@@ -108,22 +112,37 @@ fn take(
     received: &[u8],
     out: &mut Vec<u8>,
     session: &Session<'_, Note>,
-) -> Option<usize> {
-    let len = match requests.read(received).ok()? {
-        Read::Nothing(len) => return Some(len),
-        Read::Command(len) => len,
-        Read::More if requests.is_passing() => {
-            let len = requests.pass(received).ok()?.len;
-            out.extend_from_slice(&received[..len]);
-            return Some(len);
+) -> Result<Option<usize>, Broken> {
+    let len = match requests.read(received) {
+        Ok(Read::Nothing(len)) => return Ok(Some(len)),
+        Ok(Read::Command(len)) => Some(len),
+        Ok(Read::More) if requests.is_passing() => {
+            let len = requests.pass(received).ok().map(|passed| passed.len);
+            out.extend_from_slice(&received[..len.unwrap_or(0)]);
+            return Ok(len);
         }
         // A large command is forwarded in parts, so that it needs no large buffer.
-        Read::More if received.len() > BUF_BYTES && requests.known().is_some() => {
-            requests.pass(received).ok()?.len
+        Ok(Read::More) if received.len() > BUF_BYTES && requests.known().is_some() => {
+            requests.pass(received).ok().map(|passed| passed.len)
         }
-        Read::More => return Some(0),
+        Ok(Read::More) => return Ok(Some(0)),
+        Err(_) => None,
+    };
+    let Some(len) = len else {
+        return Ok(None);
     };
     let words: Vec<&[u8]> = requests.words(received).collect();
+    if let Some(presented) = session
+        .port
+        .term
+        .presented()
+        .filter(|_| commands.lacks_token(&words))
+    {
+        if commands.is_in_transaction() {
+            return Err(session.outdated("it is in a transaction"));
+        }
+        commands.present(presented, out);
+    }
     session.expect(commands.forward(&words, !requests.is_passing(), &received[..len], out));
-    Some(len)
+    Ok(Some(len))
 }

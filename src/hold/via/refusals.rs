@@ -8,8 +8,8 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use crate::base::Reason;
-use crate::hold::presented::Presented;
 use crate::hold::say::say;
+use crate::hold::term::Term;
 
 /// A request that waits for its answer.
 pub(super) struct Request<N> {
@@ -23,7 +23,7 @@ pub(super) struct Request<N> {
 /// The refusals at one local port.
 pub(super) struct Refusals {
     variable: String,
-    presented: Arc<Presented>,
+    term: Arc<Term>,
     state: Mutex<State>,
 }
 
@@ -50,17 +50,17 @@ impl<N> Request<N> {
 }
 
 impl Refusals {
-    pub(super) fn of(variable: &str, presented: &Arc<Presented>) -> Refusals {
+    pub(super) fn of(variable: &str, term: &Arc<Term>) -> Refusals {
         Refusals {
             variable: variable.to_owned(),
-            presented: Arc::clone(presented),
+            term: Arc::clone(term),
             state: Mutex::default(),
         }
     }
 
     /// The gate has refused a request. `write` names it, unless it is a read that doesn't count. `why` begins with the reason.
     pub(super) fn note(&self, write: Option<&str>, why: &str) {
-        let why = printable(why) + self.presented.cure(why);
+        let why = printable(why) + self.term.cure(why);
         let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
         let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
         let reason = reason.trim_end_matches(" resource").trim_end_matches(" rule");

@@ -73,6 +73,7 @@ pub(super) async fn relay<D: Dialect>(
 /// Returns only if the gate's connection has to be reset.
 async fn forward_requests<D: Dialect>(dialect: &D, session: &Session<'_, D::Note>, requests: &mut OneWay) {
     match dialect.requests(requests, session).await {
+        Err(Broken::ByHold) => return,
         Err(Broken::Sender) if session.is_opaque.load(Relaxed) => return,
         // Also if the client has left, its writes reach the gate, and their answers are read. The gate doesn't
         // finish a write that has come in part.
@@ -94,6 +95,28 @@ impl<'p, N> Session<'p, N> {
             is_opaque: AtomicBool::new(false),
             all_is_sent: AtomicBool::new(false),
         }
+    }
+
+    /// Forwards requests that can't get a token later. If they have none, their connection ends when the term begins.
+    pub(super) async fn until_outdated(
+        &self,
+        has_token: bool,
+        forwarding: impl Future<Output = Result<(), Broken>>,
+    ) -> Result<(), Broken> {
+        tokio::select! {
+            biased;
+            () = self.port.term.begun(), if !has_token => Err(self.outdated("its protocol takes a token only at the start")),
+            ended = forwarding => ended,
+        }
+    }
+
+    /// Says why a connection that is older than the term has to end.
+    pub(super) fn outdated(&self, why: &str) -> Broken {
+        self.port.refusals.warn_once(
+            "a connection from before the command's term is reset",
+            &format!(", because {why}. A new one has the number"),
+        );
+        Broken::ByHold
     }
 
     /// Notes a request, before it is sent.

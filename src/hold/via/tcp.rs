@@ -3,18 +3,20 @@
 
 use super::Port;
 use super::one_way::{Broken, OneWay};
-use super::opening::{Endpoint, connect};
+use super::opening::{Endpoint, NotOpened, connect};
 use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
+use crate::hold::presented::Presented;
 
-struct Tcp;
+struct Tcp<'p>(Option<&'p Presented>);
 
 pub(super) async fn serve(client: Endpoint, port: &Port) {
     let session = Session::new(port);
     session.become_opaque();
     session.expect(Some(Request::new(self::session(port), true, ())));
-    match connect(port).await {
-        Ok(gate) => relay(&Tcp, session, client, gate).await,
+    let opened = async { Ok::<_, NotOpened>((Tcp(port.term.settle().await?), connect(port).await?)) };
+    match opened.await {
+        Ok((tcp, gate)) => relay(&tcp, session, client, gate).await,
         Err(why) => client.refuse(why, port, |_, _| Vec::new()).await,
     }
 }
@@ -24,18 +26,21 @@ pub(super) fn session(port: &Port) -> String {
     format!("the session for {}", port.gate.resource())
 }
 
-impl Dialect for Tcp {
+impl Dialect for Tcp<'_> {
     type Note = ();
 
     async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        let Port { gate, presented, .. } = session.port;
-        let mut line = format!("FENCE {} {}", gate.resource(), presented.token());
-        // Gates before version 0.3 refuse a longer line, and can't say why.
-        if presented.is_name_asked_for() {
-            line = format!("{line} {}", presented.labels());
+        let mut line = format!("FENCE {}", session.port.gate.resource());
+        if let Some(presented) = self.0 {
+            line = format!("{line} {}", presented.token());
+            // Gates before version 0.3 refuse a longer line, and can't say why.
+            if presented.is_name_asked_for() {
+                line = format!("{line} {}", presented.labels());
+            }
         }
         bytes.received = (line + "\n").into_bytes();
-        bytes.pass_all().await
+        bytes.settle(&session.port.term);
+        session.until_outdated(self.0.is_some(), bytes.pass_all()).await
     }
 
     async fn answers(&self, bytes: &mut OneWay, _: &Session<'_, ()>) -> Result<(), Broken> {

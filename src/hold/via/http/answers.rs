@@ -57,17 +57,18 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         None => session.answered(),
     };
     if let Some(reason) = reason {
-        let (name, list) = (port.presented.name(), port.presented.list());
+        let own = port.term.presented();
+        let (name, list) = own.map_or((None, None), |own| (own.name(), own.list()));
         let why = match (
             head.field("fencing-token-highest"),
             head.field("fencegate-detail"),
         ) {
-            (Some(highest), _) => match list {
-                Some(list) => format!("{reason}: the resource is at {highest}, and the tokens are {list}"),
-                None => format!(
-                    "{reason}: token {} is lower than {highest}",
-                    port.presented.token()
-                ),
+            (Some(highest), _) => match (list, own) {
+                (Some(list), _) => {
+                    format!("{reason}: the resource is at {highest}, and the tokens are {list}")
+                }
+                (None, Some(own)) => format!("{reason}: token {} is lower than {highest}", own.token()),
+                (None, None) => reason.to_owned(),
             },
             _ if reason != Reason::WrongLock.as_str() => reason.to_owned(),
             (None, Some(detail)) => format!("{reason}: {detail}"),

@@ -9,8 +9,19 @@ use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented, is_holder};
 use crate::hold::via::Port;
 
-pub(super) fn present(head: &mut Head, port: &Port) {
-    let own = &*port.presented;
+/// For a command that has no number yet.
+pub(super) fn withhold(head: &mut Head, port: &Port) {
+    if head.field(&port.header).is_some() {
+        for field in [&port.header, NAME_FIELD, LIST_FIELD] {
+            head.set(field, None);
+        }
+    }
+    if head.field(HOLDER_FIELD).is_none() {
+        head.set(HOLDER_FIELD, Some(port.term.holder()));
+    }
+}
+
+pub(super) fn present(head: &mut Head, own: &Presented, port: &Port) {
     let has = |field: &str| head.field(field).is_some();
     let is_from_hold = head.field(HOLDER_FIELD).is_some_and(is_holder);
     let has_other_token = !has(&port.header) && (is_from_hold || has(DEFAULT_HEADER));

@@ -8,8 +8,9 @@ use crate::hold::via::refusals::Request;
 use crate::wire::resp::addresses::Listing;
 
 /// The state of a connection, as its commands show it.
+#[derive(Default)]
 pub(super) struct Commands {
-    /// The commands that present the token.
+    /// The commands that present the token; empty until they were sent.
     fence: String,
     /// `CLIENT REPLY OFF`
     replies_off: bool,
@@ -46,26 +47,29 @@ pub(super) enum Kind {
 }
 
 impl Commands {
-    pub(super) fn new(presented: &Presented) -> Commands {
+    /// Appends the commands that present the token. If the gate refuses it without a reply, it refuses all later
+    /// writes.
+    pub(super) fn present(&mut self, presented: &Presented, out: &mut Vec<u8>) {
         let token = presented.token();
-        let mut fence = format!("{SKIP}FENCE {token} {}\r\n", presented.labels());
+        self.fence = format!("{SKIP}FENCE {token} {}\r\n", presented.labels());
         // Gates before version 0.3 refuse the long form, and take this one. Newer ones keep the labels, because the
         // token is the same.
         if presented.list().is_none() {
-            fence += &format!("{SKIP}FENCE {token}\r\n");
+            self.fence += &format!("{SKIP}FENCE {token}\r\n");
         }
-        Commands {
-            fence,
-            replies_off: false,
-            skips_next: false,
-            is_in_transaction: false,
-            queued_write: None,
-        }
+        out.extend_from_slice(self.fence.as_bytes());
     }
 
-    /// The commands that present the token. If the gate refuses it without a reply, it refuses all later writes.
-    pub(super) fn fence(&self) -> Vec<u8> {
-        self.fence.clone().into_bytes()
+    /// Whether the token has yet to go before this command. A subscriber can send none, and its commands need none.
+    pub(super) fn lacks_token(&self, words: &[&[u8]]) -> bool {
+        let needs_none = |name: String| {
+            matches!(&*name, "PING" | "QUIT" | "RESET") || matches!(kind(&name, 0), Kind::Subscription(..))
+        };
+        self.fence.is_empty() && !needs_none(upper(words, 0))
+    }
+
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.is_in_transaction
     }
 
     /// Appends what the gate gets for a command, or for the start of one. Returns the request if a reply will
@@ -104,7 +108,7 @@ impl Commands {
         }
         out.extend_from_slice(bytes);
         if request.note.kind == Kind::Reset && is_whole {
-            out.extend(self.fence());
+            out.extend_from_slice(self.fence.as_bytes());
         }
         (!is_silent).then_some(request)
     }

@@ -1,0 +1,146 @@
+//! `hold --follow`: the command runs its own election, and `hold` reads the result. The command starts without a
+//! number, gets that of its first term, and is ended with that term.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::choice::{self, Followed};
+use super::job::Job;
+use super::presented::{Held, Presented};
+use super::running::{judge, open_ports, run_command};
+use super::say::say;
+use super::signals::Signals;
+use super::term::Term;
+use super::{LOST, Options, Plan, RETRY, Stop};
+use crate::locks::{Election, Standing, Trouble};
+
+/// Runs the command until it ends, or until its term does. `pattern` is that of `--identity`.
+pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
+    let options = plan.options;
+    let (mut followed, warnings) = choice::follow(options, pattern).map_err(Stop::failed)?;
+    for warning in warnings {
+        say!("warning: {warning}");
+    }
+    tokio::select! {
+        begun = begin(&mut *followed.election, options.wait) => begun?,
+        signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
+    }
+    let term = Arc::new(Term::awaited(&options.command[0]));
+    let (mut ports, mut job) = (open_ports(plan, &term)?, None);
+    let why = tokio::select! {
+        biased;
+        outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
+            ports.close().await;
+            // A command that never led had no reason to write.
+            if outcome.is_ok() && term.presented().is_some() {
+                ports.warn_of_unused();
+            }
+            return judge(outcome, &ports);
+        }
+        why = read(&mut followed, &term, options) => why,
+    };
+    ports.close().await;
+    let Some(job) = &mut job else {
+        return Err(Stop::new(LOST, why));
+    };
+    let grace = options.grace.unwrap_or(GRACE);
+    if let Some(code) = resigned(job, grace).await {
+        return judge(Ok(code), &ports);
+    }
+    say!("the command is ended, so that it can start anew: {why}");
+    job.end(grace).await;
+    Err(Stop::new(LOST, "the command does not run any more"))
+}
+
+/// The exit code of a command that gives up its term on its way out. A second TERM would cut its clean-up short.
+async fn resigned(job: &mut Job, grace: Duration) -> Option<u8> {
+    match job.was_told_to_stop() {
+        true => timeout(grace, job.ended()).await.ok(),
+        false => None,
+    }
+}
+
+/// Reads the election's state before the command starts. Without it, no record could be known as the command's own.
+async fn begin(election: &mut dyn Election, wait: Option<Duration>) -> Result<(), Stop> {
+    let mut last = Trouble::Away("no answer".into());
+    let trying = async {
+        let mut has_told = false;
+        while let Err(trouble) = election.begin().await {
+            last = trouble;
+            if matches!(last, Trouble::Refused(_)) {
+                return false;
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                say!("the lock service doesn't answer; the command starts when it does: {last}");
+            }
+            sleep(RETRY / 2).await;
+        }
+        true
+    };
+    match timeout(wait.unwrap_or(Duration::MAX), trying).await {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => Err(Stop::failed(format!("the election can't be read: {last}"))),
+    }
+}
+
+/// Answers the ports' questions, and begins the term. Returns why the command can have no number any more.
+async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String {
+    let Followed { election, name } = followed;
+    let (mut last_leader, mut is_silent) = (None, false);
+    loop {
+        let question = term.next_question();
+        let standing = match election.ask().await {
+            Ok(standing) => standing,
+            Err(trouble) => {
+                if !std::mem::replace(&mut is_silent, true) {
+                    match term.presented() {
+                        Some(_) => {
+                            say!("the lock service doesn't answer; the command keeps its number: {trouble}")
+                        }
+                        None => {
+                            say!("the lock service doesn't answer; the command's requests wait: {trouble}")
+                        }
+                    }
+                }
+                sleep(RETRY / 4).await;
+                continue;
+            }
+        };
+        if std::mem::take(&mut is_silent) {
+            say!("the lock service answers again");
+        }
+        match standing {
+            Standing::Out(why) => return why,
+            Standing::Leads { number, identity } if term.presented().is_none() => {
+                say!("the command leads as {identity:?}; its number is {number}");
+                let held = Held {
+                    name: name.clone(),
+                    number,
+                };
+                term.begin(Presented::new(&[held], options));
+            }
+            Standing::Leads { .. } => {}
+            Standing::Waits { leader } => {
+                term.not_yet(question);
+                if let Some(leader) = leader.filter(|leader| last_leader.as_ref() != Some(leader)) {
+                    say!("the command has no number yet; the leader is {leader:?}");
+                    last_leader = Some(leader);
+                }
+            }
+        }
+        let changed = async {
+            if election.changed().await.is_err() {
+                sleep(RETRY / 4).await;
+            }
+        };
+        tokio::select! {
+            () = term.wanted() => {}
+            () = changed => {}
+        }
+    }
+}
+
+/// As under a lock with the usual ttl.
+const GRACE: Duration = Duration::from_secs(5);

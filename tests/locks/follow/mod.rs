@@ -1,0 +1,1 @@
+//! `hold --follow`: a service that runs its own election gets the number of its term, and no other.
