@@ -3,6 +3,7 @@
 mod consul;
 mod consul_datacenter;
 mod database;
+pub mod kubernetes;
 mod oracle;
 mod pgbouncer;
 mod redis;
@@ -21,6 +22,7 @@ use tempfile::TempDir;
 pub use self::consul::Consul;
 pub use self::consul_datacenter::Datacenter;
 pub use self::database::{Database, Kind};
+pub use self::kubernetes::Kubernetes;
 pub use self::oracle::oracle_program;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
