@@ -1,9 +1,10 @@
-//! A leadership that another program manages: a Raft term, Kafka's epochs, HDFS's NameNode epoch, a
-//! Kubernetes Lease. There is nothing to lock, only a number to read. A command prints the number while this
+//! A leadership that another program manages: a Raft term, Kafka's epochs, HDFS's NameNode epoch.
+//! There is nothing to lock, only a number to read. A command prints the number while this
 //! machine leads, exits with 75 if it can't tell, and fails in another way otherwise.
 
+use std::io;
 use std::pin::pin;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -61,6 +62,41 @@ impl Drop for Asked {
     }
 }
 
+/// Runs a command that is no part of the job. It is killed if this call is dropped.
+///
+/// Standard error is inherited, so the user sees the command's own messages.
+pub(super) async fn output_of(mut command: Command, bytes_max: u64) -> io::Result<(ExitStatus, Vec<u8>)> {
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    // In a session of its own, so that processes that the command leaves behind don't count as part of
+    // the job. SAFETY: `setsid` may be called between fork and exec.
+    unsafe {
+        command.pre_exec(|| {
+            setsid()?;
+            unblock_signals();
+            Ok(())
+        });
+    }
+    let mut child = command.spawn()?;
+    let mut asked = Asked::note(child.id());
+    let stdout = child.stdout.take().expect("the output is piped");
+    let (mut text, mut output) = (Vec::new(), stdout.take(bytes_max));
+    let mut reading = pin!(output.read_to_end(&mut text));
+    let status = tokio::select! {
+        _read = &mut reading => child.wait().await,
+        status = child.wait() => {
+            asked.running = None;
+            // Processes that the command has started may keep the output open.
+            let _or_enough_came = timeout(OUTPUT_WITHIN, reading).await;
+            status
+        }
+    };
+    asked.running = None;
+    status.map(|status| (status, text))
+}
+
 /// A leadership whose number a command prints.
 pub(super) struct Leadership {
     command: String,
@@ -88,39 +124,8 @@ impl Leadership {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", &self.command])
-            .envs(lock.or(self.name.as_deref()).map(|lock| ("FENCEGATE_LOCK", lock)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        // In a session of its own, so that processes that the command leaves behind don't count as part of
-        // the job. SAFETY: `setsid` may be called between fork and exec.
-        unsafe {
-            command.pre_exec(|| {
-                setsid()?;
-                unblock_signals();
-                Ok(())
-            });
-        }
-        let patience = self.ttl / 4;
-        // Standard error is inherited, so the user sees the command's own messages.
-        let asking = async {
-            let mut child = command.spawn()?;
-            let mut asked = Asked::note(child.id());
-            let stdout = child.stdout.take().expect("the output is piped");
-            let (mut text, mut output) = (Vec::new(), stdout.take(OUTPUT_BYTES_MAX));
-            let mut reading = pin!(output.read_to_end(&mut text));
-            let status = tokio::select! {
-                _read = &mut reading => child.wait().await,
-                status = child.wait() => {
-                    asked.running = None;
-                    // Processes that the command has started may keep the output open.
-                    let _or_enough_came = timeout(OUTPUT_WITHIN, reading).await;
-                    status
-                }
-            };
-            asked.running = None;
-            status.map(|status| (status, text))
-        };
+            .envs(lock.or(self.name.as_deref()).map(|lock| ("FENCEGATE_LOCK", lock)));
+        let (patience, asking) = (self.ttl / 4, output_of(command, OUTPUT_BYTES_MAX));
         let (status, text) = timeout(patience, asking)
             .await
             .map_err(|_late| Trouble::Away(format!("the command did not end within {patience:?}")))?

@@ -11,6 +11,7 @@ mod consul;
 mod election;
 pub(crate) mod etcd;
 mod exec;
+mod kubernetes;
 mod lease;
 mod mysql;
 mod naming;
@@ -230,10 +231,11 @@ type Follow = fn(&Url, Identity) -> Result<Box<dyn Election>, String>;
 type OpenBarrier = fn(&Url, usize, Duration) -> Result<Box<dyn Lock>, String>;
 
 /// All lock services that have URLs.
-const SERVICES: [&Service; 6] = [
+const SERVICES: [&Service; 7] = [
     &etcd::SERVICE,
     &zookeeper::SERVICE,
     &consul::SERVICE,
+    &kubernetes::SERVICE,
     &redis::SERVICE,
     &postgres::SERVICE,
     &mysql::SERVICE,

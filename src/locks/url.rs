@@ -36,6 +36,8 @@ pub(super) enum Form {
     Name,
     /// `/DATABASE?lock=NAME`
     Database,
+    /// `NAMESPACE/NAME`, where the namespace stands in place of a host and may be left out
+    Namespace,
 }
 
 impl Url {
@@ -59,11 +61,15 @@ impl Url {
             }
             Some(name) => (url.name, url.is_named_apart) = (name.to_owned(), true),
             None if url.name.is_empty() && scheme == "rediss" => url.take_path_as_name()?,
+            None if url.name.is_empty() && form == Form::Namespace => {
+                url.name = std::mem::take(&mut url.database)
+            }
             None => {}
         }
         if url.name.is_empty() {
             let example = match ALL_IS_NAME.contains(&&*scheme) {
                 true => format!("as {scheme}://HOST/nightly"),
+                false if form == Form::Namespace => format!("as {scheme}://NAMESPACE/nightly"),
                 false => "as the option ?lock=nightly".into(),
             };
             return Err(format!(
@@ -99,8 +105,13 @@ impl Url {
 
     /// Reads a URL as applications have it: with a path, and options after a `?`.
     pub(super) fn with_options(parts: Parts<'_>, port: u16, form: Form) -> Result<Url, String> {
-        let written = parts.each_host().ok_or(NO_HOST)?;
-        let mut url = Url::new(parts, written, port, form)?;
+        let written = parts.each_host();
+        if form == Form::Namespace
+            && (written.is_none() || !parts.login.is_empty() || parts.hosts.contains([':', ',']))
+        {
+            return Err(NO_NAMESPACE.into());
+        }
+        let mut url = Url::new(parts, written.ok_or(NO_HOST)?, port, form)?;
         // A password with a plain `/`. But `?lock=` is a released form, in which a database may have an `@`.
         if parts.path().contains('@') && !parts.options().any(|(name, _)| name == "lock") {
             return Err(format!("the lock's URL has an @ after its host; {ENCODE}"));
@@ -241,6 +252,8 @@ fn decoded(text: &str) -> Result<String, String> {
 const ALL_IS_NAME: [&str; 5] = ["etcd", "etcds", "zookeeper", "consul", "redis"];
 const WRONG: &str = "a lock must be a URL, as etcd://10.0.0.1:2379/nightly";
 const NO_HOST: &str = "the lock's URL lacks a right HOST or HOST:PORT; in a password, write %2F for /";
+pub(super) const NO_NAMESPACE: &str = "the URL must have a namespace after the //, as kubernetes://default/nightly, and no \
+    host, port or login; the API server and the credentials come from the service account, or from ?kubeconfig=FILE";
 const ENCODE: &str = "in a password, write %2F for /, %40 for @ and %25 for %";
 const APART: &str = "To leave no doubt, give the service's URL to --lock and the lock's name to --name, as \
     --lock redis://HOST/2 --name nightly. If that is another lock, change all its holders at once";

@@ -1,0 +1,477 @@
+//! The calls for the Leases of one namespace. Each has a time limit and may be dropped.
+
+use std::cell::Cell;
+use std::fmt::Write;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use kube::client::Body;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::connection::{Connection, cause_of};
+use super::credentials::Source;
+use super::record::{Record, is_name, is_namespace, version_of};
+use crate::locks::servers::within;
+use crate::locks::url::{NO_NAMESPACE, Url};
+use crate::locks::{Trouble, variable};
+
+/// A client for the namespace of a URL. It reads no file and connects to nothing before its first call.
+pub(super) struct Api {
+    connection: Mutex<Connection>,
+    /// After this time without an answer, a request is also sent on a new connection.
+    pace: Duration,
+    /// For each [`Verb`].
+    rights: [Cell<Right>; 5],
+}
+
+/// Why there is no list, or no next event.
+#[derive(Debug)]
+pub(super) enum Miss {
+    /// The server no longer has that version (410).
+    Compacted,
+    Trouble(Trouble),
+}
+
+/// The Leases at one version of the cluster.
+pub(super) struct Listing {
+    pub(super) version: u64,
+    pub(super) records: Vec<Record>,
+}
+
+/// What a watch has seen.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// The Lease was made or changed.
+    Written(Record),
+    /// The Lease's last state, with the version of its deletion.
+    Deleted(Record),
+    /// All events up to this version have been sent.
+    Bookmark(u64),
+}
+
+/// The changes after some version, in their order.
+pub(super) struct Watch {
+    body: Body,
+    unread: Vec<u8>,
+    /// The server ends the watch before this. If it doesn't, the connection is dead.
+    ends_at: Instant,
+}
+
+/// As in a Role.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Get,
+    List,
+    Watch,
+    Create,
+    Update,
+}
+
+/// A server that starts refuses everybody for a moment. So only a refusal that lasts is [`Trouble::Refused`].
+#[derive(Clone, Copy, Default)]
+struct Right {
+    has_worked: bool,
+    refused_since: Option<Instant>,
+}
+
+/// An answer that is no refusal of the credentials.
+struct Answer {
+    status: StatusCode,
+    json: Value,
+    /// Only of a watch.
+    stream: Option<Body>,
+}
+
+impl Api {
+    /// Checks the namespace, the options, and the name if the URL has one. A call takes five times `pace` at most,
+    /// or five seconds if that is more.
+    pub(super) fn new(url: &Url, pace: Duration) -> Result<Api, String> {
+        let [kubeconfig, context] = url.options(["kubeconfig", "context"])?;
+        if kubeconfig == Some("") || context == Some("") {
+            return Err(
+                "the options kubeconfig and context need a value, as ?kubeconfig=FILE&context=NAME".into(),
+            );
+        }
+        let namespace = url.written.first().map(|host| host.name.clone());
+        if namespace
+            .as_ref()
+            .is_some_and(|namespace| !is_namespace(namespace))
+        {
+            return Err(format!(
+                "{NO_NAMESPACE}. A namespace has up to 63 small letters, digits and inner dashes"
+            ));
+        }
+        if !url.database.is_empty() {
+            return Err("this URL must end after the namespace, as kubernetes://default, because the Lease is named elsewhere".into());
+        }
+        if !url.name.is_empty() && !is_name(&url.name) {
+            return Err("the name of a Lease has up to 253 small letters, digits, and inner dashes and dots, as nightly-report".into());
+        }
+        let source = Source::Options {
+            kubeconfig: kubeconfig.map(Into::into),
+            context: context.map(Into::into),
+        };
+        Ok(Api {
+            connection: Mutex::new(Connection::new(source, namespace)),
+            pace,
+            rights: Default::default(),
+        })
+    }
+
+    /// The Lease as it is now. `None` if there is none.
+    pub(super) async fn get(&self, name: &str) -> Result<Option<Record>, Trouble> {
+        let answer = self.call(Verb::Get, &format!("/{}", encoded(name)), None).await?;
+        match answer.lacks("leases") {
+            true => Ok(None),
+            false => Record::read(answer.success()?).map(Some),
+        }
+    }
+
+    /// Makes a Lease. `None` if it exists, which this very call may have caused.
+    pub(super) async fn create(&self, lease: &Value) -> Result<Option<Record>, Trouble> {
+        let answer = self.call(Verb::Create, "", Some(lease)).await?;
+        match answer.status {
+            StatusCode::CONFLICT => Ok(None),
+            _ => Record::read(answer.success()?).map(Some),
+        }
+    }
+
+    /// Replaces a Lease. `None` if it no longer has the version and the uid in `lease`, which this very call may
+    /// have caused. Without the uid, the server would make a deleted Lease anew.
+    pub(super) async fn update(&self, name: &str, lease: &Value) -> Result<Option<Record>, Trouble> {
+        let answer = self
+            .call(Verb::Update, &format!("/{}", encoded(name)), Some(lease))
+            .await?;
+        match answer.status == StatusCode::CONFLICT || answer.lacks("leases") {
+            true => Ok(None),
+            false => Record::read(answer.success()?).map(Some),
+        }
+    }
+
+    /// One Lease or all, as they are now or as they were `at` exactly that version. The time limit is for each page.
+    pub(super) async fn list(&self, name: Option<&str>, at: Option<u64>) -> Result<Listing, Miss> {
+        let mut place = at.map_or_else(String::new, |at| {
+            format!("&resourceVersion={at}&resourceVersionMatch=Exact")
+        });
+        let mut records = Vec::new();
+        loop {
+            let query = format!("?limit={PAGE}{}{place}", selector(name));
+            let answer = self.call(Verb::List, &query, None).await?;
+            let mut page = answer.unless_compacted()?.success()?;
+            let version = version_of(&page)?;
+            let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
+                return Err(Trouble::Away("the API server's answer is no list".into()).into());
+            };
+            for item in items {
+                records.push(Record::read(item)?);
+            }
+            match page["metadata"]["continue"].as_str() {
+                None | Some("") => return Ok(Listing { version, records }),
+                Some(next) => place = format!("&continue={}", encoded(next)),
+            }
+        }
+    }
+
+    /// Begins to watch one Lease or all for the changes after a version.
+    pub(super) async fn watch(&self, name: Option<&str>, after: u64) -> Result<Watch, Miss> {
+        let query = format!(
+            "?watch=true&allowWatchBookmarks=true&resourceVersion={after}&timeoutSeconds={}{}",
+            WATCH_TIME.as_secs(),
+            selector(name)
+        );
+        let mut answer = self.call(Verb::Watch, &query, None).await?.unless_compacted()?;
+        Ok(Watch {
+            body: answer.stream.take().ok_or_else(|| answer.trouble())?,
+            unread: Vec::new(),
+            ends_at: Instant::now() + WATCH_TIME + CALL_MIN,
+        })
+    }
+
+    /// Each request reads, or writes under a condition. So it may be sent several times, and the first answer counts.
+    async fn call(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
+        let mut attempts: FuturesUnordered<_> = (0..ATTEMPTS)
+            .map(|earlier| async move {
+                if earlier > 0 {
+                    sleep(self.pace * earlier).await;
+                    self.connection.lock().await.reset();
+                }
+                self.attempt(verb, rest, body).await
+            })
+            .collect();
+        let first = async { attempts.next().await.expect("there are attempts") };
+        within((self.pace * (ATTEMPTS + 1)).max(CALL_MIN), first).await
+    }
+
+    async fn attempt(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
+        let mut outcome = self.send(verb, rest, body).await;
+        if outcome
+            .as_ref()
+            .is_ok_and(|answer| answer.status == StatusCode::UNAUTHORIZED)
+        {
+            self.connection.lock().await.forget_credentials();
+            outcome = self.send(verb, rest, body).await;
+        }
+        let right = &self.rights[verb as usize];
+        let refusal = match outcome {
+            Ok(answer) if answer.status == StatusCode::UNAUTHORIZED => {
+                "the API server doesn't accept the credentials (401); renew the token or the certificate"
+                    .into()
+            }
+            Ok(answer) if answer.status == StatusCode::FORBIDDEN => answer.missing_right(verb),
+            Ok(answer) if answer.status.is_server_error() => {
+                // Behind a load balancer, a new connection may reach another server.
+                self.connection.lock().await.reset();
+                return Ok(answer);
+            }
+            Ok(answer) => {
+                right.set(Right {
+                    has_worked: true,
+                    refused_since: None,
+                });
+                return Ok(answer);
+            }
+            Err(trouble) => {
+                self.connection.lock().await.reset();
+                match trouble {
+                    Trouble::Refused(text) if right.get().has_worked => text,
+                    trouble => return Err(trouble),
+                }
+            }
+        };
+        let Right {
+            has_worked,
+            refused_since,
+        } = right.get();
+        let since = refused_since.unwrap_or_else(Instant::now);
+        right.set(Right {
+            has_worked,
+            refused_since: Some(since),
+        });
+        match since.elapsed() < if has_worked { RESTART_MAX } else { START_MAX } {
+            true => Err(Trouble::Away(refusal)),
+            false => Err(Trouble::Refused(refusal)),
+        }
+    }
+
+    async fn send(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
+        let route = self.connection.lock().await.route().await?;
+        let mut request = Request::builder()
+            .method(verb.method())
+            .uri(format!(
+                "/apis/coordination.k8s.io/v1/namespaces/{}/leases{rest}",
+                route.namespace
+            ))
+            .header(ACCEPT, "application/json")
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("fencegate/", env!("CARGO_PKG_VERSION")));
+        if let Some(authorization) = route.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let body = body.map_or_else(Body::empty, |body| body.to_string().into_bytes().into());
+        let request = request
+            .body(body)
+            .map_err(|error| Trouble::Refused(error.to_string()))?;
+        match route.client.send(request).await {
+            Ok(response) => Answer::read(response, verb).await,
+            Err(error) => Err(unreached(&route.server, &cause_of(&error))),
+        }
+    }
+}
+
+impl Watch {
+    /// The next event. `None`: the watch has ended, as each does after a minute, and another one can go on from the
+    /// last version. Only that minute limits the wait. No event is lost if this call is dropped.
+    pub(super) async fn next(&mut self) -> Result<Option<Event>, Miss> {
+        loop {
+            if let Some(end) = memchr::memchr(b'\n', &self.unread) {
+                let event = serde_json::from_slice(&self.unread[..end]).unwrap_or_default();
+                self.unread.drain(..=end);
+                return Event::read(event).map(Some);
+            }
+            if self.unread.len() > ANSWER_BYTES_MAX {
+                return Err(Trouble::Away("an event of the API server is too long".into()).into());
+            }
+            match timeout_at(self.ends_at, self.body.frame()).await {
+                Ok(Some(Ok(frame))) => self.unread.extend(frame.into_data().unwrap_or_default()),
+                Ok(Some(Err(error))) => {
+                    return Err(Trouble::Away(format!("the watch has broken: {}", cause_of(&error))).into());
+                }
+                Ok(None) | Err(_) => return Ok(None),
+            }
+        }
+    }
+}
+
+impl Event {
+    fn read(mut event: Value) -> Result<Event, Miss> {
+        let object = event.get_mut("object").map(Value::take).unwrap_or_default();
+        match event["type"].as_str() {
+            Some("ADDED" | "MODIFIED") => Ok(Event::Written(Record::read(object)?)),
+            Some("DELETED") => Ok(Event::Deleted(Record::read(object)?)),
+            Some("BOOKMARK") => Ok(Event::Bookmark(version_of(&object)?)),
+            _ if object["code"] == 410 => Err(Miss::Compacted),
+            _ => Err(Trouble::Away(format!("the watch has failed: {}", message_of(&object))).into()),
+        }
+    }
+}
+
+impl Answer {
+    async fn read(response: Response<Body>, verb: Verb) -> Result<Answer, Trouble> {
+        let (status, body) = (response.status(), response.into_body());
+        if verb == Verb::Watch && status == StatusCode::OK {
+            return Ok(Answer {
+                status,
+                json: Value::Null,
+                stream: Some(body),
+            });
+        }
+        let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let bytes = bytes.map_err(|error| {
+            Trouble::Away(format!(
+                "the API server's answer has broken: {}",
+                cause_of(&*error)
+            ))
+        })?;
+        let json = serde_json::from_slice(&bytes.to_bytes()).unwrap_or_default();
+        Ok(Answer {
+            status,
+            json,
+            stream: None,
+        })
+    }
+
+    /// Whether the API server itself says that an object of this kind is missing. A proxy's 404 proves nothing.
+    fn lacks(&self, kind: &str) -> bool {
+        let details = &self.json["details"];
+        self.status == StatusCode::NOT_FOUND && details["kind"] == kind && details["name"].is_string()
+    }
+
+    fn unless_compacted(self) -> Result<Answer, Miss> {
+        match self.status {
+            StatusCode::GONE => Err(Miss::Compacted),
+            _ => Ok(self),
+        }
+    }
+
+    fn success(self) -> Result<Value, Trouble> {
+        match self.status.is_success() {
+            true => Ok(self.json),
+            false => Err(self.trouble()),
+        }
+    }
+
+    fn trouble(&self) -> Trouble {
+        let text = format!(
+            "the API server answers {}: {}",
+            self.status.as_u16(),
+            message_of(&self.json)
+        );
+        match self.status.as_u16() {
+            404 if self.lacks("namespaces") => Trouble::Refused(format!(
+                "{text}; make the namespace, or name another one in the URL"
+            )),
+            400 | 405 | 413 | 415 | 422 => Trouble::Refused(text),
+            _ => Trouble::Away(text),
+        }
+    }
+
+    fn missing_right(&self, verb: Verb) -> String {
+        let mut text = format!("the API server answers 403: {}", message_of(&self.json));
+        // A quota, a policy or a namespace that is being deleted give 403 too.
+        if text.contains(" cannot ") {
+            let _never_fails = write!(
+                text,
+                "; bind a Role with the verb {} for leases in the API group coordination.k8s.io",
+                verb.name()
+            );
+            if verb == Verb::Create {
+                text += ", without resourceNames, or make the Lease beforehand";
+            }
+        }
+        text
+    }
+}
+
+impl Verb {
+    fn name(self) -> &'static str {
+        ["get", "list", "watch", "create", "update"][self as usize]
+    }
+
+    fn method(self) -> &'static str {
+        match self {
+            Verb::Get | Verb::List | Verb::Watch => "GET",
+            Verb::Create => "POST",
+            Verb::Update => "PUT",
+        }
+    }
+}
+
+impl From<Trouble> for Miss {
+    fn from(trouble: Trouble) -> Miss {
+        Miss::Trouble(trouble)
+    }
+}
+
+impl From<Miss> for Trouble {
+    fn from(miss: Miss) -> Trouble {
+        match miss {
+            Miss::Compacted => {
+                Trouble::Away("the API server no longer has the version that was asked for".into())
+            }
+            Miss::Trouble(trouble) => trouble,
+        }
+    }
+}
+
+fn unreached(server: &str, cause: &str) -> Trouble {
+    let text = format!("the API server {server} can't be reached: {cause}");
+    if cause.contains("invalid peer certificate") {
+        Trouble::Refused(format!(
+            "{text}; check certificate-authority and tls-server-name in the kubeconfig"
+        ))
+    } else if variable("HTTPS_PROXY")
+        .or_else(|| variable("https_proxy"))
+        .is_some()
+    {
+        Trouble::Away(format!("{text} (HTTPS_PROXY is not used)"))
+    } else {
+        Trouble::Away(text)
+    }
+}
+
+/// The message of a `Status`, as one line.
+fn message_of(status: &Value) -> String {
+    let message = status["message"].as_str().unwrap_or("no reason is given");
+    message
+        .chars()
+        .take(500)
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
+}
+
+/// With this, a Role that has `resourceNames` allows a list and a watch.
+fn selector(name: Option<&str>) -> String {
+    name.map_or_else(String::new, |name| {
+        format!("&fieldSelector=metadata.name%3D{}", encoded(name))
+    })
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+const ATTEMPTS: u32 = 4;
+const CALL_MIN: Duration = Duration::from_secs(5);
+/// How long a refusal may come from a server that starts, if such a call has never worked, and if it has.
+const START_MAX: Duration = Duration::from_secs(2);
+const RESTART_MAX: Duration = Duration::from_secs(60);
+const WATCH_TIME: Duration = Duration::from_secs(60);
+const PAGE: usize = 500;
+const ANSWER_BYTES_MAX: usize = 64 << 20;

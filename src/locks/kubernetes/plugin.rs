@@ -1,0 +1,117 @@
+//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`. The `kube` crate would run it without a
+//! time limit, on the only thread, and as a child process that `hold` takes for a part of the job.
+
+use std::time::{Duration, SystemTime};
+
+use kube::config::ExecConfig;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::process::Command;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::locks::Trouble;
+use crate::locks::exec::output_of;
+
+/// What a plugin has printed. It has no `Debug`, because it is secret.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Issued {
+    pub(super) token: Option<String>,
+    pub(super) client_certificate_data: Option<String>,
+    pub(super) client_key_data: Option<String>,
+    expiration_timestamp: Option<String>,
+}
+
+/// The credentials of one plugin. A run goes on when the call that needed it is dropped.
+#[derive(Default)]
+pub(super) struct Plugin {
+    issued: Option<Issued>,
+    /// When the next run begins, while the last credentials are still used.
+    renew_at: Option<SystemTime>,
+    running: Option<JoinHandle<Result<Issued, String>>>,
+}
+
+impl Plugin {
+    /// The credentials to use now. It waits for the plugin only if there are none.
+    pub(super) async fn credentials(&mut self, config: &ExecConfig) -> Result<&Issued, Trouble> {
+        let now = SystemTime::now();
+        if self.running.is_none() && (self.issued.is_none() || self.renew_at.is_some_and(|at| at <= now)) {
+            self.running = Some(tokio::spawn(run(config.clone())));
+        }
+        let mut failure = String::new();
+        if let Some(running) = &mut self.running
+            && (self.issued.is_none() || running.is_finished())
+        {
+            let outcome = running.await.unwrap_or_else(|error| Err(error.to_string()));
+            self.running = None;
+            match outcome {
+                Ok(issued) => (self.renew_at, self.issued) = (issued.renew_at(), Some(issued)),
+                Err(error) => (self.renew_at, failure) = (Some(now + PAUSE_MIN), error),
+            }
+        }
+        self.issued.as_ref().ok_or(Trouble::Refused(failure))
+    }
+
+    /// The server has refused the credentials.
+    pub(super) fn forget(&mut self) {
+        self.issued = None;
+    }
+}
+
+impl Drop for Plugin {
+    fn drop(&mut self) {
+        self.running.as_ref().inspect(|running| running.abort());
+    }
+}
+
+impl Issued {
+    fn renew_at(&self) -> Option<SystemTime> {
+        let end = chrono::DateTime::parse_from_rfc3339(self.expiration_timestamp.as_deref()?).ok()?;
+        let now = SystemTime::now();
+        let left = SystemTime::from(end).duration_since(now).unwrap_or_default();
+        Some(now + (left / 4 * 3).max(PAUSE_MIN))
+    }
+}
+
+/// No error shows the plugin's arguments or its output.
+async fn run(config: ExecConfig) -> Result<Issued, String> {
+    let program = config.command.unwrap_or_default();
+    let failed = |what: String| format!("the kubeconfig's credential plugin {program:?} {what}");
+    let mut about = json!({ "apiVersion": config.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
+    if let Some(cluster) = config.cluster {
+        about["spec"]["cluster"] = json!(cluster);
+    }
+    let variables = config.env.iter().flatten();
+    let mut command = Command::new(&program);
+    command
+        .args(config.args.iter().flatten())
+        .envs(variables.filter_map(|variable| variable.get("name").zip(variable.get("value"))))
+        .env("KUBERNETES_EXEC_INFO", about.to_string());
+    let (status, output) = timeout(RUN_MAX, output_of(command, OUTPUT_BYTES_MAX))
+        .await
+        .map_err(|_late| {
+            failed(format!(
+                "did not end within {RUN_MAX:?}; it must not wait for a person"
+            ))
+        })?
+        .map_err(|error| {
+            failed(format!(
+                "can't be run: {error}; install it, or give its whole path"
+            ))
+        })?;
+    if !status.success() {
+        return Err(failed(format!(
+            "has failed ({status}); log in, so that kubectl works without a question"
+        )));
+    }
+    let printed: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
+    let issued = Issued::deserialize(&printed["status"]).ok();
+    issued
+        .filter(|issued| issued.token.is_some() || issued.client_certificate_data.is_some())
+        .ok_or_else(|| failed("has printed no ExecCredential with a token or a certificate".into()))
+}
+
+const RUN_MAX: Duration = Duration::from_secs(30);
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;

@@ -1,0 +1,131 @@
+//! One version of a Lease, as the API server has stored it. Pure.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::locks::Trouble;
+
+/// A Lease after one write.
+#[derive(Clone, Debug)]
+pub(super) struct Record {
+    pub(super) name: String,
+    /// The `resourceVersion`.
+    pub(super) version: u64,
+    /// A Lease that is deleted and made anew gets another one.
+    pub(super) uid: String,
+    pub(super) spec: Spec,
+    /// All of it. A write starts from this, so that it keeps the fields that this program doesn't know.
+    pub(super) object: Value,
+}
+
+/// What the contenders write. A field that is left out is empty or 0.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Spec {
+    pub(super) holder_identity: String,
+    pub(super) lease_duration_seconds: i64,
+    pub(super) acquire_time: String,
+    pub(super) renew_time: String,
+    pub(super) lease_transitions: i64,
+    /// With a strategy, the control plane chooses the holder.
+    pub(super) strategy: String,
+}
+
+impl Record {
+    pub(super) fn read(object: Value) -> Result<Record, Trouble> {
+        let metadata = &object["metadata"];
+        let spec = object
+            .get("spec")
+            .map_or_else(|| Some(Spec::default()), |spec| Spec::deserialize(spec).ok());
+        let (Some(name), Some(uid), Some(spec)) = (metadata["name"].as_str(), metadata["uid"].as_str(), spec)
+        else {
+            return Err(Trouble::Away("the API server's answer is no Lease".into()));
+        };
+        Ok(Record {
+            name: name.to_owned(),
+            version: version_of(&object)?,
+            uid: uid.to_owned(),
+            spec,
+            object,
+        })
+    }
+
+    /// The holder's identity. `None` if the Lease is free.
+    pub(super) fn holder(&self) -> Option<&str> {
+        Some(&*self.spec.holder_identity).filter(|holder| !holder.is_empty())
+    }
+
+    /// Whether both records belong to one term: they differ at most by renewals, and by edits such as a new label.
+    pub(super) fn is_same_term(&self, other: &Record) -> bool {
+        self.term() == other.term()
+    }
+
+    fn term(&self) -> (&str, &str, &str, i64) {
+        let spec = &self.spec;
+        (
+            &self.uid,
+            &spec.holder_identity,
+            &spec.acquire_time,
+            spec.lease_transitions,
+        )
+    }
+}
+
+/// The `resourceVersion` of an object or of a list.
+pub(super) fn version_of(object: &Value) -> Result<u64, Trouble> {
+    let Some(text) = object["metadata"]["resourceVersion"].as_str() else {
+        return Err(Trouble::Away(
+            "the API server's answer has no resourceVersion".into(),
+        ));
+    };
+    let is_decimal = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|_| is_decimal).ok_or_else(|| {
+        let shown: String = text.chars().take(50).collect();
+        Trouble::Refused(format!(
+            "the resourceVersion {shown:?} is no decimal number of 64 bits, so it can't be a token; use another lock \
+             service with this cluster"
+        ))
+    })
+}
+
+/// Whether Kubernetes allows this name for a Lease.
+pub(super) fn is_name(text: &str) -> bool {
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
+/// Whether Kubernetes allows this name for a namespace.
+pub(super) fn is_namespace(text: &str) -> bool {
+    text.len() <= 63 && is_label(text)
+}
+
+fn is_label(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    !text.is_empty() && !text.starts_with('-') && !text.ends_with('-') && text.bytes().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::version_of;
+    use crate::locks::Trouble;
+
+    #[test]
+    fn only_a_decimal_of_64_bits_is_a_version() {
+        let read = |text: &str| version_of(&json!({ "metadata": { "resourceVersion": text } }));
+        assert_eq!(read("18446744073709551615"), Ok(u64::MAX));
+        for text in [
+            "18446744073709551616",
+            "",
+            "0",
+            "07",
+            "+7",
+            "-7",
+            "7a",
+            "7.1",
+            " 7",
+        ] {
+            assert!(matches!(read(text), Err(Trouble::Refused(_))), "{text:?}");
+        }
+    }
+}
