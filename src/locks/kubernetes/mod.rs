@@ -3,6 +3,7 @@
 mod api;
 mod connection;
 mod credentials;
+mod election;
 mod plugin;
 mod record;
 
@@ -21,6 +22,6 @@ pub(super) const SERVICE: Service = Service {
     open: |_, _, _| Err("a Lease can't be taken yet".into()),
     observe: |_| Err("a Lease can't be watched yet".into()),
     format: TokenFormat::Integer,
-    follow: None,
+    follow: Some(election::follow),
     open_barrier: None,
 };

@@ -1,0 +1,169 @@
+//! What the writes of a Lease mean for the process that is followed. Pure.
+
+use crate::locks::kubernetes::record::Record;
+use crate::locks::{Identity, Number, Standing};
+
+/// The history of a Lease since the process has started.
+pub(super) struct Terms {
+    identity: Identity,
+    /// All writes up to this version of the cluster are seen.
+    version: u64,
+    /// The Lease at that version.
+    last: Option<Record>,
+    /// The version of the first record of the process's term.
+    number: Option<u64>,
+    out: Option<String>,
+}
+
+impl Terms {
+    pub(super) fn new(identity: Identity) -> Terms {
+        Terms {
+            identity,
+            version: 0,
+            last: None,
+            number: None,
+            out: None,
+        }
+    }
+
+    /// Notes the state before the process starts.
+    pub(super) fn begin(&mut self, version: u64, state: Option<Record>) {
+        (self.version, self.last) = (version, state);
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether this is the last state that was seen.
+    pub(super) fn is_at(&self, state: Option<&Record>) -> bool {
+        let key = |record: &Record| (record.version, record.uid.clone());
+        self.last.as_ref().map(key) == state.map(key)
+    }
+
+    /// Nothing was written up to this version.
+    pub(super) fn pass(&mut self, version: u64) {
+        self.version = self.version.max(version);
+    }
+
+    /// The next write has left this state.
+    pub(super) fn see(&mut self, version: u64, state: Option<Record>) {
+        let holder = state.as_ref().and_then(Record::holder);
+        let both = self.last.as_ref().zip(state.as_ref());
+        if self.number.is_none() {
+            // A new label leaves the identity of the process's predecessor in the Lease.
+            let is_edit = both.is_some_and(|(last, new)| last.uid == new.uid && last.spec == new.spec);
+            if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
+                self.number = state.as_ref().map(|record| record.version);
+            }
+        } else if !both.is_some_and(|(last, new)| last.is_same_term(new)) {
+            let last_holder = self.last.as_ref().and_then(Record::holder);
+            let how = match (&state, holder) {
+                (None, _) => "the Lease was deleted".into(),
+                (_, None) => "the Lease was given up".into(),
+                _ if holder == last_holder => "the Lease was taken anew under the same identity".into(),
+                (_, Some(holder)) => format!("{holder:?} has the Lease now"),
+            };
+            self.out.get_or_insert(format!("its term has ended: {how}"));
+        }
+        self.begin(version, state);
+    }
+
+    /// The Lease has this state now, and the writes in between are not known.
+    pub(super) fn leap(&mut self, version: u64, state: Option<Record>) {
+        // Only a time of acquisition tells two terms of one identity apart.
+        let is_one_term = |(last, new): (&Record, &Record)| {
+            last.is_same_term(new) && !new.spec.acquire_time.is_empty() && new.version >= last.version
+        };
+        if version < self.version {
+            let why = "the versions of the cluster have gone back, as after a restore of its etcd";
+            self.out.get_or_insert(why.into());
+        } else if self.number.is_none() && !self.last.as_ref().zip(state.as_ref()).is_some_and(is_one_term) {
+            let why = "it may have had a term that hold has missed: the Lease has changed hands, and the API server \
+                       no longer has its history";
+            self.out.get_or_insert(why.into());
+        }
+        self.see(version, state);
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.out.is_some()
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        let holder = self.last.as_ref().and_then(Record::holder).map(str::to_owned);
+        match (&self.out, self.number) {
+            (Some(why), _) => Standing::Out(why.clone()),
+            (None, Some(number)) => Standing::Leads {
+                number: Number::of(number),
+                identity: holder.unwrap_or_default(),
+            },
+            (None, None) => Standing::Waits { leader: holder },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Identity, Number, Record, Standing, Terms};
+
+    /// Electors take, renew, give up and delete a Lease, and some of their writes are not seen. `B` is followed.
+    #[test]
+    fn the_only_number_is_from_the_first_term_and_ends_with_it() {
+        let mut random = 31_u64;
+        let mut below = |end: u64| {
+            random ^= random << 13;
+            random ^= random >> 7;
+            random ^= random << 17;
+            random % end
+        };
+        let mut terms_with_number = 0;
+        for round in 0..3_000 {
+            let mut terms = Terms::new(Identity::read("B").unwrap());
+            let (mut uid, mut holder, mut acquired) = (Some(0), ["A", "B"][round % 2], 1);
+            let record = |version: u64, uid: Option<u64>, holder: &str, acquired: u64| {
+                let metadata =
+                    json!({ "name": "l", "uid": uid?.to_string(), "resourceVersion": version.to_string() });
+                let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": version.to_string() });
+                Record::read(json!({ "metadata": metadata, "spec": spec })).ok()
+            };
+            terms.begin(1, record(1, uid, holder, acquired));
+            let (mut first_term, mut has_ended, mut has_gap, mut had_gap) = (Vec::new(), false, false, false);
+            for version in 2..14 {
+                match below(12) {
+                    0 => (uid, holder) = (None, ""),
+                    1 => holder = "",
+                    which @ 2..5 => {
+                        (uid, acquired) = (uid.or(Some(version)), version);
+                        holder = ["A", "B", "C"][usize::try_from(which).unwrap() - 2];
+                    }
+                    _ => {}
+                }
+                has_ended |= !first_term.is_empty() && (holder != "B" || acquired == version);
+                if holder == "B" && !has_ended {
+                    first_term.push(Number::of(version));
+                }
+                if round % 3 == 0 && below(3) == 0 {
+                    (has_gap, had_gap) = (true, true);
+                    continue;
+                }
+                match std::mem::take(&mut has_gap) {
+                    true => terms.leap(version, record(version, uid, holder, acquired)),
+                    false => terms.see(version, record(version, uid, holder, acquired)),
+                }
+                match terms.standing() {
+                    Standing::Waits { .. } => assert!(first_term.is_empty(), "round {round}"),
+                    Standing::Leads { number, .. } => {
+                        terms_with_number += 1;
+                        assert!(!has_ended && first_term.contains(&number), "round {round}");
+                        assert!(had_gap || number == first_term[0], "round {round}");
+                    }
+                    Standing::Out(_) => assert!(has_ended || had_gap, "round {round}"),
+                }
+            }
+        }
+        assert!(terms_with_number > 1_000);
+    }
+}
