@@ -22,7 +22,20 @@ pub(super) struct Subject<'s> {
     pub audit: Option<(u64, Vec<u8>)>,
 }
 
-impl Subject<'_> {
+impl<'s> Subject<'s> {
+    /// For a look at a resource in which this gate counts like the others.
+    pub(super) fn from_outside(keys: &'s Keys, name: &'s str) -> Subject<'s> {
+        Subject {
+            keys,
+            name,
+            id: NameId::of(name),
+            // No gate has this id.
+            me: GateId(0),
+            floors: Revision(0),
+            audit: None,
+        }
+    }
+
     /// Carries the acts out, and reads the view after them. A branch that writes the mark knows its view from its
     /// tests, and reads none: each read makes etcd's work on a raise longer.
     pub(super) fn operation(&self, acts: &[Act]) -> TxnOp {

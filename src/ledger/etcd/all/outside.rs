@@ -10,7 +10,7 @@ use etcd_client::{Txn, TxnOp};
 use super::acts::Subject;
 use super::membership::Membership;
 use super::values::{EMPTY, FLOORS, GATE, GateValue, State, TURN, read, revision_is};
-use crate::crew::{Act, GateId, Level, Test, Want};
+use crate::crew::{Act, Level, Test, Want};
 use crate::ledger::etcd::cluster::{Answer, keys_read};
 use crate::ledger::etcd::failure::Failure;
 use crate::ledger::etcd::floors::HeldFloors;
@@ -18,7 +18,7 @@ use crate::ledger::etcd::pages::{Unread, next_audit};
 use crate::ledger::etcd::values;
 use crate::ledger::{FloorChange, Lift, Resident, StoreError};
 use crate::owner::Revision;
-use crate::proof::{NameId, Wait};
+use crate::proof::Wait;
 
 /// [`lift`], until it succeeds or the membership is over.
 pub(super) async fn insist(member: Rc<Membership>, name: Arc<str>, how: Lift) {
@@ -46,15 +46,7 @@ pub(super) async fn lift(
     name: &str,
     how: &dyn Fn(Level) -> Option<Level>,
 ) -> Result<Option<(Level, Level)>, Unread> {
-    let subject = Subject {
-        keys: &member.cluster.keys,
-        name,
-        id: NameId::of(name),
-        // No gate has this id, so that this gate counts like the others.
-        me: GateId(0),
-        floors: Revision(0),
-        audit: None,
-    };
+    let subject = Subject::from_outside(&member.cluster.keys, name);
     let (mut acts, mut lifted) = (Vec::new(), None);
     for _ in 0..ROUNDS_MAX {
         let answer = member

@@ -9,9 +9,7 @@ use super::acts::Subject;
 use super::link::Pending;
 use super::membership::Membership;
 use super::seats::why_waiting;
-use crate::crew::GateId;
 use crate::owner::Revision;
-use crate::proof::NameId;
 
 /// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
 pub(super) async fn tell(
@@ -38,15 +36,9 @@ pub(super) async fn tell(
 }
 
 async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {
-    let subjects = names.iter().map(|name| Subject {
-        keys: &member.cluster.keys,
-        name,
-        id: NameId::of(name),
-        // No gate has this id, so that this gate counts like the others.
-        me: GateId(0),
-        floors: Revision(0),
-        audit: None,
-    });
+    let subjects = names
+        .iter()
+        .map(|name| Subject::from_outside(&member.cluster.keys, name));
     let reads: Vec<_> = subjects.clone().map(|subject| subject.operation(&[])).collect();
     let answer = member.cluster.transact(&Txn::new().and_then(reads)).await.ok()?;
     let pending = subjects
