@@ -21,6 +21,7 @@ mod redis;
 mod servers;
 mod sql;
 mod store_url;
+mod succession;
 mod url;
 pub(crate) mod warnings;
 mod zookeeper;

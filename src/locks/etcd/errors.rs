@@ -70,7 +70,8 @@ impl From<Error> for Trouble {
             INVALID_ARGUMENT => Trouble::Refused(format!("etcd refuses: {text}")),
             PERMISSION_DENIED => Trouble::Refused(format!(
                 "etcd refuses: {text}; give the user's role the right to the keys below the lock's name, as \
-                 `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate needs only `read`"
+                 `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate and hold --follow \
+                 need only `read`"
             )),
             _ => Trouble::Away(text),
         }

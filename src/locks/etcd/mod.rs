@@ -11,6 +11,7 @@
 
 mod barrier;
 mod cluster;
+mod election;
 pub(crate) mod errors;
 mod observer;
 mod risks;
@@ -45,7 +46,7 @@ pub(super) const SERVICE: Service = Service {
         )?)))
     },
     format: TokenFormat::Integer,
-    follow: None,
+    follow: Some(|url, identity| Ok(Box::new(election::EtcdElection::new(url, identity)?))),
     open_barrier: Some(|url, parties, ttl| {
         let mut places = EtcdLock::new(url, ttl)?;
         // Apart from barriers of the same name for another number of parties.

@@ -7,8 +7,11 @@
 
 mod barrier;
 mod contender;
+mod election;
+mod events;
 mod folder;
 mod link;
+mod listing;
 mod lock;
 mod observer;
 mod queue;
@@ -23,6 +26,7 @@ use std::time::Duration;
 use zookeeper_client::{Client, Connector, Error};
 
 use self::barrier::ZookeeperMeeting;
+use self::election::ZookeeperElection;
 use self::lock::ZookeeperLock;
 use self::observer::ZookeeperObserver;
 use super::barrier::Barrier;
@@ -42,7 +46,10 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(Ensemble::of(url)?, &url.name, ttl))),
     observe: |url| Ok(Box::new(ZookeeperObserver::new(Ensemble::of(url)?))),
     format: TokenFormat::Integer,
-    follow: None,
+    follow: Some(|url, identity| {
+        let election = ZookeeperElection::new(Ensemble::of(url)?, &url.name, identity)?;
+        Ok(Box::new(election))
+    }),
     open_barrier: Some(|url, parties, ttl| {
         let meeting = ZookeeperMeeting::new(Ensemble::of(url)?, &url.name, parties, ttl);
         Ok(Box::new(Barrier::new(meeting, parties)))
@@ -130,7 +137,7 @@ fn trouble_of(error: &Error, path: &str) -> Trouble {
         // ZooKeeper accepts every password. A wrong one only lacks the rights.
         Error::NoAuth | Error::InvalidAcl => {
             "check the login (ZOOKEEPER_AUTH, as name:password) and the ACL of this node, or of its nearest \
-             parent if it doesn't exist: hold needs the rights cdr, and the gate needs r"
+             parent if it doesn't exist: hold needs the rights cdr, and the gate and hold --follow need r"
         }
         Error::BadArguments(_) => PATHS,
         Error::NoChildrenForEphemerals => "a node on this path is ephemeral; choose another path",

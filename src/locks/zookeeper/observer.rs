@@ -13,7 +13,7 @@ use super::{Ensemble, trouble_of};
 use crate::base::Moment;
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
-use crate::locks::{Changes, Doing, LockState, OBSERVER_TTL, Observer, Trouble};
+use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
 
 pub(super) struct ZookeeperObserver {
     sessions: Sessions,
@@ -29,13 +29,8 @@ struct Watch {
 
 impl ZookeeperObserver {
     pub(super) fn new(ensemble: Ensemble) -> ZookeeperObserver {
-        let pace = Pace {
-            timeout: OBSERVER_TTL,
-            beat: Duration::from_millis(500),
-            patience: Duration::from_millis(500),
-        };
         ZookeeperObserver {
-            sessions: Sessions::new(ensemble, pace),
+            sessions: Sessions::new(ensemble, Pace::READER),
             watch: None,
         }
     }

@@ -17,7 +17,7 @@ use super::link::{Layout, Link, SHORT_SESSION, Search};
 use super::{Ensemble, settings, trouble_of};
 use crate::base::clock::boot_now;
 use crate::locks::servers::PATIENCE;
-use crate::locks::{Trouble, random_id};
+use crate::locks::{OBSERVER_TTL, Trouble, random_id};
 
 /// The times of a session.
 #[derive(Clone, Copy)]
@@ -28,6 +28,15 @@ pub(super) struct Pace {
     pub(super) beat: Duration,
     /// How long a member that is usually quick may be silent.
     pub(super) patience: Duration,
+}
+
+impl Pace {
+    /// For a client that makes no nodes.
+    pub(super) const READER: Pace = Pace {
+        timeout: OBSERVER_TTL,
+        beat: Duration::from_millis(500),
+        patience: Duration::from_millis(500),
+    };
 }
 
 /// One session after the other.
@@ -66,6 +75,13 @@ impl Sessions {
     /// The last session, even if it has ended.
     pub(super) fn last(&self) -> Option<Rc<Session>> {
         self.last.clone()
+    }
+
+    /// Gives up a session that has lost its connection. A server that was restored would not take it back, and the
+    /// client would try that for longer than the session's timeout. Returns whether there was such a session.
+    pub(super) fn drop_if_cut(&mut self) -> bool {
+        let is_cut = |session: &mut Rc<Session>| session.has_ended() || !session.link().is_connected();
+        self.last.take_if(is_cut).is_some()
     }
 
     /// The session, opened anew if it has ended.

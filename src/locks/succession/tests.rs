@@ -1,0 +1,224 @@
+//! A simulated election with gaps, and the cases that chance would seldom find.
+
+use super::{Identity, Number, Record, Standing, Succession};
+
+fn record(place: u64, identity: &str) -> Record {
+    Record {
+        place,
+        name: format!("n{place}"),
+        recipe: 0,
+        number: Some(place),
+        identity: Some(identity.to_owned()),
+        is_rewritten: false,
+    }
+}
+
+fn begun(queue: &[Record]) -> Succession {
+    let mut succession = Succession::new(Identity::read("B").unwrap());
+    succession.begin(queue.to_vec());
+    succession
+}
+
+fn number_of(succession: &Succession) -> Option<Number> {
+    match succession.standing() {
+        Standing::Leads { number, .. } => Some(*number),
+        _ => None,
+    }
+}
+
+fn is_out(succession: &Succession) -> bool {
+    matches!(succession.standing(), Standing::Out(_))
+}
+
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 = (self.0.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(self.0 >> 33).unwrap() % end
+    }
+}
+
+/// The true history. The process is B, and so was its predecessor.
+#[derive(Default)]
+struct World {
+    queue: Vec<Record>,
+    last_place: u64,
+    /// The last place before the process started.
+    start: u64,
+    /// The place of the process's first term.
+    first_term: Option<u64>,
+    /// Two of its records have been in the queue while one of them led.
+    was_twice: bool,
+}
+
+impl World {
+    /// Makes one change. Returns the record, and whether it was made.
+    fn step(&mut self, dice: &mut Dice) -> (Record, bool) {
+        let change = if dice.below(5) >= self.queue.len() {
+            self.last_place += 1;
+            let made = record(self.last_place, ["A", "B", "C", "D", "E"][dice.below(5)]);
+            self.queue.push(made.clone());
+            (made, true)
+        } else {
+            (self.queue.remove(dice.below(self.queue.len())), false)
+        };
+        if let Some(place) = self.own_term() {
+            self.first_term.get_or_insert(place);
+            self.was_twice |= self.queue.iter().filter(|record| self.is_own(record)).count() > 1;
+        }
+        change
+    }
+
+    fn is_own(&self, record: &Record) -> bool {
+        record.place > self.start && record.identity.as_deref() == Some("B")
+    }
+
+    fn own_term(&self) -> Option<u64> {
+        let first = self.queue.first().filter(|first| self.is_own(first));
+        first.map(|first| first.place)
+    }
+
+    fn is_over(&self) -> bool {
+        self.first_term.is_some() && self.first_term != self.own_term()
+    }
+}
+
+/// How much of the history the client gets.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Sight {
+    Whole,
+    Gaps,
+    /// It has gaps, and some records can't be read.
+    Poor,
+}
+
+/// Returns whether the process got a number.
+fn simulate(seed: u64, sight: Sight) -> bool {
+    let mut dice = Dice(seed);
+    let mut world = World {
+        start: u64::MAX,
+        ..World::default()
+    };
+    for _ in 0..dice.below(6) {
+        world.step(&mut dice);
+    }
+    world.start = world.last_place;
+    let (mut succession, mut has_led, mut was_out) = (begun(&world.queue), false, false);
+    let mut is_in_doubt = false;
+    for _ in 0..40 {
+        if sight != Sight::Whole && dice.below(3) == 0 {
+            let (leader, seen) = (world.queue.first().cloned(), world.last_place);
+            for _ in 0..dice.below(8) {
+                world.step(&mut dice);
+            }
+            is_in_doubt |= leader.is_none() || leader.as_ref() != world.queue.first();
+            let is_listed = |place: &u64| world.queue.iter().any(|record| record.place == *place);
+            let unseen = match dice.below(2) {
+                0 => (seen + 1..=world.last_place).find(|place| !is_listed(place)),
+                _ => Some(seen + 1),
+            };
+            succession.see(world.queue.clone(), unseen);
+        } else {
+            match world.step(&mut dice) {
+                (mut made, true) => {
+                    if sight == Sight::Poor && dice.below(6) == 0 {
+                        (made.number, made.identity, is_in_doubt) = (None, None, true);
+                    }
+                    succession.put(made);
+                }
+                (gone, false) => succession.remove(&gone.name),
+            }
+        }
+        let context = format!("seed {seed}, {sight:?}: {:?}", succession.standing());
+        if let Some(number) = number_of(&succession) {
+            assert_eq!(Some(number), world.first_term.map(Number::of), "{context}");
+            has_led = true;
+        }
+        assert!(is_out(&succession) || !(was_out || world.is_over()), "{context}");
+        was_out = is_out(&succession);
+        if !is_in_doubt && !world.is_over() && !world.was_twice {
+            assert!(!was_out, "{context}");
+            assert_eq!(
+                number_of(&succession),
+                world.first_term.map(Number::of),
+                "{context}"
+            );
+        }
+    }
+    has_led
+}
+
+#[test]
+fn only_the_first_term_gets_a_number_and_only_a_real_doubt_ends_a_wait() {
+    for sight in [Sight::Whole, Sight::Gaps, Sight::Poor] {
+        let leaders = (0..1500).filter(|seed| simulate(*seed, sight)).count();
+        assert!(leaders > 150, "{sight:?}: only {leaders} runs had a term");
+    }
+}
+
+#[test]
+fn the_record_of_a_predecessor_gives_no_number_and_ends_nothing() {
+    let mut succession = begun(&[record(1, "B"), record(2, "B")]);
+    succession.put(record(3, "B"));
+    succession.remove("n1");
+    let leader = Some("B".to_owned());
+    assert_eq!(*succession.standing(), Standing::Waits { leader });
+    succession.see(vec![record(3, "B")], None);
+    assert_eq!(number_of(&succession), Some(Number::of(3)));
+}
+
+#[test]
+fn two_records_of_the_process_may_wait_but_not_lead() {
+    for (leaving, number) in [(&["n2", "n1"][..], Some(3)), (&["n1", "n2"], None)] {
+        let mut succession = begun(&[record(1, "A")]);
+        succession.see(vec![record(1, "A"), record(2, "B"), record(3, "B")], None);
+        leaving.iter().for_each(|name| succession.remove(name));
+        assert_eq!(number_of(&succession), number.map(Number::of));
+        succession.put(record(4, "B"));
+        assert!(is_out(&succession));
+    }
+}
+
+#[test]
+fn a_new_identity_does_not_end_a_term_but_may_hide_one() {
+    let rewritten = Record {
+        is_rewritten: true,
+        ..record(1, "ready")
+    };
+    let mut succession = begun(&[]);
+    succession.put(record(1, "B"));
+    succession.put(rewritten.clone());
+    assert_eq!(number_of(&succession), Some(Number::of(1)));
+    let mut succession = begun(&[]);
+    succession.see(vec![rewritten, record(2, "B")], None);
+    succession.remove("n1");
+    assert!(is_out(&succession));
+}
+
+#[test]
+fn a_record_of_another_recipe_delays_the_number_but_proves_nothing() {
+    let mut succession = begun(&[Record {
+        recipe: 1,
+        ..record(1, "A")
+    }]);
+    succession.put(record(2, "B"));
+    assert!(number_of(&succession).is_none() && !is_out(&succession));
+    succession.remove("n2");
+    assert!(is_out(&succession));
+}
+
+#[test]
+fn a_place_that_repeats_is_another_record_and_a_lower_number_is_the_end() {
+    let again = |number| Record {
+        number: Some(number),
+        ..record(5, "B")
+    };
+    let mut succession = begun(&[]);
+    succession.put(record(5, "B"));
+    succession.see(vec![again(9)], None);
+    assert!(is_out(&succession));
+    let mut succession = begun(&[record(5, "A")]);
+    succession.see(vec![again(3)], None);
+    assert!(is_out(&succession));
+}

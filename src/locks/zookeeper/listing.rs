@@ -1,0 +1,223 @@
+//! The contenders of an election at one moment, and what two such listings prove about the time between them.
+//!
+//! ZooKeeper keeps no history, but each node counts the children that were ever made in it. That count is the next
+//! child's sequence number. So a number that no listed child has belongs to one that has come and gone.
+
+use futures_util::future::join_all;
+use zookeeper_client::{Client, Error, Stat};
+
+use super::queue::split;
+use super::trouble_of;
+use crate::locks::succession::Record;
+use crate::locks::warnings::warn;
+
+#[derive(Default, Debug)]
+pub(super) struct Listing {
+    /// The nodes from the root down to the election's own.
+    levels: Vec<Level>,
+    /// The contenders, not yet read.
+    pub(super) records: Vec<Record>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Level {
+    Absent,
+    /// This client may not read it.
+    Hidden,
+    Node(Counts),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Counts {
+    czxid: i64,
+    /// The last change of its children.
+    pzxid: i64,
+    /// How many children were ever made.
+    made: u64,
+}
+
+impl Listing {
+    /// Takes one round trip. The member first catches up with its leader.
+    pub(super) async fn read(client: &Client, path: &str) -> Result<Listing, Error> {
+        // Each request is sent when it is made, and the answers keep that order.
+        let synced = client.sync("/");
+        let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+        let parents = join_all(parents.map(|parent| client.check_stat(parent)));
+        let listed = client.get_children(path);
+        synced.await?;
+        let (names, own) = match listed.await {
+            Ok((names, stat)) => (names, Some(stat)),
+            Err(Error::NoNode) => (Vec::new(), None),
+            Err(error) => return Err(error),
+        };
+        let levels = parents.await.into_iter().chain([Ok(own)]).map(Level::of);
+        Ok(Listing {
+            levels: levels.collect::<Result<_, _>>()?,
+            records: names.iter().filter_map(|name| contender(name)).collect(),
+        })
+    }
+
+    /// The sequence number of the next child.
+    pub(super) fn next_place(&self) -> u64 {
+        match self.levels.last() {
+            Some(Level::Node(own)) => own.made,
+            _ => 0,
+        }
+    }
+
+    /// Whether ZooKeeper has lost changes that it had shown `before`.
+    pub(super) fn is_behind(&self, before: &Listing) -> bool {
+        let mut pairs = self.levels.iter().zip(&before.levels);
+        pairs.any(|pair| matches!(pair, (Level::Node(now), Level::Node(then)) if now.pzxid < then.pzxid))
+    }
+
+    /// The lowest place of a contender that may have come and gone since `before`. The places below `next` are known.
+    pub(super) fn first_unseen(&self, before: &Listing, next: u64) -> Option<u64> {
+        if !self.continues(before) {
+            return Some(0);
+        }
+        (next..self.next_place()).find(|place| self.records.iter().all(|record| record.place != *place))
+    }
+
+    /// Whether the election's node was not deleted since `before`, which would have erased its count. If it didn't
+    /// exist then, the counts of its parents must show that it was made once at most.
+    fn continues(&self, before: &Listing) -> bool {
+        let Some(top) = before.levels.iter().rposition(|level| *level != Level::Absent) else {
+            return false;
+        };
+        let mut made = match (before.levels[top], self.levels[top]) {
+            (Level::Node(then), Level::Node(now)) if then.czxid == now.czxid => then.made,
+            _ => return false,
+        };
+        for pair in self.levels[top..].windows(2) {
+            match pair {
+                [Level::Node(parent), Level::Node(child)]
+                    if parent.made == made + 1 && child.czxid <= parent.pzxid =>
+                {
+                    made = 0;
+                }
+                [Level::Node(parent), Level::Absent] if parent.made == made => {
+                    return self.levels.last() == Some(&Level::Absent);
+                }
+                _ => return false,
+            }
+        }
+        true
+    }
+}
+
+impl Level {
+    fn of(stat: Result<Option<Stat>, Error>) -> Result<Level, Error> {
+        Ok(match stat {
+            Ok(Some(stat)) => Level::Node(Counts {
+                czxid: stat.czxid,
+                pzxid: stat.pzxid,
+                // `cversion` counts both the making and the deletion of a child.
+                made: u64::from(stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2),
+            }),
+            Ok(None) => Level::Absent,
+            Err(Error::NoAuth) => Level::Hidden,
+            Err(error) => return Err(error),
+        })
+    }
+}
+
+/// What a child's name tells. `None` if it is no contender.
+pub(super) fn contender(name: &str) -> Option<Record> {
+    let (start, place) = split(name).filter(|_| !name.contains('/'))?;
+    Some(Record {
+        place,
+        name: name.to_owned(),
+        recipe: RECIPES.iter().position(|end| start.ends_with(end))?,
+        number: None,
+        identity: None,
+        is_rewritten: false,
+    })
+}
+
+/// Adds the number and the identity, unless the node is gone or private.
+pub(super) async fn complete(client: &Client, path: &str, mut record: Record) -> Result<Record, Error> {
+    match client.get_data(&format!("{path}/{}", record.name)).await {
+        Ok((data, stat)) => {
+            record.number = Some(stat.czxid.unsigned_abs());
+            record.identity = Some(String::from_utf8_lossy(&data).into_owned());
+            record.is_rewritten = stat.version != 0;
+        }
+        Err(Error::NoNode) => {}
+        Err(error @ Error::NoAuth) => warn(&trouble_of(&error, &format!("{path}/*")).to_string()),
+        Err(error) => return Err(error),
+    }
+    Ok(record)
+}
+
+/// What stands before the sequence number: for Curator's `LeaderLatch`, its `LeaderSelector` and mutex, kazoo's
+/// `Election` and `Lock`, and kazoo's `ReadLock`, for which a `WriteLock` waits.
+const RECIPES: [&str; 4] = ["latch-", "lock-", "__lock__", "__rlock__"];
+
+#[cfg(test)]
+mod tests {
+    use super::Level::{Absent, Hidden};
+    use super::{Counts, Level, Listing, contender};
+
+    fn node(czxid: i64, pzxid: i64, made: u64) -> Level {
+        Level::Node(Counts { czxid, pzxid, made })
+    }
+
+    fn listing(levels: &[Level], places: &[u64]) -> Listing {
+        let record = |place: &u64| contender(&format!("_c_a-latch-{place:010}")).unwrap();
+        Listing {
+            levels: levels.to_vec(),
+            records: places.iter().map(record).collect(),
+        }
+    }
+
+    #[test]
+    fn a_missing_sequence_number_or_a_new_parent_shows_a_gap() {
+        let before = listing(&[Hidden, node(5, 9, 3)], &[2]);
+        for (own, places, unseen) in [
+            (node(5, 12, 3), &[][..], None),
+            (node(5, 12, 5), &[3, 4], None),
+            (node(5, 12, 6), &[2, 3, 5], Some(4)),
+            (node(11, 12, 3), &[2], Some(0)),
+            (Absent, &[], Some(0)),
+        ] {
+            let now = listing(&[Hidden, own], places);
+            assert_eq!(now.first_unseen(&before, 3), unseen, "{now:?}");
+            assert!(!now.is_behind(&before));
+        }
+        assert!(listing(&[Hidden, node(5, 8, 3)], &[2]).is_behind(&before));
+    }
+
+    #[test]
+    fn the_parents_show_whether_a_missing_node_was_made_only_once() {
+        let before = listing(&[node(0, 4, 2), Absent, Absent], &[]);
+        for (levels, places, unseen) in [
+            ([node(0, 4, 2), Absent, Absent], &[][..], None),
+            ([node(0, 7, 3), node(7, 7, 0), Absent], &[], None),
+            ([node(0, 7, 3), node(7, 8, 1), node(8, 9, 1)], &[0], None),
+            ([node(0, 7, 3), node(7, 8, 1), node(8, 11, 2)], &[1], Some(0)),
+            ([node(0, 7, 3), node(7, 12, 2), node(12, 13, 1)], &[0], Some(0)),
+            ([node(0, 12, 3), Absent, Absent], &[], Some(0)),
+            ([node(0, 7, 3), Hidden, node(8, 9, 1)], &[0], Some(0)),
+        ] {
+            assert_eq!(
+                listing(&levels, places).first_unseen(&before, 0),
+                unseen,
+                "{levels:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_nodes_of_known_recipes_are_contenders() {
+        for name in [
+            "config",
+            "member-0000000001",
+            "latch-1",
+            "a/lock-0000000001",
+            "lock--2147483648",
+        ] {
+            assert_eq!(contender(name), None, "{name}");
+        }
+    }
+}
