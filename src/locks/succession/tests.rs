@@ -1,5 +1,7 @@
 //! A simulated election with gaps, and the cases that chance would seldom find.
 
+use std::sync::LazyLock;
+
 use super::{Identity, Number, Record, Standing, Succession};
 
 fn record(place: u64, identity: &str) -> Record {
@@ -14,7 +16,8 @@ fn record(place: u64, identity: &str) -> Record {
 }
 
 fn begun(queue: &[Record]) -> Succession {
-    let mut succession = Succession::new(Identity::read("B").unwrap());
+    static B: LazyLock<Identity> = LazyLock::new(|| Identity::read("B").unwrap());
+    let mut succession = Succession::new(B.clone());
     succession.begin(queue.to_vec());
     succession
 }
@@ -173,7 +176,9 @@ fn two_records_of_the_process_may_wait_but_not_lead() {
     for (leaving, number) in [(&["n2", "n1"][..], Some(3)), (&["n1", "n2"], None)] {
         let mut succession = begun(&[record(1, "A")]);
         succession.see(vec![record(1, "A"), record(2, "B"), record(3, "B")], None);
-        leaving.iter().for_each(|name| succession.remove(name));
+        for name in leaving {
+            succession.remove(name);
+        }
         assert_eq!(number_of(&succession), number.map(Number::of));
         succession.put(record(4, "B"));
         assert!(is_out(&succession));

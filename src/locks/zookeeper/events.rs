@@ -18,7 +18,7 @@ use crate::locks::succession::Record;
 pub(super) struct Events {
     /// The `opened_at` of the link that they come on.
     pub(super) link: Moment,
-    events: UnboundedReceiver<Event>,
+    receiver: UnboundedReceiver<Event>,
     marks: UnboundedSender<u64>,
     last_mark: u64,
     task: JoinHandle<Option<()>>,
@@ -40,11 +40,11 @@ impl Events {
     /// The node need not exist.
     pub(super) async fn watch(link: &Link, path: &str) -> Result<Events, Error> {
         let watcher = link.client.watch(path, AddWatchMode::PersistentRecursive).await?;
-        let ((sender, events), (marks, marked)) = (unbounded_channel(), unbounded_channel());
+        let ((sender, receiver), (marks, marked)) = (unbounded_channel(), unbounded_channel());
         let (client, path) = (link.client.clone(), path.to_owned());
         Ok(Events {
             link: link.opened_at,
-            events,
+            receiver,
             marks,
             last_mark: 0,
             task: tokio::spawn(async move { forward(&client, &path, watcher, marked, &sender).await }),
@@ -53,7 +53,7 @@ impl Events {
 
     /// `None` if the connection has ended, so that events may be lost.
     pub(super) async fn next(&mut self) -> Option<Event> {
-        self.events.recv().await
+        self.receiver.recv().await
     }
 
     /// Puts a mark behind the events that have arrived. ZooKeeper sends an event before any answer that shows its

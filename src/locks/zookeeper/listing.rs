@@ -37,7 +37,8 @@ struct Counts {
 }
 
 impl Listing {
-    /// Takes one round trip. The member first catches up with its leader.
+    /// Takes one round trip. The member first catches up with its leader. That leader may have been replaced, but a
+    /// check through the quorum would add an entry to ZooKeeper's log for each request of a waiting process.
     pub(super) async fn read(client: &Client, path: &str) -> Result<Listing, Error> {
         // Each request is sent when it is made, and the answers keep that order.
         let synced = client.sync("/");

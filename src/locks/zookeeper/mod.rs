@@ -3,7 +3,7 @@
 //! queue is in their order, so a later holder has a higher number.
 //!
 //! This file reads the URL. `session.rs` keeps a session on a member that works, `link.rs` knows what an
-//! answer proves, and `queue.rs` knows the nodes of other libraries.
+//! answer proves, and `queue.rs` knows the nodes of other libraries. `election.rs` follows their elections.
 
 mod barrier;
 mod contender;

@@ -211,7 +211,7 @@ impl Drop for ZookeeperClient {
     }
 }
 
-const SMALL_JVM: [&str; 4] = [
+pub const SMALL_JVM: [&str; 4] = [
     "-Xmx128m",
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
