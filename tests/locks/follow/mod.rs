@@ -1,7 +1,10 @@
 //! `hold --follow`: a service that runs its own election gets the number of its term, and no other.
 
+mod etcd;
 mod kubernetes;
 mod ports;
+mod queues;
+mod zookeeper;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
