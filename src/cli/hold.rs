@@ -22,6 +22,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     locks: Locks,
     /// The lock: etcd://HOST:PORT/NAME, zookeeper://HOST:PORT/PATH, consul://HOST:PORT/KEY,
+    /// kubernetes://NAMESPACE/NAME,
     /// redis://HOST:PORT/NAME, postgres://USER@HOST/DATABASE?lock=NAME, mysql://USER@HOST/DATABASE?lock=NAME,
     /// or exec:COMMAND, which prints a number while this machine is the leader. Give it several times to
     /// hold up to 64 locks: hold takes them in one fixed order, and the loss of one is the loss of all.

@@ -127,7 +127,11 @@ pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -
 impl LockKeys {
     fn names(&self) -> Result<LockNames, String> {
         let plain = self.url.as_ref().map(|url| url.plain_name(&self.lock));
-        LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))
+        let names = LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))?;
+        self.url
+            .iter()
+            .try_for_each(|url| url.check_lease_names(&self.lock))?;
+        Ok(names)
     }
 
     /// The service with its password. `None` if there is none, or if a problem was reported.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{Doing, Number, Trouble};
+use crate::base::Token;
 
 /// A client that only reads. Only one call is under way at a time, and a call may be dropped.
 pub trait Observer {
@@ -16,6 +17,26 @@ pub trait Observer {
     /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.
     fn changes<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Changes> {
         Box::pin(async { Ok(Changes::Unknown) })
+    }
+
+    /// Like [`Observer::changes`]. It may ask the service for more about the locks for which `matters` is true.
+    fn changes_of<'a>(
+        &'a mut self,
+        prefix: &'a str,
+        _matters: &'a dyn Fn(&str) -> bool,
+    ) -> Doing<'a, Changes> {
+        self.changes(prefix)
+    }
+
+    /// Whether a change to [`LockState::Held`] has only a floor: the holder has that number or a higher one, and
+    /// every earlier holder had a lower one.
+    fn tells_floors(&self) -> bool {
+        false
+    }
+
+    /// Whether each token is the present holder's. `None` if [`Observer::read`] tells that.
+    fn judge<'a>(&'a mut self, _lock: &'a str, _tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
+        None
     }
 }
 

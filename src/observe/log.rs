@@ -76,8 +76,12 @@ pub fn start(options: Options) -> io::Result<Log> {
         // The library would write its errors to standard error, which may be closed or full.
         .log_internal_errors(false)
         .event_format(options.style);
-    // This library logs each attempt to connect, without the service's name. The watcher reports the outcome.
-    let useful = filter_fn(|source| !source.target().starts_with("zookeeper_client"));
+    // These libraries log each attempt to connect, without the service's name. The watcher reports the outcome.
+    let useful = filter_fn(|source| {
+        !["zookeeper_client", "kube_client"]
+            .iter()
+            .any(|name| source.target().starts_with(name))
+    });
     tracing_subscriber::registry()
         .with(level)
         .with(useful)

@@ -46,6 +46,12 @@ async fn answer(
 ) -> Result<(), Trouble> {
     let observer = service.observer(observer)?;
     loop {
+        if judge(observer, open).await? {
+            match open.is_empty() {
+                true => return Ok(()),
+                false => continue,
+            }
+        }
         let by_lock = open.chunk_by(|a, b| a.lock == b.lock).take(observer.batch_max());
         let (locks, counts): (Vec<String>, Vec<usize>) =
             by_lock.map(|same| (same[0].lock.clone(), same.len())).unzip();
@@ -68,6 +74,29 @@ async fn answer(
             return Ok(());
         }
     }
+}
+
+/// Answers the questions about the first lock, if the service judges tokens itself. Its watch needs no hint then.
+async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<bool, Trouble> {
+    let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
+        return Ok(false);
+    };
+    let (count, mut tokens): (_, Vec<Token>) =
+        (same.len(), same.iter().map(|question| question.token).collect());
+    tokens.sort_unstable();
+    tokens.dedup();
+    let Some(judging) = observer.judge(&same[0].lock, &tokens) else {
+        return Ok(false);
+    };
+    let verdicts = judging.await?;
+    for question in open.drain(..count) {
+        let verdict = tokens
+            .binary_search(&question.token)
+            .ok()
+            .and_then(|at| verdicts.get(at));
+        let _client_has_left = question.answer.send(verdict == Some(&true));
+    }
+    Ok(true)
 }
 
 const AT_ONCE: Duration = Duration::from_millis(500);

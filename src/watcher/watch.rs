@@ -23,6 +23,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 keeper: &keeper,
                 holders: HashMap::new(),
                 is_first: true,
+                has_floors: false,
                 next_read: Instant::now(),
             };
             let mut observer = None;
@@ -97,13 +98,21 @@ struct LockWatch<'a> {
     holders: HashMap<String, Token>,
     /// Not all locks have been seen yet.
     is_first: bool,
+    /// See [`Observer::tells_floors`].
+    has_floors: bool,
     next_read: Instant,
 }
 
 impl LockWatch<'_> {
     async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
         let observer = self.service.observer(observer)?;
-        match observer.changes(&self.service.config.names.prefix).await? {
+        self.has_floors = observer.tells_floors();
+        let service = self.service;
+        let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
+        match observer
+            .changes_of(&service.config.names.prefix, &guards_mark)
+            .await?
+        {
             Changes::Some(changes) => changes
                 .into_iter()
                 .for_each(|(lock, state)| self.see(lock, state)),
@@ -204,7 +213,10 @@ impl LockWatch<'_> {
                 let Some(holder) = number.as_token(format) else {
                     return;
                 };
-                (Some(holder), before.filter(|before| *before < holder))
+                match self.has_floors {
+                    true => (Some(holder), holder.0.checked_sub(1).map(Token)),
+                    false => (Some(holder), before.filter(|before| *before < holder)),
+                }
             }
             LockState::Free(last) => (None, before.max(last.and_then(|last| last.as_token(format)))),
             LockState::Unclear => return,

@@ -1,20 +1,20 @@
 //! The calls for the Leases of one namespace. Each has a time limit and may be dropped.
 
 use std::cell::Cell;
-use std::fmt::Write;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http::{Request, StatusCode};
+use http_body_util::BodyExt;
 use kube::client::Body;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::answer::{ANSWER_BYTES_MAX, Answer, Verb, message_of};
 use super::connection::{Connection, cause_of};
 use super::credentials::Source;
 use super::record::{Record, is_name, is_namespace, version_of};
@@ -64,34 +64,17 @@ pub(super) struct Watch {
     ends_at: Instant,
 }
 
-/// As in a Role.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Verb {
-    Get,
-    List,
-    Watch,
-    Create,
-    Update,
-}
-
 /// A server that starts refuses everybody for a moment. So only a refusal that lasts is [`Trouble::Refused`].
 #[derive(Clone, Copy, Default)]
 struct Right {
-    has_worked: bool,
+    /// Such a call has worked, or the server has been away.
+    may_be_restart: bool,
     refused_since: Option<Instant>,
-}
-
-/// An answer that is no refusal of the credentials.
-struct Answer {
-    status: StatusCode,
-    json: Value,
-    /// Only of a watch.
-    stream: Option<Body>,
 }
 
 impl Api {
     /// Checks the namespace, the options, and the name if the URL has one. A call takes five times `pace` at most,
-    /// or five seconds if that is more.
+    /// or five seconds if that is more, beside the time of a credential plugin.
     pub(super) fn new(url: &Url, pace: Duration) -> Result<Api, String> {
         let [kubeconfig, context] = url.options(["kubeconfig", "context"])?;
         if kubeconfig == Some("") || context == Some("") {
@@ -164,7 +147,7 @@ impl Api {
         loop {
             let query = format!("?limit={PAGE}{}{place}", selector(name));
             let answer = self.call(Verb::List, &query, None).await?;
-            let mut page = answer.unless_compacted()?.success()?;
+            let mut page = unless_compacted(answer)?.success()?;
             let version = version_of(&page)?;
             let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
                 return Err(Trouble::Away("the API server's answer is no list".into()).into());
@@ -186,7 +169,7 @@ impl Api {
             WATCH_TIME.as_secs(),
             selector(name)
         );
-        let mut answer = self.call(Verb::Watch, &query, None).await?.unless_compacted()?;
+        let mut answer = unless_compacted(self.call(Verb::Watch, &query, None).await?)?;
         Ok(Watch {
             body: answer.stream.take().ok_or_else(|| answer.trouble())?,
             unread: Vec::new(),
@@ -196,6 +179,11 @@ impl Api {
 
     /// Each request reads, or writes under a condition. So it may be sent several times, and the first answer counts.
     async fn call(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
+        // A credential plugin has a longer time limit of its own.
+        let route = self.connection.lock().await.route().await;
+        if let Err(trouble) = route {
+            return Err(self.failed(verb, trouble).await);
+        }
         let mut attempts: FuturesUnordered<_> = (0..ATTEMPTS)
             .map(|earlier| async move {
                 if earlier > 0 {
@@ -218,45 +206,50 @@ impl Api {
             self.connection.lock().await.forget_credentials();
             outcome = self.send(verb, rest, body).await;
         }
-        let right = &self.rights[verb as usize];
-        let refusal = match outcome {
+        match outcome {
             Ok(answer) if answer.status == StatusCode::UNAUTHORIZED => {
-                "the API server doesn't accept the credentials (401); renew the token or the certificate"
-                    .into()
+                Err(self.refused(verb, UNAUTHORIZED.into()))
             }
-            Ok(answer) if answer.status == StatusCode::FORBIDDEN => answer.missing_right(verb),
-            Ok(answer) if answer.status.is_server_error() => {
-                // Behind a load balancer, a new connection may reach another server.
-                self.connection.lock().await.reset();
-                return Ok(answer);
+            Ok(answer) if answer.status == StatusCode::FORBIDDEN => {
+                Err(self.refused(verb, answer.missing_right(verb)))
             }
             Ok(answer) => {
-                right.set(Right {
-                    has_worked: true,
-                    refused_since: None,
-                });
-                return Ok(answer);
-            }
-            Err(trouble) => {
-                self.connection.lock().await.reset();
-                match trouble {
-                    Trouble::Refused(text) if right.get().has_worked => text,
-                    trouble => return Err(trouble),
+                self.rights[verb as usize].set(NOT_REFUSED);
+                if answer.status.is_server_error() {
+                    // Behind a load balancer, a new connection may reach another server.
+                    self.connection.lock().await.reset();
                 }
+                Ok(answer)
             }
-        };
-        let Right {
-            has_worked,
-            refused_since,
-        } = right.get();
-        let since = refused_since.unwrap_or_else(Instant::now);
-        right.set(Right {
-            has_worked,
-            refused_since: Some(since),
-        });
-        match since.elapsed() < if has_worked { RESTART_MAX } else { START_MAX } {
-            true => Err(Trouble::Away(refusal)),
-            false => Err(Trouble::Refused(refusal)),
+            Err(trouble) => Err(self.failed(verb, trouble).await),
+        }
+    }
+
+    async fn failed(&self, verb: Verb, trouble: Trouble) -> Trouble {
+        self.connection.lock().await.reset();
+        let right = &self.rights[verb as usize];
+        match trouble {
+            Trouble::Refused(text) if right.get().may_be_restart => self.refused(verb, text),
+            Trouble::Refused(_) => trouble,
+            Trouble::Away(_) | Trouble::Lost(_) => {
+                right.set(NOT_REFUSED);
+                trouble
+            }
+        }
+    }
+
+    fn refused(&self, verb: Verb, text: String) -> Trouble {
+        let mut right = self.rights[verb as usize].get();
+        let lasts = right.refused_since.get_or_insert_with(Instant::now).elapsed();
+        self.rights[verb as usize].set(right);
+        match lasts
+            < if right.may_be_restart {
+                RESTART_MAX
+            } else {
+                START_MAX
+            } {
+            true => Trouble::Away(text),
+            false => Trouble::Refused(text),
         }
     }
 
@@ -322,97 +315,6 @@ impl Event {
     }
 }
 
-impl Answer {
-    async fn read(response: Response<Body>, verb: Verb) -> Result<Answer, Trouble> {
-        let (status, body) = (response.status(), response.into_body());
-        if verb == Verb::Watch && status == StatusCode::OK {
-            return Ok(Answer {
-                status,
-                json: Value::Null,
-                stream: Some(body),
-            });
-        }
-        let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let bytes = bytes.map_err(|error| {
-            Trouble::Away(format!(
-                "the API server's answer has broken: {}",
-                cause_of(&*error)
-            ))
-        })?;
-        let json = serde_json::from_slice(&bytes.to_bytes()).unwrap_or_default();
-        Ok(Answer {
-            status,
-            json,
-            stream: None,
-        })
-    }
-
-    /// Whether the API server itself says that an object of this kind is missing. A proxy's 404 proves nothing.
-    fn lacks(&self, kind: &str) -> bool {
-        let details = &self.json["details"];
-        self.status == StatusCode::NOT_FOUND && details["kind"] == kind && details["name"].is_string()
-    }
-
-    fn unless_compacted(self) -> Result<Answer, Miss> {
-        match self.status {
-            StatusCode::GONE => Err(Miss::Compacted),
-            _ => Ok(self),
-        }
-    }
-
-    fn success(self) -> Result<Value, Trouble> {
-        match self.status.is_success() {
-            true => Ok(self.json),
-            false => Err(self.trouble()),
-        }
-    }
-
-    fn trouble(&self) -> Trouble {
-        let text = format!(
-            "the API server answers {}: {}",
-            self.status.as_u16(),
-            message_of(&self.json)
-        );
-        match self.status.as_u16() {
-            404 if self.lacks("namespaces") => Trouble::Refused(format!(
-                "{text}; make the namespace, or name another one in the URL"
-            )),
-            400 | 405 | 413 | 415 | 422 => Trouble::Refused(text),
-            _ => Trouble::Away(text),
-        }
-    }
-
-    fn missing_right(&self, verb: Verb) -> String {
-        let mut text = format!("the API server answers 403: {}", message_of(&self.json));
-        // A quota, a policy or a namespace that is being deleted give 403 too.
-        if text.contains(" cannot ") {
-            let _never_fails = write!(
-                text,
-                "; bind a Role with the verb {} for leases in the API group coordination.k8s.io",
-                verb.name()
-            );
-            if verb == Verb::Create {
-                text += ", without resourceNames, or make the Lease beforehand";
-            }
-        }
-        text
-    }
-}
-
-impl Verb {
-    fn name(self) -> &'static str {
-        ["get", "list", "watch", "create", "update"][self as usize]
-    }
-
-    fn method(self) -> &'static str {
-        match self {
-            Verb::Get | Verb::List | Verb::Watch => "GET",
-            Verb::Create => "POST",
-            Verb::Update => "PUT",
-        }
-    }
-}
-
 impl From<Trouble> for Miss {
     fn from(trouble: Trouble) -> Miss {
         Miss::Trouble(trouble)
@@ -427,6 +329,13 @@ impl From<Miss> for Trouble {
             }
             Miss::Trouble(trouble) => trouble,
         }
+    }
+}
+
+fn unless_compacted(answer: Answer) -> Result<Answer, Miss> {
+    match answer.status {
+        StatusCode::GONE => Err(Miss::Compacted),
+        _ => Ok(answer),
     }
 }
 
@@ -446,16 +355,6 @@ fn unreached(server: &str, cause: &str) -> Trouble {
     }
 }
 
-/// The message of a `Status`, as one line.
-fn message_of(status: &Value) -> String {
-    let message = status["message"].as_str().unwrap_or("no reason is given");
-    message
-        .chars()
-        .take(500)
-        .map(|letter| if letter.is_control() { ' ' } else { letter })
-        .collect()
-}
-
 /// With this, a Role that has `resourceNames` allows a list and a watch.
 fn selector(name: Option<&str>) -> String {
     name.map_or_else(String::new, |name| {
@@ -469,9 +368,14 @@ fn encoded(text: &str) -> String {
 
 const ATTEMPTS: u32 = 4;
 const CALL_MIN: Duration = Duration::from_secs(5);
-/// How long a refusal may come from a server that starts, if such a call has never worked, and if it has.
+const NOT_REFUSED: Right = Right {
+    may_be_restart: true,
+    refused_since: None,
+};
+const UNAUTHORIZED: &str =
+    "the API server doesn't accept the credentials (401); renew the token or the certificate";
+/// How long a refusal may come from a server that starts, without [`Right::may_be_restart`] and with it.
 const START_MAX: Duration = Duration::from_secs(2);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 const WATCH_TIME: Duration = Duration::from_secs(60);
 const PAGE: usize = 500;
-const ANSWER_BYTES_MAX: usize = 64 << 20;

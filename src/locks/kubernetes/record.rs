@@ -1,5 +1,7 @@
 //! One version of a Lease, as the API server has stored it. Pure.
 
+use std::time::Duration;
+
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -60,6 +62,28 @@ impl Record {
         self.term() == other.term()
     }
 
+    /// Whether no contender has written between both records.
+    pub(super) fn is_unrenewed(&self, other: &Record) -> bool {
+        self.uid == other.uid && self.spec == other.spec
+    }
+
+    /// For how long a renewal counts. `None` if the holder doesn't say.
+    pub(super) fn duration(&self) -> Option<Duration> {
+        let seconds = u32::try_from(self.spec.lease_duration_seconds).ok()?;
+        (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
+    /// The number that the holder has noted. Other electors keep the annotation, so it counts only with its identity.
+    pub(super) fn noted_number(&self) -> Option<u64> {
+        let (number, holder) = self.object["metadata"]["annotations"][NUMBER_KEY]
+            .as_str()?
+            .split_once(' ')?;
+        number
+            .parse()
+            .ok()
+            .filter(|number| *number <= self.version && self.holder() == Some(holder))
+    }
+
     fn term(&self) -> (&str, &str, &str, i64) {
         let spec = &self.spec;
         (
@@ -102,6 +126,9 @@ fn is_label(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     !text.is_empty() && !text.starts_with('-') && !text.ends_with('-') && text.bytes().all(is_allowed)
 }
+
+/// The annotation in which `hold` notes `NUMBER IDENTITY`.
+pub(super) const NUMBER_KEY: &str = "fencegate/token";
 
 #[cfg(test)]
 mod tests {

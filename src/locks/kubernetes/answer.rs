@@ -1,0 +1,125 @@
+//! What an answer of the API server means, and what the user can do about a refusal.
+
+use std::fmt::Write;
+
+use http::{Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use kube::client::Body;
+use serde_json::Value;
+
+use super::connection::cause_of;
+use crate::locks::Trouble;
+
+/// As in a Role.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Get,
+    List,
+    Watch,
+    Create,
+    Update,
+}
+
+/// An answer of the API server, or of a proxy before it.
+pub(super) struct Answer {
+    pub(super) status: StatusCode,
+    json: Value,
+    /// Only of a watch.
+    pub(super) stream: Option<Body>,
+}
+
+impl Answer {
+    pub(super) async fn read(response: Response<Body>, verb: Verb) -> Result<Answer, Trouble> {
+        let (status, body) = (response.status(), response.into_body());
+        if verb == Verb::Watch && status == StatusCode::OK {
+            return Ok(Answer {
+                status,
+                json: Value::Null,
+                stream: Some(body),
+            });
+        }
+        let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let bytes = bytes.map_err(|error| {
+            Trouble::Away(format!(
+                "the API server's answer has broken: {}",
+                cause_of(&*error)
+            ))
+        })?;
+        let json = serde_json::from_slice(&bytes.to_bytes()).unwrap_or_default();
+        Ok(Answer {
+            status,
+            json,
+            stream: None,
+        })
+    }
+
+    /// Whether the API server itself says that an object of this kind is missing. A proxy's 404 proves nothing.
+    pub(super) fn lacks(&self, kind: &str) -> bool {
+        let details = &self.json["details"];
+        self.status == StatusCode::NOT_FOUND && details["kind"] == kind && details["name"].is_string()
+    }
+
+    pub(super) fn success(self) -> Result<Value, Trouble> {
+        match self.status.is_success() {
+            true => Ok(self.json),
+            false => Err(self.trouble()),
+        }
+    }
+
+    pub(super) fn trouble(&self) -> Trouble {
+        let text = format!(
+            "the API server answers {}: {}",
+            self.status.as_u16(),
+            message_of(&self.json)
+        );
+        match self.status.as_u16() {
+            404 if self.lacks("namespaces") => Trouble::Refused(format!(
+                "{text}; make the namespace, or name another one in the URL"
+            )),
+            400 | 405 | 413 | 415 | 422 => Trouble::Refused(text),
+            _ => Trouble::Away(text),
+        }
+    }
+
+    pub(super) fn missing_right(&self, verb: Verb) -> String {
+        let mut text = format!("the API server answers 403: {}", message_of(&self.json));
+        // A quota, a policy or a namespace that is being deleted give 403 too.
+        if text.contains(" cannot ") {
+            let _never_fails = write!(
+                text,
+                "; bind a Role with the verb {} for leases in the API group coordination.k8s.io",
+                verb.name()
+            );
+            if verb == Verb::Create {
+                text += ", without resourceNames, or make the Lease beforehand";
+            }
+        }
+        text
+    }
+}
+
+impl Verb {
+    fn name(self) -> &'static str {
+        ["get", "list", "watch", "create", "update"][self as usize]
+    }
+
+    pub(super) fn method(self) -> &'static str {
+        match self {
+            Verb::Get | Verb::List | Verb::Watch => "GET",
+            Verb::Create => "POST",
+            Verb::Update => "PUT",
+        }
+    }
+}
+
+/// The message of a `Status`, as one line.
+pub(super) fn message_of(status: &Value) -> String {
+    let message = status["message"].as_str().unwrap_or("no reason is given");
+    message
+        .chars()
+        .take(500)
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
+}
+
+pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;

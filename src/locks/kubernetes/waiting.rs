@@ -1,0 +1,144 @@
+//! When a contender may take a Lease. Pure.
+//!
+//! A Lease has expired when this process has seen no renewal for the holder's duration, on its own clock. The times
+//! in the Lease are of another machine's clock, so they never make it free.
+
+use std::time::{Duration, SystemTime};
+
+use super::record::Record;
+use crate::base::Moment;
+
+/// What a contender has seen of a Lease.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// The last record with a holder, and when it expires.
+    held: Option<(Record, Moment)>,
+    /// Until then, the holder of a Lease that was deleted may not know of that.
+    orphan_until: Option<Moment>,
+}
+
+/// What one look at a Lease has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Look {
+    /// The time until the Lease may be taken, unless it is renewed.
+    pub(super) left: Duration,
+    /// Another contender has taken, renewed or released it since the last look.
+    pub(super) has_live_rival: bool,
+}
+
+impl Waiting {
+    /// `now` is after the answer. `usual` is the duration for a holder that names none.
+    pub(super) fn look(&mut self, found: Option<&Record>, now: Moment, usual: Duration) -> Look {
+        let end_of = |record: &Record| now.plus(record.duration().unwrap_or(usual));
+        let mut has_live_rival = false;
+        if let Some((before, _)) = self
+            .held
+            .take_if(|(before, _)| found.is_none_or(|found| !found.is_unrenewed(before)))
+        {
+            has_live_rival = found.is_some_and(|found| found.uid == before.uid);
+            if !has_live_rival {
+                // It may have been renewed just before the deletion.
+                self.orphan_until = self.orphan_until.max(Some(end_of(&before)));
+            }
+        }
+        if self.held.is_none() {
+            self.held = found
+                .filter(|found| found.holder().is_some())
+                .map(|found| (found.clone(), end_of(found)));
+        }
+        let end = self.orphan_until.max(self.held.as_ref().map(|(_, end)| *end));
+        Look {
+            left: end
+                .filter(|end| *end > now)
+                .map_or(Duration::ZERO, |end| end.since(now)),
+            has_live_rival,
+        }
+    }
+}
+
+/// Whether the holder's own clock says that it has just renewed. That is enough to give up, but not to take.
+pub(super) fn seems_renewed(record: &Record, now: SystemTime, usual: Duration) -> bool {
+    let renewed = chrono::DateTime::parse_from_rfc3339(&record.spec.renew_time);
+    // A time far ahead must not keep a dead holder alive.
+    let apart = renewed.map(|at| {
+        now.duration_since(at.into())
+            .unwrap_or_else(|ahead| ahead.duration())
+    });
+    record.holder().is_some() && apart.is_ok_and(|apart| apart < record.duration().unwrap_or(usual))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use serde_json::json;
+
+    use super::{Record, Waiting, seems_renewed};
+    use crate::base::Moment;
+
+    const USUAL: Duration = Duration::from_secs(7);
+
+    fn lease(uid: &str, holder: &str, seconds: i64, renewed: &str) -> Record {
+        let metadata = json!({ "name": "a", "uid": uid, "resourceVersion": "5" });
+        let spec = json!({ "holderIdentity": holder, "leaseDurationSeconds": seconds, "renewTime": renewed });
+        Record::read(json!({ "metadata": metadata, "spec": spec })).unwrap()
+    }
+
+    /// Each step is a second, the Lease then, and the seconds that are left.
+    #[track_caller]
+    fn assert_left(steps: &[(u64, Option<&Record>, u64)]) {
+        let mut waiting = Waiting::default();
+        for &(second, found, left) in steps {
+            let look = waiting.look(found, Moment(second * 1_000_000_000), USUAL);
+            assert_eq!(look.left.as_secs(), left, "at second {second}");
+        }
+    }
+
+    #[test]
+    fn the_time_counts_from_the_last_renewal_that_was_seen() {
+        let (first, renewed) = (lease("u", "x", 10, "1"), lease("u", "x", 10, "2"));
+        let labelled = Record {
+            version: 9,
+            ..renewed.clone()
+        };
+        assert_left(&[
+            (0, Some(&first), 10),
+            (4, Some(&first), 6),
+            (30, Some(&renewed), 10),
+            (41, Some(&labelled), 0),
+        ]);
+        assert_left(&[(0, Some(&first), 10), (1, Some(&lease("u", "", 10, "2")), 0)]);
+        assert_left(&[(0, Some(&lease("u", "x", 0, "1")), 7)]);
+    }
+
+    #[test]
+    fn the_holder_of_a_deleted_lease_gets_its_whole_time() {
+        let (held, anew) = (lease("u", "x", 10, "1"), lease("v", "", 1, "1"));
+        assert_left(&[
+            (0, None, 0),
+            (1, Some(&held), 10),
+            (9, None, 10),
+            (12, Some(&anew), 7),
+            (19, None, 0),
+        ]);
+        assert_left(&[(0, Some(&held), 10), (1, Some(&anew), 10)]);
+    }
+
+    #[test]
+    fn only_a_time_near_our_own_seems_to_be_a_renewal() {
+        for (renewed, seems) in [
+            ("00:00:55", true),
+            ("00:01:05", true),
+            ("00:00:45", false),
+            ("09:00:00", false),
+            ("", false),
+        ] {
+            let record = lease("u", "x", 10, &format!("1970-01-01T{renewed}.000000Z"));
+            assert_eq!(
+                seems_renewed(&record, UNIX_EPOCH + Duration::from_secs(60), USUAL),
+                seems,
+                "{renewed}"
+            );
+        }
+    }
+}
