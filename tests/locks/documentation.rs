@@ -1,4 +1,4 @@
-//! Runs every example of `docs/locks.md` as it is written there. Kafka, HDFS and Kubernetes are replaced by
+//! Runs every example of `docs/locks.md` as it is written there. Kafka and HDFS are replaced by
 //! scripts that print their answers. Each recipe has two contenders, and only the one with the lock may get a
 //! number.
 
@@ -399,21 +399,4 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
     let takes_over = "#!/bin/sh\nsed -i 's/: 9}/: 10}/' curl\n";
     fs::write(folder.path().join("hdfs"), takes_over).unwrap();
     assert_no_number(&folder, &script, &nodes);
-
-    fake_program(
-        &folder,
-        "kubectl",
-        r#"{"metadata": {"creationTimestamp": "2026-01-02T03:04:05Z"}, "spec": {"holderIdentity": "pod-a", "leaseTransitions": 4}}"#,
-    );
-    let script = block("**A Kubernetes Lease.**");
-    let pod = |name: &str| [("POD_NAME", name.to_owned())];
-    assert_eq!(
-        shell(&folder, &script, &pod("pod-a")).is_fine().out,
-        "1767323045.4\n"
-    );
-    assert_no_number(&folder, &script, &pod("pod-b"));
-    let released =
-        r#"{"metadata": {"creationTimestamp": "2026-01-02T03:04:05Z"}, "spec": {"holderIdentity": ""}}"#;
-    fake_program(&folder, "kubectl", released);
-    assert_no_number(&folder, &script, &pod(""));
 }

@@ -11,6 +11,7 @@ mod documentation;
 mod elections;
 mod etcd;
 mod hold;
+mod kubernetes;
 mod names;
 mod random_leases;
 mod redis;

@@ -111,7 +111,7 @@ impl Holder {
 }
 
 /// Asserts what every lock service must do.
-fn assert_excludes_and_counts(lock: &Lock) {
+pub fn assert_excludes_and_counts(lock: &Lock) {
     let (first, second) = (lock.number(), lock.number());
     assert!(first < second, "{first:?} {second:?}");
     let holder = Holder::start(lock);
@@ -135,7 +135,10 @@ fn assert_excludes_and_counts(lock: &Lock) {
     let before = holder.words[0].clone();
     assert_eq!(holder.finish(), 0);
     let next = String::from_utf8(waiting.wait_with_output().unwrap().stdout).unwrap();
-    assert!(next.trim() > &*before, "{before} {next}");
+    assert!(
+        (next.trim().len(), next.trim()) > (before.len(), &*before),
+        "{before} {next}"
+    );
 }
 
 /// The lock service stops answering. The job must have ended when another client could get the lock.
@@ -147,7 +150,7 @@ fn assert_silence_ends_the_job(lock: &Lock, stop: impl FnOnce()) {
 
 /// The job and `hold` are stopped together, as if their machine was paused. They continue only after the next
 /// holder has written. The late write must not reach the store.
-fn assert_late_write_is_refused(lock: &Lock, format: &str) {
+pub fn assert_late_write_is_refused(lock: &Lock, format: &str) {
     let store = Nginx::start();
     let rule = format!(
         r#"
