@@ -4,6 +4,7 @@ mod answer;
 mod api;
 mod connection;
 mod credentials;
+mod election;
 mod lock;
 mod observer;
 mod plugin;
@@ -28,7 +29,7 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, _| Ok(Box::new(LeaseLock::new(url, ttl)?)),
     observe: |url| Ok(Box::new(LeaseObserver::new(url)?)),
     format: TokenFormat::Integer,
-    follow: None,
+    follow: Some(election::follow),
     open_barrier: None,
 };
 
