@@ -12,6 +12,7 @@ mod elections;
 mod etcd;
 mod follow;
 mod hold;
+mod kubernetes;
 mod names;
 mod random_leases;
 mod redis;
