@@ -1,7 +1,9 @@
 //! The client of a running gate's admin address, and the options that all its commands have. It sends each
 //! request on a new connection, and never sends one again.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+mod find;
+
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,10 +13,11 @@ use hyper::{Request, header};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
+use self::find::Found;
 use super::failed::Failed;
 use super::text::plain;
 use crate::base::Secret;
-use crate::config::{Admin, read_secret};
+use crate::config::read_secret;
 use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 /// Where the admin address is, and what the client needs to connect to it.
@@ -29,7 +32,7 @@ pub(super) struct AdminOptions {
         conflicts_with = "config"
     )]
     admin: Option<String>,
-    /// Take the admin address from this configuration.
+    /// Ask the gate that was started with this configuration, or else the admin address in it.
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The file that holds the token of the admin address [default: the file that the configuration names].
@@ -53,20 +56,43 @@ pub(super) struct AdminOptions {
 impl AdminOptions {
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
-        let (url, configured_token) = match (&self.admin, &self.config) {
-            (Some(url), _) => (with_host(url), None),
-            (None, Some(path)) => {
-                let config = super::load_for_client(path)?;
-                (local_url(&config.admin), config.admin.token)
-            }
-            (None, None) => ("127.0.0.1:9901".into(), None),
+        self.client_of(self.find()?)
+    }
+
+    /// The same, but it fails if the address in the configuration belongs to a gate with another configuration.
+    pub(super) fn client_of_own_gate(&self) -> Result<Client, Failed> {
+        let found = self.find()?;
+        match &found.other_file {
+            None => self.client_of(found),
+            Some(other) => Err(Failed::now(format!(
+                "no gate runs with this configuration: {} belongs to another gate, which was started with {}; \
+                 to ask that gate, give its file with -c",
+                found.url,
+                plain(&other.to_string_lossy())
+            ))),
+        }
+    }
+
+    fn find(&self) -> Result<Found, Failed> {
+        let url = match (&self.admin, &self.config) {
+            (Some(url), _) => with_host(url),
+            (None, Some(path)) => return find::gate_of(path, self.token_file.is_some()),
+            (None, None) => "127.0.0.1:9901".into(),
         };
+        Ok(Found {
+            url,
+            token: None,
+            other_file: None,
+        })
+    }
+
+    fn client_of(&self, Found { url, token, .. }: Found) -> Result<Client, Failed> {
         let token = match &self.token_file {
             Some(path) => {
                 let token = read_secret(path);
                 Some(token.map_err(|wrong| Failed::wrong(format!("--token-file: {wrong}")))?)
             }
-            None => configured_token,
+            None => token,
         };
         let (address, tls) = match url.strip_prefix("https://") {
             Some(address) => (address, Some(self.tls(address)?)),
@@ -121,17 +147,6 @@ fn with_host(url: &str) -> String {
         Some(("" | "*", port)) => format!("{scheme}{}:{port}", Ipv4Addr::LOCALHOST),
         Some(_) | None => url.to_owned(),
     }
-}
-
-/// The URL of the admin address for clients on the gate's machine.
-fn local_url(admin: &Admin) -> String {
-    let ip = match admin.bind.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    let scheme = if admin.tls.is_some() { "https" } else { "http" };
-    format!("{scheme}://{}", SocketAddr::new(ip, admin.bind.port()))
 }
 
 /// A client of one admin address.

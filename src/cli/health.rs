@@ -27,7 +27,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         (false, true) => "/readyz",
         (false, false) => "/healthz",
     };
-    let reply = arguments.admin.client()?.call("GET", path, None, TIME_LIMIT)?;
+    let client = arguments.admin.client_of_own_gate()?;
+    let reply = client.call("GET", path, None, TIME_LIMIT)?;
     match reply.status {
         200 => Ok(()),
         status => Err(Failed::now(format!(

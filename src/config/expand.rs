@@ -3,6 +3,7 @@
 //! Variables are replaced in the tree, never in the text, so what a variable holds can't become a key or
 //! begin a map. It is never shown in a problem.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use super::findings::Mistakes;
@@ -27,6 +28,26 @@ pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut 
         .filter(|entry| !entry.key.starts_with("x-"))
     {
         expansion.node(&mut entry.node);
+    }
+}
+
+/// The names of the variables in the value that these keys lead to.
+pub(super) fn variables_at(node: &Node, keys: &[&str]) -> Vec<String> {
+    match (&node.value, keys) {
+        (Value::Map(entries), [key, rest @ ..]) => {
+            let entry = entries.iter().find(|entry| *entry.key == **key);
+            entry.map_or_else(Vec::new, |entry| variables_at(&entry.node, rest))
+        }
+        (Value::Text(text), []) => {
+            let names = RefCell::new(Vec::new());
+            let collect = |name: &str| {
+                names.borrow_mut().push(name.to_owned());
+                Some(String::new())
+            };
+            drop(expanded(text, &collect, usize::MAX));
+            names.into_inner()
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -154,6 +154,14 @@ pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -
     load_with(reader, path, protocols)
 }
 
+/// The names of the environment variables in a file's `admin.bind`.
+pub(crate) fn variables_of_admin_bind(path: &Path) -> Vec<String> {
+    // A pipe can't be read a second time.
+    let text = path.is_file().then(|| read_file(path).ok()).flatten();
+    let root = text.and_then(|text| tree::read(&text, &mut findings::Mistakes::default()));
+    root.map_or_else(Vec::new, |root| expand::variables_at(&root, &["admin", "bind"]))
+}
+
 fn load_with<S>(reader: Reader, path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
     let file = path.display().to_string();
     match read_file(path) {

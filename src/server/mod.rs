@@ -17,6 +17,7 @@ mod core;
 mod declaration;
 mod files;
 mod listeners;
+mod note;
 mod overtime;
 mod probe;
 mod proof;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::files::outlive_size_limit;
+pub(crate) use self::note::Note;
 pub use self::reload::compare;
 use self::running::Running;
 use self::signals::Signals;

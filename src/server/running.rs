@@ -14,6 +14,7 @@ use super::certificates::Certificates;
 use super::core::{Cores, Message};
 use super::files::{self, Shares};
 use super::listeners::Listeners;
+use super::note::Note;
 use super::overtime::{LONG, Overtime};
 use super::probe;
 use super::proof::Proof;
@@ -105,6 +106,9 @@ impl Running {
                 address: bind,
                 source,
             })?;
+        let note = Note::leave(&source.path, &config.admin).inspect_err(|error| {
+            tracing::warn!(%error, "commands with -c FILE will find this gate only while the file is valid");
+        });
         // Before the listeners open, so that no request raises a mark unconfirmed.
         let watcher = Watcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
@@ -155,7 +159,8 @@ impl Running {
         };
         let (admin_stop, admin_stopped) = oneshot::channel::<()>();
         let admin = tokio::spawn(admin::serve(admin_socket, admin, async {
-            drop(admin_stopped.await)
+            drop(admin_stopped.await);
+            drop(note);
         }));
         let mut tasks = JoinSet::new();
         tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));

@@ -19,6 +19,7 @@ mod install;
 mod listing;
 mod patterns;
 mod released;
+mod running_gate;
 mod schema;
 mod service;
 mod spellings;

@@ -1,0 +1,124 @@
+//! Finds the gate that `-c FILE` means: the one that was started with this file. The file's text only counts if
+//! there is no [`Note`] of such a gate, or if there are several.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use crate::base::Secret;
+use crate::cli::failed::Failed;
+use crate::cli::load_for_client;
+use crate::cli::text::plain;
+use crate::server::Note;
+
+/// How to reach a gate.
+pub(super) struct Found {
+    pub(super) url: String,
+    pub(super) token: Option<Secret>,
+    /// The configuration of the gate at this address, if it is known to be another file.
+    pub(super) other_file: Option<PathBuf>,
+}
+
+/// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
+/// this token is sent.
+pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed> {
+    let mut notes = Note::all();
+    notes.retain(|note| !(has_own_token && note.is_of_another_user));
+    let started = started_with(file, &notes);
+    if let [note] = started[..] {
+        return Ok(Found::in_note(note));
+    }
+    let admin = load_for_client(file).map(|config| config.admin);
+    if !started.is_empty() {
+        let bind = admin.ok().map(|admin| admin.bind);
+        let named = started.iter().find(|note| Some(note.bind) == bind);
+        return named
+            .map(|note| Found::in_note(note))
+            .ok_or_else(|| several(file, &started));
+    }
+    let admin = admin.map_err(|failed| {
+        Failed::wrong(format!(
+            "{}\nno running gate was found that was started with this file; give its admin address with --admin",
+            failed.message.trim_end()
+        ))
+    })?;
+    let listening = notes.iter().find(|note| listens_at(note.bind, admin.bind));
+    let other = listening.filter(|note| !is_same_file(note.file(), file));
+    Ok(Found {
+        url: local_url(admin.bind, admin.tls.is_some()),
+        token: admin.token,
+        other_file: other.map(|note| note.file().to_owned()),
+    })
+}
+
+impl Found {
+    fn in_note(note: &Note) -> Found {
+        let token = note.token.as_ref();
+        Found {
+            url: local_url(note.bind, note.has_tls),
+            token: token.and_then(|token| Secret::of_file(token.as_bytes())),
+            other_file: None,
+        }
+    }
+}
+
+/// A link to the file only counts if no gate was started with the link itself.
+fn started_with<'n>(file: &Path, notes: &'n [Note]) -> Vec<&'n Note> {
+    let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&Note> {
+        let fitting = notes.iter().filter(|note| note.has_our_variables());
+        fitting.filter(|note| is_same(note.file(), file)).collect()
+    };
+    let mut started = with(is_same_name);
+    if started.is_empty() {
+        started = with(is_same_file);
+    }
+    // A new child process has its parent's note for a moment.
+    started.sort_by_key(|note| note.bind);
+    started.dedup_by_key(|note| note.bind);
+    started
+}
+
+/// Whether two paths have the same name in the same folder. The file needn't exist.
+fn is_same_name(one: &Path, other: &Path) -> bool {
+    let resolved = |path: &Path| {
+        let path = std::path::absolute(path).ok()?;
+        let folder = path.parent()?;
+        let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+        Some(folder.join(path.file_name()?))
+    };
+    resolved(one).is_some_and(|one| Some(one) == resolved(other))
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let resolved = |path: &Path| path.canonicalize().ok();
+    is_same_name(one, other) || resolved(one).is_some_and(|one| Some(one) == resolved(other))
+}
+
+fn several(file: &Path, started: &[&Note]) -> Failed {
+    let addresses: Vec<String> = started.iter().map(|note| note.bind.to_string()).collect();
+    Failed::wrong(format!(
+        "several gates were started with {}, with the admin addresses {}; choose one with --admin",
+        plain(&file.to_string_lossy()),
+        addresses.join(" and ")
+    ))
+}
+
+/// Whether a gate with the address `bind` gets the requests for a gate with the address `wanted`.
+fn listens_at(bind: SocketAddr, wanted: SocketAddr) -> bool {
+    let ip = local_ip(wanted);
+    let is_for_all = bind.ip().is_unspecified() && (bind.is_ipv6() || ip.is_ipv4());
+    bind.port() == wanted.port() && (bind.ip() == ip || is_for_all)
+}
+
+/// The URL of an admin address for clients on the gate's machine.
+fn local_url(bind: SocketAddr, has_tls: bool) -> String {
+    let scheme = if has_tls { "https" } else { "http" };
+    format!("{scheme}://{}", SocketAddr::new(local_ip(bind), bind.port()))
+}
+
+fn local_ip(bind: SocketAddr) -> IpAddr {
+    match bind.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    }
+}
