@@ -34,10 +34,10 @@ pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
-pub(crate) use self::tls::as_libpq;
 pub use self::tls::{
     ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
 };
+pub(crate) use self::tls::{as_libpq, system_authorities};
 use self::window::Window;
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, ClientCert};

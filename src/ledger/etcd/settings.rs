@@ -11,6 +11,7 @@ use super::OpenError;
 pub use crate::config::EtcdTls as Tls;
 use crate::config::{Password, read_secret};
 use crate::ledger::SettleAfter;
+use crate::net::system_authorities;
 
 /// The settings of an [`super::Agent`].
 #[derive(Clone, Debug)]
@@ -97,7 +98,11 @@ impl Tls {
     pub(super) fn options(&self) -> Result<TlsOptions, String> {
         let mut options = match &self.ca_file {
             Some(file) => TlsOptions::new().ca_certificate(Certificate::from_pem(read(file)?)),
-            None => TlsOptions::new().with_native_roots(),
+            None => {
+                // Without authorities, the client of etcd would only say "transport error".
+                system_authorities().map_err(|unfit| unfit.what)?;
+                TlsOptions::new().with_native_roots()
+            }
         };
         if let Some((certificate, key)) = &self.pair {
             options = options.identity(Identity::from_pem(read(certificate)?, read(key)?));

@@ -19,7 +19,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, Server
 use tokio::net::TcpStream;
 
 pub use self::files::Contents;
-use self::files::{authorities, system_authorities};
+use self::files::authorities;
+pub(crate) use self::files::system_authorities;
 pub use self::from_files::FromFiles;
 use self::from_files::Made;
 pub use self::names::names;
