@@ -1,4 +1,5 @@
-# fencegate in a small image, without the demo.
+# fencegate in a small image, without the demo. The program is statically linked, so it also runs if it is copied into
+# another image. `.ci/image` builds and tests this file.
 #
 #   docker build -t fencegate:local .
 #   docker run --rm -p 8080:8080 -v marks:/var/lib/fencegate \
@@ -9,18 +10,22 @@
 
 FROM rust:1.95.0-slim-bookworm AS build
 WORKDIR /src
-# Cargo needs the benches, because Cargo.toml names them. It builds neither them nor the tests.
+# Cargo needs the benches and one test, because Cargo.toml names them. It builds none of them.
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
 COPY packaging/without-protoc packaging/without-protoc
-COPY tests tests
+COPY tests/models/main.rs tests/models/
 COPY src src
 # For `fencegate --version`: --build-arg FENCEGATE_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG FENCEGATE_COMMIT
+# Cargo goes by the times of files, so without `touch` it could take the cached build of another checkout.
+# Without --target, the flag would also apply to procedural macros, which can't be linked statically.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --no-default-features \
-    && cp target/release/fencegate /usr/local/bin/fencegate
+    touch build.rs src/lib.rs src/main.rs \
+    && RUSTFLAGS='-C target-feature=+crt-static' \
+        cargo build --release --locked --no-default-features --target host-tuple \
+    && cp "target/$(rustc --print host-tuple)/release/fencegate" /usr/local/bin/fencegate
 
 FROM debian:12.12-slim
 # Certificate authorities, for a store with https:// and without ca_file.
@@ -38,6 +43,7 @@ WORKDIR /var/lib/fencegate
 # together.
 STOPSIGNAL SIGTERM
 # Checks that the gate is alive, not that it is ready: a gate that stands by isn't ready, but must not be restarted.
+# It asks the gate that was started with this file, so an edit that the gate has refused doesn't matter.
 HEALTHCHECK --interval=5s --timeout=6s --start-period=5s --retries=3 \
     CMD ["fencegate", "health", "-c", "/etc/fencegate/fencegate.yaml"]
 ENTRYPOINT ["fencegate"]
