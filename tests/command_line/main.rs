@@ -20,6 +20,7 @@ mod kubernetes;
 mod listing;
 mod patterns;
 mod released;
+mod running_gate;
 mod schema;
 mod service;
 mod spellings;
