@@ -56,37 +56,12 @@ pub(super) struct AdminOptions {
 impl AdminOptions {
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
-        self.client_of(self.find()?)
-    }
-
-    /// The same, but it fails if the address in the configuration belongs to a gate with another configuration.
-    pub(super) fn client_of_own_gate(&self) -> Result<Client, Failed> {
-        let found = self.find()?;
-        match &found.other_file {
-            None => self.client_of(found),
-            Some(other) => Err(Failed::now(format!(
-                "no gate runs with this configuration: {} belongs to another gate, which was started with {}; \
-                 to ask that gate, give its file with -c",
-                found.url,
-                plain(&other.to_string_lossy())
-            ))),
-        }
-    }
-
-    fn find(&self) -> Result<Found, Failed> {
-        let url = match (&self.admin, &self.config) {
-            (Some(url), _) => with_host(url),
-            (None, Some(path)) => return find::gate_of(path, self.token_file.is_some()),
-            (None, None) => "127.0.0.1:9901".into(),
+        let at = |url| Found { url, token: None };
+        let Found { url, token } = match (&self.admin, &self.config) {
+            (Some(url), _) => at(with_host(url)),
+            (None, Some(path)) => find::gate_of(path, self.token_file.is_some())?,
+            (None, None) => at("127.0.0.1:9901".into()),
         };
-        Ok(Found {
-            url,
-            token: None,
-            other_file: None,
-        })
-    }
-
-    fn client_of(&self, Found { url, token, .. }: Found) -> Result<Client, Failed> {
         let token = match &self.token_file {
             Some(path) => {
                 let token = read_secret(path);

@@ -27,7 +27,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         (false, true) => "/readyz",
         (false, false) => "/healthz",
     };
-    let client = arguments.admin.client_of_own_gate()?;
+    let client = arguments.admin.client()?;
     let reply = client.call("GET", path, None, TIME_LIMIT)?;
     match reply.status {
         200 => Ok(()),

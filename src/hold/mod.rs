@@ -186,6 +186,9 @@ async fn attempt(
             number: taken.number,
         });
         let mut lease = plan.lease;
+        if chosen.lock.restarts_slowly() {
+            lease.renew_early();
+        }
         lease.renewed(taken.asked_at);
         keepers.add(chosen, lease);
     }

@@ -14,6 +14,8 @@ use crate::base::Moment;
 pub struct Lease {
     ttl: Duration,
     grace: Duration,
+    /// The time from one renewal to the next.
+    pause: Duration,
     asked_at: Moment,
 }
 
@@ -41,6 +43,7 @@ impl Lease {
         let lease = Lease {
             ttl,
             grace: grace.unwrap_or(ttl / 3),
+            pause: ttl / 3,
             asked_at: Moment(0),
         };
         // The client renews after a third of the ttl. This leaves time to try a failed renewal again.
@@ -54,6 +57,11 @@ impl Lease {
         Ok(lease)
     }
 
+    /// Renews after an eighth of the ttl, but not more often than each second. The lease then outlasts a longer outage.
+    pub(crate) fn renew_early(&mut self) {
+        self.pause = self.pause.min((self.ttl / 8).max(Duration::from_secs(1)));
+    }
+
     /// Notes that a renewal was answered, which the client had sent at this moment.
     pub fn renewed(&mut self, asked_at: Moment) {
         self.asked_at = self.asked_at.max(asked_at);
@@ -62,7 +70,7 @@ impl Lease {
     /// What the holder does at this moment.
     #[must_use]
     pub fn next(&self, now: Moment) -> Next {
-        let renew_at = self.asked_at.plus(self.ttl / 3);
+        let renew_at = self.asked_at.plus(self.pause);
         if now >= self.end_at() {
             Next::End
         } else if now >= renew_at {
@@ -111,6 +119,15 @@ mod tests {
         assert!(Lease::new(seconds(15), Some(seconds(6))).is_ok());
         assert!(Lease::new(seconds(2), None).is_ok());
         assert!(Lease::new(seconds(15), Some(Duration::ZERO)).is_ok());
+    }
+
+    #[test]
+    fn an_early_renewal_leaves_more_time_for_an_outage() {
+        for (ttl, pause) in [(15_000, 1_875), (6_000, 1_000), (2_400, 800)] {
+            let mut lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
+            lease.renew_early();
+            assert_eq!(lease.next(Moment(0)), Next::Wait(Duration::from_millis(pause)));
+        }
     }
 
     /// Renewals are answered, late or lost, and the holder is stopped now and then. Whenever the service

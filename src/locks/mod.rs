@@ -65,6 +65,11 @@ pub trait Lock {
     /// service.
     fn is_cut(&self) -> bool;
 
+    /// Whether the service is usually away for seconds when it restarts, so that renewals should come early.
+    fn restarts_slowly(&self) -> bool {
+        false
+    }
+
     /// Gives the lock back, or the place in its queue.
     fn release(&mut self) -> Doing<'_, ()>;
 
@@ -89,6 +94,10 @@ trait LockClient {
         false
     }
 
+    fn restarts_slowly(&self) -> bool {
+        false
+    }
+
     async fn release(&mut self) -> Result<(), Trouble>;
 
     async fn released_by_all(&mut self) -> Result<(), Trouble> {
@@ -109,6 +118,10 @@ impl<C: LockClient> Lock for C {
 
     fn is_cut(&self) -> bool {
         LockClient::is_cut(self)
+    }
+
+    fn restarts_slowly(&self) -> bool {
+        LockClient::restarts_slowly(self)
     }
 
     fn release(&mut self) -> Doing<'_, ()> {

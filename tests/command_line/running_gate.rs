@@ -1,5 +1,5 @@
 //! `health`, `fences` and `reload` with `-c FILE` find the gate that was started with this file, whatever the
-//! file says now. They never take another gate for it.
+//! file says now.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -88,15 +88,16 @@ fn a_hung_or_dead_gate_is_not_healthy() {
 }
 
 #[test]
-fn another_gate_at_the_address_in_the_file_does_not_count() {
+fn the_gate_of_a_file_comes_before_the_address_in_it() {
     let (stub, mut gate) = start_with(Setup::default());
     let other = Setup::default().start(stub.port);
     let file = file_of(&gate);
     gate.send(put("/mine/report", 34)).is_ok();
     fs::write(&file, with_admin_port(&gate, other.admin)).unwrap();
     assert_ends(&run(&["fences", "list"], &file), 0, "mine");
+    // Without a gate of its own, a file stands for its address, as a copy of another gate's file does.
     gate.kill();
-    assert_ends(&run(&["health"], &file), 1, "another gate");
+    assert_ends(&run(&["health"], &file), 0, "");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! there is no [`Note`] of such a gate, or if there are several.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::base::Secret;
 use crate::cli::failed::Failed;
@@ -14,8 +14,6 @@ use crate::server::Note;
 pub(super) struct Found {
     pub(super) url: String,
     pub(super) token: Option<Secret>,
-    /// The configuration of the gate at this address, if it is known to be another file.
-    pub(super) other_file: Option<PathBuf>,
 }
 
 /// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
@@ -41,12 +39,9 @@ pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed>
             failed.message.trim_end()
         ))
     })?;
-    let listening = notes.iter().find(|note| listens_at(note.bind, admin.bind));
-    let other = listening.filter(|note| !is_same_file(note.file(), file));
     Ok(Found {
         url: local_url(admin.bind, admin.tls.is_some()),
         token: admin.token,
-        other_file: other.map(|note| note.file().to_owned()),
     })
 }
 
@@ -56,7 +51,6 @@ impl Found {
         Found {
             url: local_url(note.bind, note.has_tls),
             token: token.and_then(|token| Secret::of_file(token.as_bytes())),
-            other_file: None,
         }
     }
 }
@@ -100,13 +94,6 @@ fn several(file: &Path, started: &[&Note]) -> Failed {
         plain(&file.to_string_lossy()),
         addresses.join(" and ")
     ))
-}
-
-/// Whether a gate with the address `bind` gets the requests for a gate with the address `wanted`.
-fn listens_at(bind: SocketAddr, wanted: SocketAddr) -> bool {
-    let ip = local_ip(wanted);
-    let is_for_all = bind.ip().is_unspecified() && (bind.is_ipv6() || ip.is_ipv4());
-    bind.port() == wanted.port() && (bind.ip() == ip || is_for_all)
 }
 
 /// The URL of an admin address for clients on the gate's machine.

@@ -305,7 +305,15 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsO
     };
     let options = match file(authority, "cacert")? {
         Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
-        None => TlsOptions::new().with_native_roots(),
+        None => {
+            // The client of etcd would only say "transport error".
+            if crate::net::system_authorities().is_err() {
+                crate::locks::warnings::warn(
+                    "this machine has no CA certificates; install them, or name etcd's with the option cacert",
+                );
+            }
+            TlsOptions::new().with_native_roots()
+        }
     };
     match (file(certificate, "cert")?, file(key, "key")?) {
         (Some(certificate), Some(key)) => Ok(options.identity(Identity::from_pem(certificate, key))),

@@ -223,6 +223,10 @@ impl LockClient for LeaseLock {
         Ok(self.rewrite(true).await?.asked_at)
     }
 
+    fn restarts_slowly(&self) -> bool {
+        true
+    }
+
     async fn release(&mut self) -> Result<(), Trouble> {
         let mut found = match std::mem::replace(&mut self.state, State::Ended) {
             State::Outside => None,
