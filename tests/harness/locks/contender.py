@@ -47,10 +47,10 @@ class Kazoo:
 class Etcdctl:
     """A TERM can end each etcdctl at any time. This service then starts it again."""
 
-    command = ["etcdctl", "--endpoints", servers]
+    command = ("etcdctl", "--endpoints", servers)
 
     def run(self, *words):
-        while (done := subprocess.run([*self.command, *words], stdout=subprocess.PIPE)).returncode < 0:
+        while (done := subprocess.run([*self.command, *words], check=False, stdout=subprocess.PIPE)).returncode < 0:
             pass
         done.check_returncode()
         return done.stdout

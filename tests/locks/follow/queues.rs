@@ -98,9 +98,10 @@ impl Scene {
     /// Waits until the gate's watch has shut out the holder of this number.
     #[track_caller]
     pub fn wait_for_end_of(&self, name: &str, number: u64) {
+        let above = (number + 1).to_string();
         wait_for("the gate's watch", || {
             let is_raised = |fence: &serde_json::Value| {
-                fence["resource"] == format!("bucket/{name}") && fence["highest"] == (number + 1).to_string()
+                fence["resource"] == format!("bucket/{name}") && fence["highest"] == above
             };
             fences(&self.gate).iter().any(is_raised).then_some(())
         });
