@@ -176,6 +176,7 @@ def without_drain_delay_the_service_s_lag_fails_writes(namespace):
 def a_wrong_first_install_is_repaired_by_one_upgrade(namespace):
     namespace.helm("install", given=values(listener(rule={"resource": "{none}"}), image={"repository": "none"}))
     broken = until("a pod without its image", lambda: [pod for pod in namespace.pods() if pod.lacks])
-    namespace.helm("upgrade", given=values())
+    assert "renameWhileDown" in namespace.refusal("upgrade", given=values())
+    namespace.helm("upgrade", given=values(renameWhileDown=True))
     namespace.gates(after=broken)
     assert namespace.put(34) == 204

@@ -96,5 +96,12 @@ def resources_get_other_names_only_by_a_reload(namespace):
     for pod in old:
         done = pod.execute("fencegate", "reload", "--forget-old-names", "-c", CONFIG)
         assert done.returncode == 0, done.stderr
-    namespace.gates(2, after=old)
+    new = namespace.gates(2, after=old)
+    assert namespace.put(33) == 412
+
+    namespace.refusal("rollback", "1")
+    assert "one revision at a time" in namespace.pods("rollback")[0].log()
+    assert not any(pod.is_deleted() for pod in new)
+    namespace.helm("rollback", "2")
+    namespace.gates(2, after=new)
     assert namespace.put(33) == 412

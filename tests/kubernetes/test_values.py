@@ -145,6 +145,7 @@ def wrong_values_are_refused_with_their_cure(_):
     for given, cure in [
         ({"replicas": 2}, "Set config.store.kind to etcd"),
         ({"replica": 2}, "replica"),
+        ({"image": {"repository": "r:5000/fencegate:1"}}, "image.tag"),
         ({"volume": {"accessMode": "ReadWriteMany"}}, "ReadWriteOnce"),
         ({"config": {"listener": []}}, "listener"),
         ({"networkPolicy": {"stores": [{"podSelector": {}}]}}, "podSelector"),

@@ -53,7 +53,11 @@ admin:
   healthOptions: []
 
 # Runs `fencegate check` in a pod before each upgrade. A wrong configuration or image then changes nothing.
+# Before a rollback, a pod checks that it doesn't both restart the gates and rename resources.
 checkBeforeUpgrade: true
+
+# While no gate is ready, lets one upgrade both restart the gates and rename resources. Old tokens pass under the new names.
+renameWhileDown: false
 
 # If left out, drain_delay and shutdown_timeout together, and 5 more.
 terminationGracePeriodSeconds: null

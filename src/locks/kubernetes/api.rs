@@ -98,7 +98,7 @@ impl Api {
             return Err("the name of a Lease has up to 253 small letters, digits, and inner dashes and dots, as nightly-report".into());
         }
         let source = Source::Options {
-            kubeconfig: kubeconfig.map(Into::into),
+            kubeconfig: kubeconfig.map(crate::locks::named_file),
             context: context.map(Into::into),
         };
         Ok(Api {

@@ -50,6 +50,9 @@ labels:
 
 {{- define "fencegate.image" -}}
 {{- with .Values.image -}}
+  {{- if regexMatch "[:@][^/]*$" .repository -}}
+    {{- fail "image.repository has a tag or a digest. Put that into image.tag or image.digest" -}}
+  {{- end -}}
   {{- if .digest -}}
     {{- printf "%s@%s" .repository .digest -}}
   {{- else -}}

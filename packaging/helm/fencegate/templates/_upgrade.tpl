@@ -32,9 +32,10 @@ Refuses an upgrade after which an old holder's token could pass. Takes the plan,
   {{- end -}}
 {{- end -}}
 
-{{- /* Without a gate that could reload, a refusal would only be in the way of a repair. */ -}}
+{{- /* Without a gate that could reload, the two steps may be in the way of a repair. */ -}}
 {{- $gates := lookup "apps/v1" (ternary "Deployment" "StatefulSet" $plan.etcd) $namespace $name -}}
-{{- if and $wasConfigured ($gates.status).readyReplicas (ne $pod (dig "metadata" "annotations" "checksum/pod" $pod $running)) -}}
+{{- $mayRename := and $root.Values.renameWhileDown (not ($gates.status).readyReplicas) -}}
+{{- if and $wasConfigured (not $mayRename) (ne $pod (dig "data" "pod" $pod $running)) -}}
   {{- range $old := $before.listeners -}}
     {{- $byName := list }}{{ $byUrl := list -}}
     {{- range $plan.config.listeners -}}
@@ -46,9 +47,23 @@ Refuses an upgrade after which an old holder's token could pass. Takes the plan,
       {{- $kept = or $kept (hasPrefix (include "fencegate.naming" $old) (include "fencegate.naming" .)) -}}
     {{- end -}}
     {{- if not $kept -}}
-      {{- fail (printf "this upgrade restarts the gates, and may give the resources of the listener %s other names. Only a reload goes on fencing under the earlier names. Make two upgrades: first all other changes, then the rules alone, with reload_on_change" $old.name) -}}
+      {{- fail (printf "this upgrade restarts the gates, and may give the resources of the listener %s other names. Only a reload goes on fencing under the earlier names. Make two upgrades: first all other changes, then the rules alone, as \"Renaming resources\" in docs/kubernetes.md says. If no gate is ready and no token from before can come again, add --set renameWhileDown=true" $old.name) -}}
     {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes the plan and the root. */}}
+{{- define "fencegate.pod.hash" -}}
+{{- include "fencegate.pod" . | fromYaml | toJson | sha256sum -}}
+{{- end -}}
+
+{{/* Takes the plan. For each listener, a word with a hash for each line of fencegate.naming. */}}
+{{- define "fencegate.namingHashes" -}}
+{{- range .config.listeners -}}
+  {{- $rules := "" -}}
+  {{- range include "fencegate.naming" . | splitList "\n" | compact }}{{ $rules = print $rules (sha256sum . | trunc 8) }}{{ end -}}
+  {{- printf "%s:%s " (toJson .name | sha256sum | trunc 8) $rules -}}
 {{- end -}}
 {{- end -}}
 

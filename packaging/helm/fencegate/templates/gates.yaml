@@ -1,14 +1,15 @@
 {{- $plan := include "fencegate.plan" . | fromJson -}}
 {{- $pod := include "fencegate.pod" (list $plan .) -}}
-{{- $hash := fromYaml $pod | toJson | sha256sum -}}
+{{- $hash := include "fencegate.pod.hash" (list $plan .) -}}
 {{- include "fencegate.checkUpgrade" (list $plan . $hash) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "fencegate.metadata" (list . "") | nindent 2 }}
-  annotations:
-    checksum/pod: {{ quote $hash }}
 data:
+  # For the checks before an upgrade and a rollback.
+  pod: {{ quote $hash }}
+  naming: {{ include "fencegate.namingHashes" $plan | quote }}
   fencegate.yaml: |
     {{- toYaml $plan.config | nindent 4 }}
   {{- with .Values.importMarks.store }}
