@@ -25,7 +25,7 @@ pub(super) struct Arguments {
     /// redis://HOST:PORT/NAME, postgres://USER@HOST/DATABASE?lock=NAME, mysql://USER@HOST/DATABASE?lock=NAME,
     /// or exec:COMMAND, which prints a number while this machine is the leader. Give it several times to
     /// hold up to 64 locks: hold takes them in one fixed order, and the loss of one is the loss of all.
-    #[arg(long, value_name = "URL", required_unless_present_any = ["barrier", "follow"])]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["barrier", "follow", "identity"])]
     lock: Vec<String>,
     /// The lock's name. The URL is then that of the service alone, as applications have it: with its database
     /// and its options. It belongs to the --lock before it; several names there are several locks.

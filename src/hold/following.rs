@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::choice::{self, Followed};
-use super::job::Job;
 use super::presented::{Held, Presented};
 use super::running::{judge, open_ports, run_command};
 use super::say::say;
@@ -29,10 +28,14 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
     }
     let term = Arc::new(Term::awaited(&options.command[0]));
     let (mut ports, mut job) = (open_ports(plan, &term)?, None);
+    let grace = options.grace.unwrap_or(GRACE);
     let why = tokio::select! {
         biased;
         outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
             ports.close().await;
+            if let (Ok(1..), Some(job)) = (&outcome, &mut job) {
+                job.end(grace).await;
+            }
             // A command that never led had no reason to write.
             if outcome.is_ok() && term.presented().is_some() {
                 ports.warn_of_unused();
@@ -45,21 +48,18 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
     let Some(job) = &mut job else {
         return Err(Stop::new(LOST, why));
     };
-    let grace = options.grace.unwrap_or(GRACE);
-    if let Some(code) = resigned(job, grace).await {
-        return judge(Ok(code), &ports);
+    if job.was_told_to_stop() {
+        // It gives up its term on its way out. A second TERM would cut its clean-up short.
+        if let Ok(code) = timeout(grace, job.ended()).await {
+            return judge(Ok(code), &ports);
+        }
+        say!("the command is killed, because it has not ended within --grace, and {why}");
+        job.end(Duration::ZERO).await;
+    } else {
+        say!("the command is ended, so that it can start anew: {why}");
+        job.end(grace).await;
     }
-    say!("the command is ended, so that it can start anew: {why}");
-    job.end(grace).await;
     Err(Stop::new(LOST, "the command does not run any more"))
-}
-
-/// The exit code of a command that gives up its term on its way out. A second TERM would cut its clean-up short.
-async fn resigned(job: &mut Job, grace: Duration) -> Option<u8> {
-    match job.was_told_to_stop() {
-        true => timeout(grace, job.ended()).await.ok(),
-        false => None,
-    }
 }
 
 /// Reads the election's state before the command starts. Without it, no record could be known as the command's own.
@@ -124,10 +124,14 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
             Standing::Leads { .. } => {}
             Standing::Waits { leader } => {
                 term.not_yet(question);
-                if let Some(leader) = leader.filter(|leader| last_leader.as_ref() != Some(leader)) {
-                    say!("the command has no number yet; the leader is {leader:?}");
-                    last_leader = Some(leader);
+                match &leader {
+                    _ if last_leader.as_ref() == Some(&leader) => {}
+                    Some(leader) => say!("the command has no number yet; the leader is {leader:?}"),
+                    None => say!(
+                        "the command has no number yet; this URL's election has no leader with an identity"
+                    ),
                 }
+                last_leader = Some(leader);
             }
         }
         let changed = async {

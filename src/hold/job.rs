@@ -48,6 +48,14 @@ pub(super) struct Job {
     children: unix::Signal,
 }
 
+/// The processes that outlive the command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    KeepsLock,
+    /// They are not waited for after a crash: they could keep the term of a dead service for ever.
+    FailsToo,
+}
+
 impl Job {
     /// Starts the command with these variables and those of this process. A variable without a value is removed.
     pub(super) fn start(command: &[OsString], variables: Vec<(String, Option<String>)>) -> Result<Job, Stop> {
@@ -162,6 +170,11 @@ impl Job {
 
     /// Waits until the whole job has ended, and returns the exit code of the command.
     pub(super) async fn ended(&mut self) -> u8 {
+        self.wait(Rest::KeepsLock).await
+    }
+
+    /// As [`Job::ended`], but `rest` says what the processes mean that the command leaves behind.
+    pub(super) async fn wait(&mut self, rest: Rest) -> u8 {
         loop {
             let children = self.reap();
             let running = self.running();
@@ -170,12 +183,14 @@ impl Job {
                 // A process may have started another one and ended while the lists were read. The other one
                 // is a new child then.
                 (Some(status), None) if own_children().iter().all(|id| children.contains(id)) => {
-                    return match status.code() {
-                        Some(code) => u8::try_from(code).unwrap_or(u8::MAX),
-                        None => exit_code_of(status.signal().unwrap_or_default()),
-                    };
+                    return code_of(status);
                 }
-                (Some(_), Some(process)) => self.tell_of_rest(process.id),
+                (Some(status), Some(_))
+                    if rest == Rest::FailsToo && !status.success() && !self.was_told_to_stop =>
+                {
+                    return code_of(status);
+                }
+                (Some(_), Some(process)) => self.tell_of_rest(process.id, rest),
                 _ => {}
             }
             tokio::select! {
@@ -219,11 +234,15 @@ impl Job {
     }
 
     /// Says once that the command has ended and others of its processes still run.
-    fn tell_of_rest(&mut self, id: i32) {
+    fn tell_of_rest(&mut self, id: i32, rest: Rest) {
         if self.was_asked_to_end || std::mem::replace(&mut self.has_told_of_rest, true) {
             return;
         }
-        say!("the command has ended, but it has left process {id} running: the lock is kept");
+        let then = match rest {
+            Rest::KeepsLock => "the lock is kept",
+            Rest::FailsToo => "hold waits for it",
+        };
+        say!("the command has ended, but it has left process {id} running: {then}");
     }
 
     /// Frees the entries of child processes that have ended: the command, and processes whose parents have
@@ -262,6 +281,13 @@ impl Job {
                 self.sessions.extend((!is_known).then_some(process.session));
             }
         }
+    }
+}
+
+fn code_of(status: ExitStatus) -> u8 {
+    match status.code() {
+        Some(code) => u8::try_from(code).unwrap_or(u8::MAX),
+        None => exit_code_of(status.signal().unwrap_or_default()),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::job::Job;
+use super::job::{Job, Rest};
 use super::keeping::Keepers;
 use super::presented::{Held, Presented};
 use super::say::say;
@@ -90,9 +90,13 @@ pub(super) async fn run_command(
     let of_ports = ports.variables().into_iter().map(|(name, url)| (name, Some(url)));
     let variables = of_ports.chain(term.variables()).collect();
     let job = running.insert(Job::start(&plan.options.command, variables)?);
+    let rest = match plan.options.identity {
+        Some(_) => Rest::FailsToo,
+        None => Rest::KeepsLock,
+    };
     let code = loop {
         tokio::select! {
-            code = job.ended() => break code,
+            code = job.wait(rest) => break code,
             signal = signals.next() => pass_on(signal, job).await,
         }
     };

@@ -64,6 +64,13 @@ impl Identity {
     pub(crate) fn matches(&self, identity: &str) -> bool {
         !identity.is_empty() && self.0.is_match(identity)
     }
+
+    /// Whether a wildcard stands for a UUID in this identity. No later process would choose the same one.
+    pub(crate) fn is_random_in(&self, identity: &str) -> bool {
+        let uuid = regex::Regex::new("(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("it is right");
+        let is_given = |uuid: &str| self.0.as_str().contains(&regex::escape(uuid));
+        self.matches(identity) && uuid.find_iter(identity).any(|found| !is_given(found.as_str()))
+    }
 }
 
 const PATTERN_MAX: usize = 1024;
@@ -91,5 +98,21 @@ mod tests {
             assert_eq!(found, matches, "{pattern} and {identity:?}");
         }
         assert!(Identity::read(" ").is_err());
+    }
+
+    #[test]
+    fn only_a_uuid_that_the_pattern_leaves_open_is_random() {
+        let uuid = "web_0b9c1f2e-7a41-4c55-9d0e-3f6a8b2c4d1e";
+        for (pattern, identity, is_random) in [
+            ("web_*", uuid, true),
+            (uuid, uuid, false),
+            ("web*", "web-1", false),
+        ] {
+            assert_eq!(
+                Identity::read(pattern).unwrap().is_random_in(identity),
+                is_random,
+                "{pattern}"
+            );
+        }
     }
 }

@@ -11,6 +11,7 @@ use self::terms::Terms;
 use super::api::{Api, Event, Miss, Watch};
 use super::record::Record;
 use crate::locks::url::Url;
+use crate::locks::warnings::warn;
 use crate::locks::{Doing, Election, Identity, Standing, Trouble};
 
 struct LeaseElection {
@@ -54,6 +55,12 @@ impl Election for LeaseElection {
                     self.watch = None;
                     self.read_history().await?;
                 }
+            }
+            if let Some(holder) = self.terms.living_predecessor() {
+                warn(&format!(
+                    "{holder:?} had the Lease before the command started and still renews it, so it counts as another \
+                     process. End it; or if it is the command's own identity, give all of it in --identity"
+                ));
             }
             Ok(self.terms.standing())
         })

@@ -25,6 +25,8 @@ fn a_process_gets_the_number_of_its_first_term_and_no_other() {
             ),
             ("ends", each_end_of_a_term_ends_the_command),
             ("predecessor", the_record_of_a_predecessor_gives_no_number),
+            ("leftover", a_leftover_process_that_renews_gives_no_number),
+            ("crash", a_crash_ends_the_rest_of_the_command),
             ("rights", three_verbs_on_one_lease_are_enough),
             ("resigns", a_command_that_resigns_at_its_stop_keeps_its_exit_code),
             ("http", ports::http_and_tcp),
@@ -142,6 +144,32 @@ fn the_record_of_a_predecessor_gives_no_number(cluster: &Kubernetes) {
     let number = renew(cluster, "predecessor");
     assert!(write(&b).unwrap() < 300);
     assert_eq!(stub.tokens(), [number]);
+}
+
+fn a_leftover_process_that_renews_gives_no_number(cluster: &Kubernetes) {
+    let (_stub, _gate, url) = gate();
+    elect(cluster, "leftover", "B_0b9c1f2e-7a41-4c55-9d0e-3f6a8b2c4d1e");
+    let b = Follower::start(&cluster.url("leftover"), "B_*", &url, IDLE);
+    renew(cluster, "leftover");
+    assert_eq!(write(&b).unwrap(), 428);
+    b.says("counts as another process");
+    assert_eq!(
+        elect(cluster, "leftover", "B_77777777-7a41-4c55-9d0e-3f6a8b2c4d1e"),
+        b.number()
+    );
+}
+
+fn a_crash_ends_the_rest_of_the_command(cluster: &Kubernetes) {
+    let (_stub, _gate, url) = gate();
+    let mut b = Follower::start(
+        &cluster.url("crash"),
+        "B",
+        &url,
+        "sleep 600 & echo $!; kill -9 $$",
+    );
+    let child = b.line();
+    b.exits(137, "");
+    assert!(!crate::harness::processes::is_alive(child));
 }
 
 fn three_verbs_on_one_lease_are_enough(cluster: &Kubernetes) {

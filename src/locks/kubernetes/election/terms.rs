@@ -6,6 +6,9 @@ use crate::locks::{Identity, Number, Standing};
 /// The history of a Lease since the process has started.
 pub(super) struct Terms {
     identity: Identity,
+    /// The identity of an earlier process that matches the pattern too. It may still run.
+    predecessor: Option<String>,
+    has_met_predecessor: bool,
     /// All writes up to this version of the cluster are seen.
     version: u64,
     /// The Lease at that version.
@@ -19,6 +22,8 @@ impl Terms {
     pub(super) fn new(identity: Identity) -> Terms {
         Terms {
             identity,
+            predecessor: None,
+            has_met_predecessor: false,
             version: 0,
             last: None,
             number: None,
@@ -28,7 +33,16 @@ impl Terms {
 
     /// Notes the state before the process starts.
     pub(super) fn begin(&mut self, version: u64, state: Option<Record>) {
+        let holder = state.as_ref().and_then(Record::holder);
+        self.predecessor = holder
+            .filter(|holder| self.identity.is_random_in(holder))
+            .map(str::to_owned);
         (self.version, self.last) = (version, state);
+    }
+
+    /// The identity of the earlier process, if that has written the Lease since the start.
+    pub(super) fn living_predecessor(&self) -> Option<&str> {
+        self.predecessor.as_deref().filter(|_| self.has_met_predecessor)
     }
 
     pub(super) fn version(&self) -> u64 {
@@ -54,7 +68,10 @@ impl Terms {
             // A new label leaves the identity of the process's predecessor in the Lease.
             let is_edit = both.is_some_and(|(last, new)| last.uid == new.uid && last.spec == new.spec);
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
-                self.number = state.as_ref().map(|record| record.version);
+                match holder == self.predecessor.as_deref() {
+                    true => self.has_met_predecessor = true,
+                    false => self.number = state.as_ref().map(|record| record.version),
+                }
             }
         } else if !both.is_some_and(|(last, new)| last.is_same_term(new)) {
             let last_holder = self.last.as_ref().and_then(Record::holder);
@@ -66,7 +83,7 @@ impl Terms {
             };
             self.out.get_or_insert(format!("its term has ended: {how}"));
         }
-        self.begin(version, state);
+        (self.version, self.last) = (version, state);
     }
 
     /// The Lease has this state now, and the writes in between are not known.
