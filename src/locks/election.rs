@@ -48,7 +48,7 @@ impl Identity {
                 '*' => expression += ".*",
                 '?' => expression += ".",
                 '\\' => {
-                    let plain = characters.next().unwrap_or('\\');
+                    let plain = characters.next().ok_or(ENDS_IN_BACKSLASH)?;
                     expression += &regex::escape(&plain.to_string());
                 }
                 plain => expression += &regex::escape(&plain.to_string()),
@@ -74,6 +74,7 @@ impl Identity {
 }
 
 const PATTERN_MAX: usize = 1024;
+const ENDS_IN_BACKSLASH: &str = r"--identity ends in a single \; write \\ for a backslash";
 
 #[cfg(test)]
 mod tests {
@@ -92,6 +93,7 @@ mod tests {
             ("[::1]:80??", "[::1]:8080", true),
             (r"a\*", "a*", true),
             (r"a\*", "ab", false),
+            (r"a\\", r"a\", true),
             ("*", "", false),
         ] {
             let found = Identity::read(pattern).unwrap().matches(identity);

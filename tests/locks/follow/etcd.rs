@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use etcd_client::{GetOptions, Permission, SortOrder, SortTarget};
 
+use super::Follower;
 use super::queues::{Blind, Scene};
 use crate::harness::etcd::{Etcd, Mode, Setup, wait_for};
 use crate::harness::gate::program;
@@ -113,6 +114,22 @@ fn a_term_outlives_the_member_of_etcd_that_hold_has_asked() {
     b.write("text");
     etcd.control().delete("locks/docs/b");
     b.assert_is_ended("is gone");
+}
+
+#[test]
+fn a_service_that_resigns_after_term_and_never_exits_is_killed_without_a_second_term() {
+    let etcd = Etcd::one();
+    let url = format!("{}/docs", etcd.endpoint(0).replace("http", "etcd"));
+    let script = "trap 'echo term' TERM; echo ready; while :; do read -r _; done";
+    let mut service = Follower::with_grace("1s", &url, "B", "http://127.0.0.1:1", script);
+    assert_eq!(service.line(), "ready");
+    etcd.control().put("docs/b", "B");
+    service.number();
+    service.signal(libc::SIGTERM);
+    assert_eq!(service.line(), "term");
+    etcd.control().delete("docs/b");
+    service.exits(76, "has not ended within --grace");
+    assert_eq!(service.line(), "");
 }
 
 #[test]

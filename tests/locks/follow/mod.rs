@@ -29,9 +29,13 @@ const IDLE: &str = "exec cat";
 
 impl Follower {
     fn start(url: &str, identity: &str, gate: &str, script: &str) -> Follower {
+        Follower::with_grace("1m", url, identity, gate, script)
+    }
+
+    fn with_grace(grace: &str, url: &str, identity: &str, gate: &str, script: &str) -> Follower {
         let log = NamedTempFile::new().unwrap();
         let mut child = Command::new(program())
-            .args(["hold", "--follow", url, "--identity", identity, "--grace", "1m"])
+            .args(["hold", "--follow", url, "--identity", identity, "--grace", grace])
             .args(["--via", &format!("V={gate}"), "--", "sh", "-c"])
             .arg(format!(
                 "port=${{V##*:}}; echo ${{port%%/*}}$FENCING_TOKEN; {script}"
@@ -128,6 +132,7 @@ fn wrong_arguments_are_refused_with_their_cure() {
         (format!("--follow {closed}"), "--identity"),
         (format!("--identity a --lock {closed}"), "--lock"),
         (format!("--follow {closed} --identity="), "--identity must have"),
+        (format!(r"--follow {closed} --identity a\"), "for a backslash"),
         (format!("--follow {closed} --identity a --ttl 3s"), "--ttl"),
         (format!("--follow {closed} --identity a --try"), "--try"),
         (
