@@ -351,8 +351,9 @@ fn a_client_that_reads_no_replies_holds_up_nobody_on_any_resource() {
     server.send_bytes(&written(&[b"SET", b"free:1", &value]));
     assert_eq!(server.reply(), "+OK");
     let mut old = Client::holder(&gate, 1);
-    // No command below may wait for a raise. Unread replies would pile up meanwhile, and the gate would take no more.
-    assert_eq!(old.ask("EXISTS free:1 orders:1 orders:2"), ":1");
+    // A raise and a connection's first write wait for the store. In the pipeline, unread replies would pile up
+    // meanwhile, and the gate would take no more commands.
+    assert_eq!(old.ask("DEL free:2 orders:1 orders:2"), ":0");
     old.send_all(&[
         "GET free:1",
         "GET free:1",
