@@ -117,7 +117,7 @@ fn a_term_outlives_the_member_of_etcd_that_hold_has_asked() {
 }
 
 #[test]
-fn a_service_that_resigns_after_term_and_never_exits_is_killed_without_a_second_term() {
+fn a_service_that_resigns_and_never_exits_gets_one_sigterm_and_then_sigkill() {
     let etcd = Etcd::one();
     let url = format!("{}/docs", etcd.endpoint(0).replace("http", "etcd"));
     let script = "trap 'echo term' TERM; echo ready; while :; do read -r _; done";
