@@ -57,7 +57,7 @@ class Bank:
             threading.Thread(target=self.teller, daemon=True).start()
         # These come one at a time, so each pause is certain to happen.
         for point in self.plan["points"]:
-            self.add(self.paused(self.plan["accounts"][0], 1, point, None))
+            self.add(Payment(self.plan["accounts"][0], 1, point))
             self.queue.join()
         for payment in self.random_payments():
             self.add(payment)
@@ -81,15 +81,9 @@ class Bank:
         for _ in range(self.plan["payments"]):
             account, amount = dice.choice(self.plan["accounts"]), dice.randint(1, 99)
             if dice.random() < 0.15:
-                yield self.paused(account, amount, dice.choice(self.plan["points"]), dice.choice([None, dice.random() * 0.02]))
+                yield Payment(account, amount, dice.choice(self.plan["points"]), dice.choice([None, dice.random() * 0.02]))
             else:
                 yield Payment(account, amount)
-
-    def paused(self, account, amount, point, race_seconds):
-        # Without the gate, the next holder waits for the row's lock, and can't finish first.
-        if point == "written" and not self.plan["is_fenced"]:
-            race_seconds = 0
-        return Payment(account, amount, point, race_seconds)
 
     def add(self, payment, is_urgent=False):
         self.queue.put((not is_urgent, next(self.turns), payment))
@@ -138,7 +132,11 @@ class Bank:
         self.locks.eval(END_LEASE, 1, f"order/{payment.account}", payment.lock_value)
         successor = Payment(payment.account, 100)
         self.add(successor, is_urgent=True)
-        if payment.race_seconds is None:
+        if payment.pauses_at == "written" and not self.plan["is_fenced"]:
+            # Only the gate takes the row's lock from this teller. Another teller may take the lease and wait for the row,
+            # and then the successor gets no token until this pause is over.
+            successor.numbered.wait(0.2)
+        elif payment.race_seconds is None:
             successor.finished.wait()
         else:
             successor.numbered.wait()
