@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::harness::gate::wait_until;
 use crate::harness::processes::is_alive;
-use crate::hold::{hold, run, text_of};
+use crate::hold::{SHORT_TTL, hold, run, text_of};
 
 #[test]
 fn an_election_of_others_is_followed_for_one_term() {
@@ -18,14 +18,14 @@ fn an_election_of_others_is_followed_for_one_term() {
     );
     fs::write(&term, "3.7\n").unwrap();
     let script = format!("echo $FENCING_TOKEN > {}; sleep 60", began.display());
-    let mut held = hold(&lock, &["--ttl", "2s"], &script).spawn().unwrap();
+    let mut held = hold(&lock, &["--ttl", SHORT_TTL], &script).spawn().unwrap();
     assert_eq!(text_of(&began), "3.7");
     fs::write(&term, "4.1\n").unwrap();
     assert_eq!(held.wait().unwrap().code(), Some(76));
     // `hold` doesn't wait for processes that the command leaves behind, even if they keep the output open.
     let (code, printed) = run(hold(
         "exec:sleep 20 & echo 7",
-        &["--ttl", "2s"],
+        &["--ttl", SHORT_TTL],
         "echo $FENCING_TOKEN",
     ));
     assert_eq!((code, &*printed), (0, "7\n"));

@@ -13,6 +13,10 @@ use crate::harness::gate::{Gate, Setup, ask, program, start_with, wait_until};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::{self, Client, RULES, Server};
 
+/// For a lease that has to run out, or to be renewed. A renewal may be late by less than a third of the ttl, and a
+/// busy machine keeps a process waiting for a second.
+pub const SHORT_TTL: &str = "6s";
+
 /// The command `hold` with this lock, these options and a shell script as its job.
 pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
     let mut command = Command::new(program());
@@ -157,7 +161,7 @@ fn a_late_write_of_a_paused_job_is_refused_and_its_successors_stands() {
     let folder = tempfile::tempdir().unwrap();
     let (began, result) = (folder.path().join("began"), folder.path().join("result"));
     let (lock, via) = (nightly(&etcd), gate_url(&gate));
-    let options = ["--ttl", "2s", "--via", &via];
+    let options = ["--via", &via];
     // The job and `hold` are stopped between the first and the second write, as if their machine was paused.
     let script = format!(
         "echo old | curl -sf -T - $STORE/orders/1; echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done; \
@@ -165,7 +169,8 @@ fn a_late_write_of_a_paused_job_is_refused_and_its_successors_stands() {
         began.display(),
         result.display()
     );
-    let mut old = hold(&lock, &options, &script).spawn().unwrap();
+    let short = [&options[..], &["--ttl", SHORT_TTL]].concat();
+    let mut old = hold(&lock, &short, &script).spawn().unwrap();
     let job = text_of(&began);
     signal(&old, libc::SIGSTOP);
     signal_group(&job, libc::SIGSTOP);
@@ -221,7 +226,7 @@ fn a_lost_lock_ends_the_job_also_where_nobody_reads_what_is_said() {
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
     let script = format!("exec 2>&-; echo $$ > {}; sleep 60 & wait", began.display());
-    let mut held = hold(&lock, &["--ttl", "2s"], &script)
+    let mut held = hold(&lock, &["--ttl", SHORT_TTL], &script)
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
@@ -293,7 +298,7 @@ fn what_the_command_starts_in_another_group_belongs_to_it() {
         "setsid sh -c 'trap \"\" TERM; echo $$ > {}; while :; do sleep 0.1; done' & wait",
         began.display()
     );
-    let mut held = hold(&lock, &["--ttl", "2s"], &script).spawn().unwrap();
+    let mut held = hold(&lock, &["--ttl", SHORT_TTL], &script).spawn().unwrap();
     let daemon = text_of(&began);
     server.client().ask("DEL nightly");
     assert_eq!(held.wait().unwrap().code(), Some(76));
@@ -737,10 +742,10 @@ fn a_lock_in_redis_has_a_number_that_outlives_the_servers_memory() {
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
     let script = format!("echo $$ > {}; sleep 60", began.display());
-    let mut held = hold(&lock, &["--ttl", "2s"], &script).spawn().unwrap();
+    let mut held = hold(&lock, &["--ttl", SHORT_TTL], &script).spawn().unwrap();
     let job = text_of(&began);
     assert_eq!(run(hold(&lock, &["--try"], "true")).0, 75);
-    std::thread::sleep(Duration::from_secs(3));
+    std::thread::sleep(Duration::from_secs(7));
     assert_eq!(
         run(hold(&lock, &["--try"], "true")).0,
         75,

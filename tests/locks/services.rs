@@ -13,6 +13,7 @@ use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
+use crate::hold::SHORT_TTL;
 
 /// The arguments with which `hold` takes a lock.
 pub struct Lock {
@@ -22,7 +23,7 @@ pub struct Lock {
 
 impl Lock {
     fn new(url: String) -> Lock {
-        Lock { url, ttl: "2s" }
+        Lock { url, ttl: SHORT_TTL }
     }
 
     fn hold(&self, options: &[&str], script: &str) -> Command {
@@ -122,8 +123,8 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
         "the holder's number is missing: {printed}"
     );
     assert_eq!(lock.run(&["--wait", "300ms"], "true").0, 75);
-    // This is longer than the lease, so `hold` must have renewed it.
-    std::thread::sleep(Duration::from_millis(2500));
+    // This is longer than a short lease, so `hold` must have renewed that.
+    std::thread::sleep(Duration::from_secs(7));
     assert_eq!(lock.run(&["--try"], "true").0, 75);
     // A waiting client gets the lock as soon as it is free, with a higher number.
     let waiting = lock
@@ -387,7 +388,7 @@ fn party(barrier: &str, parties: usize, file: &Path) -> Party {
     hold.args([
         "hold",
         "--ttl",
-        "2s",
+        SHORT_TTL,
         "--barrier",
         barrier,
         "--parties",
