@@ -13,9 +13,10 @@ use crate::harness::gate::{Gate, Setup, ask, program, start_with, wait_until};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::{self, Client, RULES, Server};
 
-/// For a lease that has to run out, or to be renewed. A renewal may be late by less than a third of the ttl, and a
-/// busy machine keeps a process waiting for a second.
+/// The ttl for tests that wait until a lease runs out or is renewed. With a shorter one, a busy machine can delay a
+/// renewal so much that `hold` loses the lock.
 pub const SHORT_TTL: &str = "6s";
+pub const LONGER_THAN_SHORT_TTL: Duration = Duration::from_secs(7);
 
 /// The command `hold` with this lock, these options and a shell script as its job.
 pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
@@ -745,7 +746,7 @@ fn a_lock_in_redis_has_a_number_that_outlives_the_servers_memory() {
     let mut held = hold(&lock, &["--ttl", SHORT_TTL], &script).spawn().unwrap();
     let job = text_of(&began);
     assert_eq!(run(hold(&lock, &["--try"], "true")).0, 75);
-    std::thread::sleep(Duration::from_secs(7));
+    std::thread::sleep(LONGER_THAN_SHORT_TTL);
     assert_eq!(
         run(hold(&lock, &["--try"], "true")).0,
         75,

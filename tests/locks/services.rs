@@ -13,7 +13,7 @@ use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
-use crate::hold::SHORT_TTL;
+use crate::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
 
 /// The arguments with which `hold` takes a lock.
 pub struct Lock {
@@ -123,8 +123,8 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
         "the holder's number is missing: {printed}"
     );
     assert_eq!(lock.run(&["--wait", "300ms"], "true").0, 75);
-    // This is longer than a short lease, so `hold` must have renewed that.
-    std::thread::sleep(Duration::from_secs(7));
+    // A lock with the short ttl is still held after this only if `hold` has renewed it.
+    std::thread::sleep(LONGER_THAN_SHORT_TTL);
     assert_eq!(lock.run(&["--try"], "true").0, 75);
     // A waiting client gets the lock as soon as it is free, with a higher number.
     let waiting = lock

@@ -133,8 +133,8 @@ class Bank:
         successor = Payment(payment.account, 100)
         self.add(successor, is_urgent=True)
         if payment.pauses_at == "written" and not self.plan["is_fenced"]:
-            # Only the gate takes the row's lock from this teller. Another teller may take the lease and wait for the row,
-            # and then the successor gets no token until this pause is over.
+            # Without the gate, this teller keeps the row's lock. If a third teller takes the lease and waits for the row,
+            # the successor gets no token. So a wait without a limit would be a deadlock.
             successor.numbered.wait(0.2)
         elif payment.race_seconds is None:
             successor.finished.wait()
