@@ -127,7 +127,8 @@ fn nothing_is_raised_before_the_login_or_beyond_max_waiting() {
     old.send(writes[0]);
     until(|| gate.metric("fencegate_in_flight_writes", &[]) >= 1.0);
     new.send_all(&writes);
-    until(|| highest(&gate).len() >= 3);
+    // The list can leave out a resource at the moment when its first mark is saved.
+    until(|| fences(&gate).iter().filter(|fence| fence["mark"] == "2").count() >= 2);
     assert_eq!(highest(&gate), ["orders/1=2", "orders/2=2", "orders/3=2"]);
     server.go_on();
     assert_eq!(new.replies(5), ["+OK"; 5]);
