@@ -21,6 +21,7 @@ config: {}
 #  listeners:
 #    - name: orders
 #      bind: ":8080"
+#      s3: { domains: [fencegate] }   # for S3: each host name that clients use
 #      upstream: { url: "http://store:9000" }
 #      rules:
 #        - name: bucket
