@@ -6,7 +6,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 INSTALLED = Path(os.environ.get("LAKE_PROGRAMS", ROOT / "target/tmp"))
-PACKAGES = {"aws": "awscli", "mc": "minio-client", "minio": "minio-server", "tofu": "opentofu"}
+PACKAGES = {"aws": "awscli", "mc": "minio-client", "minio": "minio-server", "tofu": "opentofu", "weed": "seaweedfs"}
 # Debian's packages will do for these. Its `mc` is another program.
 FROM_PATH = ("etcd", "rclone")
 

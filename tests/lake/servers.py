@@ -1,6 +1,7 @@
-"""Starts MinIO, etcd and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
+"""Starts MinIO, SeaweedFS, etcd and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
 
 import http.client
+import json
 import os
 import signal
 import socket
@@ -26,6 +27,19 @@ def minio(stack, folder):
     command = [find("minio"), "server", "--quiet", "--address", address, "objects"]
     serve(stack, folder / "minio.log", command, variables, address, "/minio/health/cluster")
     return f"http://{address}"
+
+
+def seaweedfs(stack, folder):
+    user = {"name": "lake", "credentials": [{"accessKey": s3.KEYS[0], "secretKey": s3.KEYS[1]}], "actions": ["Admin"]}
+    (folder / "users.json").write_text(json.dumps({"identities": [user]}))
+    options = [f"{part}.{port}" for part in ("master", "volume", "filer", "s3") for port in ("port", "port.grpc")]
+    addresses = {option: free_address() for option in options}
+    command = [find("weed"), "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]
+    command += ["-master.peers=none", "-master.volumeSizeLimitMB=256", "-volume.max=32", "-filer.localSocket=filer.sock"]
+    command += ["-s3", "-s3.config=users.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]
+    command += [f"-{option}={address.split(':')[1]}" for option, address in addresses.items()]
+    serve(stack, folder / "seaweedfs.log", command, {"HOME": str(folder)}, addresses["s3.port"], "/status")
+    return f"http://{addresses['s3.port']}"
 
 
 def etcd(stack, folder):
