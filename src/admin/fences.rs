@@ -36,8 +36,10 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// Adds what a change waits for, or would wait for. `pending` is the change that etcd has.
-    fn explained(mut view: FenceView, keeper: &Keeper, pending: Option<PendingChange>) -> Fence {
+    /// Adds what a change waits for, or would wait for. `pending` is the change that etcd had before the view.
+    fn explained(mut view: FenceView, keeper: &Keeper, mut pending: Option<PendingChange>) -> Fence {
+        pending
+            .take_if(|pending| matches!(pending.want, Want::Raise(level) if view.mark >= Some(level.token)));
         let here = match (view.in_flight, view.in_doubt) {
             _ if !is_changing(&view) => None,
             (0, 0) => None,
@@ -106,16 +108,22 @@ pub(super) struct Fences {
 
 impl Fences {
     /// A page of names that start with `prefix`. Only fences with a change under way say what they wait for.
-    fn listed(admin: &Admin, page: Page, prefix: &str) -> Fences {
+    fn listed(
+        admin: &Admin,
+        prefix: &str,
+        read: impl FnOnce() -> Result<Page, StoreError>,
+    ) -> Result<Fences, StoreError> {
         let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
+        // After the pending changes: one that ends in between is then in both, and not in neither.
+        let page = read()?;
         let fence = |view: FenceView| match pending.remove(&view.resource) {
             None if !is_changing(&view) => view.into(),
             pending => Fence::explained(view, &keeper, pending),
         };
-        Fences {
+        Ok(Fences {
             fences: page.fences.into_iter().map(fence).collect(),
             next: page.next,
-        }
+        })
     }
 
     /// The fences of this gate and those of the `pending` changes, each with what it waits for.
@@ -164,10 +172,11 @@ pub(super) async fn list(
     let fences = read(&admin.clone(), move |keeper| {
         let Some(resource) = query.resource else {
             let prefix = query.prefix.unwrap_or_default();
-            let page = keeper.list(&prefix, query.after.as_deref(), limit)?;
-            return Ok(Fences::listed(&admin, page, &prefix));
+            return Fences::listed(&admin, &prefix, || {
+                keeper.list(&prefix, query.after.as_deref(), limit)
+            });
         };
-        let (view, mut pending) = (keeper.show(&resource)?, pending(&admin, &resource, 1));
+        let (mut pending, view) = (pending(&admin, &resource, 1), keeper.show(&resource)?);
         pending.retain(|name, _| *name == resource);
         Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
     })
@@ -191,8 +200,7 @@ pub(super) async fn search(
     let query = understood(query)?;
     let limit = limit(query.limit)?;
     let fences = read(&admin.clone(), move |keeper| {
-        let page = keeper.search(&query.text, query.after, limit)?;
-        Ok(Fences::listed(&admin, page, ""))
+        Fences::listed(&admin, "", || keeper.search(&query.text, query.after, limit))
     })
     .await?;
     Ok(Json(fences))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::active::{PendingReset, Sleeps};
-use super::joining::Knowing;
+use super::joining::{Knowing, is_away};
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Token, TokenFormat};
 use crate::fence::{Claim, Step};
@@ -111,11 +111,9 @@ impl Keeper {
         // The last name that was read, also if it is filtered out below: so no name is skipped or listed
         // twice.
         let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
-        let fences = page
-            .into_iter()
-            .map(|(name, mark)| self.view(name, mark))
-            .filter(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0)
-            .collect();
+        let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
+        let mut fences = views.collect::<Result<Vec<_>, _>>()?;
+        fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
         Ok(Page { fences, next })
     }
 
@@ -137,7 +135,7 @@ impl Keeper {
                     if fences.len() == limit {
                         return Ok(Page { fences, next });
                     }
-                    fences.push(self.view(name.clone(), Some(mark)));
+                    fences.push(self.present_view(name.clone(), Some(mark))?);
                 }
                 next = Some(name);
             }
@@ -200,7 +198,7 @@ impl Keeper {
         if mark.is_none() && self.table.get(self.table.key(resource)).is_none() {
             return Ok(None);
         }
-        Ok(Some(self.view(resource.to_owned(), mark)))
+        self.present_view(resource.to_owned(), mark).map(Some)
     }
 
     /// Raises a fence as a request with this token does: drains, commits, then returns.
@@ -314,6 +312,29 @@ impl Keeper {
             .into_iter()
             .find(|(name, _)| name == resource)
             .map(|(_, mark)| mark))
+    }
+
+    /// The view for a mark that was read a moment ago. A change that was saved since may have left only its token in
+    /// the table, so the ledger is read again then.
+    fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, StoreError> {
+        let view = self.view(resource, mark);
+        // After the view, because a change that is missing there has ended before it.
+        if view.highest != view.mark || !self.has_changed(&view.resource, mark.map(|mark| mark.token)) {
+            return Ok(view);
+        }
+        let mark = self.mark_of(&view.resource)?;
+        Ok(self.view(view.resource, mark))
+    }
+
+    /// Whether the table knows a later mark than this one.
+    fn has_changed(&self, resource: &str, read: Option<Token>) -> bool {
+        self.table.get(self.table.key(resource)).is_some_and(|fence| {
+            let slot = fence.active();
+            match self.is_one_of_several && is_away(&fence, slot.as_deref()) {
+                true => fence.door.mark() > read,
+                false => fence.door.mark() != read,
+            }
+        })
     }
 
     fn view(&self, resource: String, mark: Option<Mark>) -> FenceView {

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, GetOptions, GetResponse, KeyValue, LeaseGrantResponse, ResponseHeader, Txn,
-    TxnOpResponse, TxnResponse,
+    Client, ConnectOptions, DeleteResponse, GetOptions, GetResponse, KeyValue, LeaseGrantResponse,
+    ResponseHeader, Txn, TxnOpResponse, TxnResponse,
 };
 use parking_lot::Mutex;
 
@@ -67,6 +67,12 @@ impl Answer for TxnResponse {
 impl Answer for GetResponse {
     fn header(&self) -> Option<&ResponseHeader> {
         GetResponse::header(self)
+    }
+}
+
+impl Answer for DeleteResponse {
+    fn header(&self) -> Option<&ResponseHeader> {
+        DeleteResponse::header(self)
     }
 }
 
@@ -136,6 +142,26 @@ impl Cluster {
     pub(super) async fn transact(&self, transaction: &Txn) -> Result<TxnResponse, Failure> {
         self.ask(async |mut client| client.txn(transaction.clone()).await)
             .await
+    }
+
+    /// Learns etcd's present revision, so that no later answer counts that is older than this call.
+    ///
+    /// A member that was paused can answer a linearizable read from its old state (etcd-io/etcd#20418). A deletion
+    /// needs a majority's log. That of a key that never exists makes no revision, and works in a full database.
+    pub(super) async fn catch_up(&self) -> Result<(), Failure> {
+        self.ask(async |client| self.delete_nothing(client).await)
+            .await
+            .map(drop)
+    }
+
+    /// The same at one member.
+    pub(super) async fn catch_up_at(&self, at: usize, deadline: Duration) -> Result<(), Failure> {
+        let asking = self.ask_at(at, deadline, async |client| self.delete_nothing(client).await);
+        Box::pin(asking).await.map(drop)
+    }
+
+    async fn delete_nothing(&self, mut client: Client) -> Result<DeleteResponse, etcd_client::Error> {
+        client.delete(self.keys.at("nothing:"), None).await
     }
 
     /// Asks one member after the other, and skips answers of another history.

@@ -2,7 +2,8 @@
 //! prefix or gives it up. This file answers the gates that ask before each fenced byte, and renews the lease.
 //!
 //! A renewal counts from before it was sent, for as long as its answer says. It only counts if the same
-//! member shows after it that the owner's key is still this tenure's own.
+//! member shows after it that the owner's key is still this tenure's own. A former leader can still answer
+//! both, so a request through etcd's log has to come before that read.
 //!
 //! The tenure outlasts an etcd that is away, however long. A new leader of etcd renews all leases, so after a
 //! restart of etcd the same owner goes on, and nobody waits.
@@ -248,12 +249,17 @@ impl Renewal<'_> {
 
     /// One renewal at one member.
     async fn renew(&self, at: usize, stream: Option<Stream>) -> Result<(Stream, Duration), Missed> {
-        let renewed = match self.ask(at, stream).await {
+        let (renewed, caught_up) = tokio::join!(
+            self.ask(at, stream),
+            self.cluster.catch_up_at(at, self.deadline())
+        );
+        let renewed = match renewed {
             Err(failure) if failure != Failure::LeaseGone => return Err(Missed::Failure(failure)),
             renewed => renewed,
         };
         // What a member says of the lease counts only if the member has the known history.
         self.still_owner(at, self.deadline()).await?;
+        caught_up.map_err(Missed::Failure)?;
         renewed.map_err(|_gone| Missed::Over("the lease has run out or was revoked".to_owned()))
     }
 

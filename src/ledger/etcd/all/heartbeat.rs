@@ -1,8 +1,8 @@
 //! Keeps the membership valid, shows the others that this gate lives, and follows what they do.
 //!
-//! Only the *listing* matters for safety: a linearizable read that finds `turn:ID` lets this gate send for
-//! `owner_ttl`, counted from before the read. The lease of `all:alive/ID` and the watch only make things quick. If the
-//! watch misses something, the next listing has it.
+//! Only the *listing* matters for safety: a request through etcd's log, and then a read that finds `turn:ID`. It lets
+//! this gate send for `owner_ttl`, counted from before both. The lease of `all:alive/ID` and the watch only make things
+//! quick. If the watch misses something, the next listing has it.
 
 use std::time::Duration;
 
@@ -109,10 +109,12 @@ impl Heart<'_> {
             let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
             client.txn(reading.clone()).await
         };
-        let sent_at = boot_now();
-        let answer = cluster
-            .ask_at(self.order[0], cluster.settings.renewal_deadline(), read)
-            .await;
+        let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
+        cluster
+            .catch_up_at(self.order[0], deadline)
+            .await
+            .map_err(Missed::Failure)?;
+        let answer = cluster.ask_at(self.order[0], deadline, read).await;
         let answer = answer.map_err(Missed::Failure)?;
         cluster.answered(self.order[0]);
         let mut found = ranges_read(&answer);
