@@ -226,6 +226,7 @@ impl Keeper {
             let audit = change.as_ref().and_then(Change::audit).cloned();
             let own = own.map(if persist.reset { Own::Reset } else { Own::Raise });
             let told = move |answer: Result<Tidings, _>| done(answer.map(|tidings| tidings.standing));
+            self.share_sessions_of(key);
             return crew.conclude(name, own, audit, Box::new(told));
         }
         let standing = Standing {

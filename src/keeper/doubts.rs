@@ -243,14 +243,25 @@ impl Keeper {
 
     /// Asks the other gates to look for a session, if this one can't.
     fn share(&self, lost: &mut LostSession) {
-        let Presence::Shared(crew) = self.ledger.footprint().presence else {
+        if let Wait::Until(_) | Wait::Unlooked = lost.case.wait(self.docket(), Instant::now()) {
+            self.publish(lost);
+        }
+    }
+
+    /// Comes before the gate leaves a resource: its use has told the others of these sessions until then.
+    pub(super) fn share_sessions_of(&self, key: Key) {
+        if !self.is_one_of_several || !self.doubts.has_lost.load(Ordering::SeqCst) {
             return;
-        };
-        let waits_for_time = matches!(
-            lost.case.wait(self.docket(), Instant::now()),
-            Wait::Until(_) | Wait::Unlooked
-        );
-        if waits_for_time
+        }
+        for lost in self.doubts.lost.lock().iter_mut() {
+            if lost.doubts.iter().any(|doubt| doubt.0 == key) && lost.case.finding() != Some(Finding::Gone) {
+                self.publish(lost);
+            }
+        }
+    }
+
+    fn publish(&self, lost: &mut LostSession) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence
             && !lost.is_shared
             && !lost.doubts.is_empty()
             && lost.case.session.identity.is_some()

@@ -422,7 +422,7 @@ impl Resident for Keeper {
     }
 
     fn is_settled(&self) -> bool {
-        Keeper::is_settled(self)
+        Keeper::is_settled(self) && !self.has_open_cases()
     }
 
     fn follows_marks(&self) -> bool {

@@ -9,7 +9,7 @@ use super::Keeper;
 use super::active::ActiveFence;
 use crate::fence::Key;
 use crate::ledger::Presence;
-use crate::proof::NameId;
+use crate::proof::{LOST_RESOURCES_MAX, NameId};
 
 /// The resources for which the ledger may have a record, and the table a fence.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Keeper {
     pub(super) fn ids_of(&self, keys: impl Iterator<Item = Key>) -> Vec<NameId> {
         let in_use = self.in_use.0.lock();
         let ids: BTreeSet<NameId> = keys.filter_map(|key| in_use.get(&key).copied()).collect();
-        ids.into_iter().take(1000).collect()
+        ids.into_iter().take(LOST_RESOURCES_MAX).collect()
     }
 
     /// Leaves the resources that were not used since the last call.
@@ -44,6 +44,7 @@ impl Keeper {
                 {
                     continue;
                 }
+                self.share_sessions_of(*key);
                 let id = self.in_use.0.lock().remove(key);
                 match (presence, id) {
                     (Presence::Alone(uses), Some(id)) => uses.leave(id),

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Session;
+use super::looker::Lookers;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,6 +62,8 @@ impl Wait {
 #[derive(Debug)]
 pub struct Case {
     pub(crate) session: Session,
+    /// No other case of its docket has it.
+    pub(super) number: u64,
     settle_after: Duration,
     state: Mutex<State>,
 }
@@ -105,6 +108,7 @@ impl Case {
             {
                 Wait::Proof
             }
+            _ if timed == Wait::Over && docket.lookers.owe(self) => Wait::Proof,
             _ if now > state.until + UNLOOKED_MAX => Wait::Over,
             // Another login, or a later look, may still see the session.
             Some(Finding::Unprovable(_)) | None => timed.max(Wait::Unlooked),
@@ -130,6 +134,7 @@ pub(crate) struct Docket {
     cases: Mutex<Vec<Weak<Case>>>,
     /// The upstreams whose cases get a finding soon, without a client.
     provers: Mutex<HashSet<String>>,
+    pub(crate) lookers: Lookers,
     /// Told of each new case.
     pub(crate) opened: Notify,
     count: AtomicU64,
@@ -144,8 +149,10 @@ impl Docket {
         });
         #[cfg(fence_mistakes)]
         let finding = crate::mistakes::instead("proof-without-looking", Some(Finding::Gone), finding);
+        let mut cases = self.cases.lock();
         let case = Arc::new(Case {
             session,
+            number: self.count(),
             settle_after,
             state: Mutex::new(State {
                 finding,
@@ -153,7 +160,6 @@ impl Docket {
                 until,
             }),
         });
-        let mut cases = self.cases.lock();
         if cases.len() == cases.capacity() {
             cases.retain(|case| case.strong_count() > 0);
         }
@@ -177,12 +183,12 @@ impl Docket {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
-    /// A new holder has come. Its raise waits for one more look at the sessions of this upstream whose time is over.
-    /// The caller tells [`Docket::opened`].
+    /// A new holder has come. Its raise waits for one more look at the sessions of this upstream whose time is over,
+    /// or could end before that look. The caller tells [`Docket::opened`].
     pub(crate) fn demand(&self, upstream: &str) {
-        let now = Instant::now();
+        let soon = Instant::now() + LOOK_USUAL;
         for case in self.cases() {
-            if case.session.upstream == upstream && case.wait(self, now) == Wait::Unlooked {
+            if case.session.upstream == upstream && case.wait(self, soon) == Wait::Unlooked {
                 case.state.lock().is_demanded = true;
             }
         }
@@ -197,5 +203,7 @@ impl Docket {
     }
 }
 
+/// Within this time, a look follows the arrival of a new holder.
+const LOOK_USUAL: Duration = Duration::from_millis(500);
 /// How long after its time a case stays open.
 const UNLOOKED_MAX: Duration = Duration::from_secs(3600);

@@ -6,6 +6,7 @@
 
 mod case;
 mod legacy;
+mod looker;
 
 use std::fmt;
 
@@ -14,6 +15,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::{Case, Docket, Finding, Wait};
 pub(crate) use self::legacy::{Left, Legacy};
+pub(crate) use self::looker::Looker;
+
+/// The record of a lost session names at most so many resources. A full list stands for all resources.
+pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 
 /// One connection from a gate to a store.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

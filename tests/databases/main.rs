@@ -28,6 +28,7 @@ mod database;
 mod failover;
 mod full_gate;
 mod late_writes;
+mod living_sessions;
 mod lock_names;
 mod mysql;
 mod mysql_passwords;

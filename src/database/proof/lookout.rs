@@ -1,7 +1,8 @@
 //! Looks for old sessions over the connection of a client, so that proof needs no user of the gate's own.
 //!
 //! A client whose token may be new looks before it comes to its fences, because a case whose time is over holds
-//! a raise only if it is seen alive. It looks again while it waits. Every other client looks once at a new case.
+//! a raise only if it is seen alive. It looks again while it waits, and raises wait for its look at each new case.
+//! Every other client looks once at a new case.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::database::link::End;
 use crate::keeper::{Flight, Keeper};
 use crate::net::Stream;
 use crate::observe::paced;
-use crate::proof::{Case, Finding};
+use crate::proof::{Case, Finding, Looker};
 use crate::rules::verdict::Verdict;
 
 /// What a session knows for proof.
@@ -132,6 +133,7 @@ async fn admit_looking<'k, D: Witness>(
         }
         lookout.first_look::<D>(line).await?;
         holder.sight.seen = lookout.seen;
+        lookout.keeper.docket().lookers.add(&lookout.looker);
     }
     let admitted = {
         let mut admitting = pin!(holder.admit(client));
@@ -146,6 +148,10 @@ async fn admit_looking<'k, D: Witness>(
             }
         }
     };
+    if looks && admitted.is_ok() && lookout.seen != lookout.keeper.docket().count() {
+        // Another gate has raised the mark, and this one has only heard of the session with its join.
+        lookout.first_look::<D>(line).await?;
+    }
     if admitted.is_err() && !line.is_free() {
         // The session's next transaction looks before it begins.
         holder.sight.seen = 0;
@@ -157,6 +163,7 @@ async fn admit_looking<'k, D: Witness>(
 struct Lookout {
     keeper: Arc<Keeper>,
     upstream: String,
+    looker: Arc<Looker>,
     own: Result<Identity, Arc<str>>,
     resources: Vec<String>,
     patience: Duration,
@@ -172,6 +179,7 @@ impl Lookout {
         Lookout {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
+            looker: Looker::at(gate.listener.upstream.to_string()),
             own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
             patience: gate.settings.response_timeout,
@@ -223,13 +231,23 @@ impl Lookout {
         let looking = timeout(self.patience, look::<D>(line, &self.own, &cases));
         let findings = looking.await.map_err(End::unreachable)??;
         let counts = |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(_));
-        let found = cases.into_iter().zip(findings);
+        let found = cases.iter().cloned().zip(findings);
         let found: Vec<_> = found
             .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
             .collect();
         self.tell(&found);
         self.keeper.report(found);
+        if self.looker.has_seen(&cases) {
+            self.release();
+        }
         Ok(())
+    }
+
+    /// Lets the raises go on that have waited for this session's look. None has before the docket knows of it.
+    fn release(&self) {
+        if Arc::weak_count(&self.looker) > 0 {
+            self.keeper.close_cases();
+        }
     }
 
     fn tell(&self, found: &[(Arc<Case>, Finding)]) {
@@ -277,6 +295,16 @@ impl Lookout {
 
     fn has_prover(&self) -> bool {
         self.keeper.docket().provers().contains(&self.upstream)
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        let mut owed = self.keeper.docket().cases();
+        owed.retain(|case| self.looker.owes(case));
+        if self.looker.has_seen(&owed) {
+            self.release();
+        }
     }
 }
 

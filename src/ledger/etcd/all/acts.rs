@@ -2,7 +2,9 @@
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
-use super::values::{EMPTY, order, read_level, read_want, revision_is, write_level, write_want};
+use super::values::{
+    EMPTY, LOST, none_newer, order, read_level, read_want, revision_is, write_level, write_want,
+};
 use crate::crew::{Act, GateId, Level, Test, View};
 use crate::ledger::etcd::OpenError;
 use crate::ledger::etcd::cluster::ranges_read;
@@ -18,6 +20,8 @@ pub(super) struct Subject<'s> {
     pub me: GateId,
     /// The revision of the floors that the acts rest on.
     pub floors: Revision,
+    /// The revision up to which the acts rest on all lost sessions.
+    pub lost_at: i64,
     /// The number and the value of the entry for [`Act::Audit`].
     pub audit: Option<(u64, Vec<u8>)>,
 }
@@ -32,6 +36,7 @@ impl<'s> Subject<'s> {
             // No gate has this id.
             me: GateId(0),
             floors: Revision(0),
+            lost_at: 0,
             audit: None,
         }
     }
@@ -189,6 +194,8 @@ impl<'s> Subject<'s> {
                 vec![
                     revision_is(format!("{own}\0"), 0).with_range(end),
                     revision_is(all, 0).with_range(own),
+                    // A gate may have left a lost session in the place of its use.
+                    none_newer(keys.at(LOST), self.lost_at),
                 ]
             }
             Test::FloorsAreKnown => vec![revision_is(keys.floors(), self.floors.0)],

@@ -1,7 +1,7 @@
 //! Carries out this gate's transactions, one at a time. All that is due at one moment shares a transaction: the
 //! acts of many seats, the records of sessions, and the gate's own record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,10 @@ use super::membership::Membership;
 use super::record::Record;
 use super::seats::Seats;
 use super::turn::{Answers, Missed, RETIRED, Turn};
-use super::values::{ABOUT, ALIVE, GATE, State, TURN, delete_below, mark_of, none_newer, revision_is};
+use super::unpublished::Unpublished;
+use super::values::{
+    ABOUT, ALIVE, GATE, LostValue, State, TURN, delete_below, mark_of, none_newer, revision_is,
+};
 use super::{lost, outside, pending};
 use crate::crew::{Act, Want};
 use crate::ledger::StoreError;
@@ -42,8 +45,7 @@ pub(super) struct Desk {
     record: Record,
     /// The sessions to record, by their numbers.
     sessions: BTreeMap<u64, (Session, Caller)>,
-    /// The sessions that the other gates were told of.
-    lost: BTreeSet<u64>,
+    lost: Unpublished,
     /// The keys to delete.
     erased: Vec<String>,
     /// Work that nobody waits for begins no transaction before this moment.
@@ -58,7 +60,16 @@ pub(super) struct Desk {
 struct Batch {
     seats: Vec<(NameId, Vec<Act>)>,
     sessions: Vec<(u64, (Session, Caller))>,
+    lost: Unpublished,
     erased: Vec<String>,
+    /// See [`Subject::lost_at`].
+    lost_at: i64,
+}
+
+impl Batch {
+    fn len(&self) -> usize {
+        self.seats.len() + self.sessions.len() + self.lost.len() + self.erased.len()
+    }
 }
 
 impl Desk {
@@ -79,7 +90,7 @@ impl Desk {
             member,
             orders,
             sessions: BTreeMap::new(),
-            lost: BTreeSet::new(),
+            lost: Unpublished::default(),
             erased: Vec::new(),
             lazy_at: Instant::now(),
             width: WIDTH_USUAL,
@@ -124,7 +135,7 @@ impl Desk {
         let dues = [
             self.seats.next_due(),
             is_urgent.then(Instant::now),
-            has_lazy.then_some(self.lazy_at),
+            (has_lazy || !self.lost.is_empty()).then_some(self.lazy_at),
         ];
         dues.into_iter().flatten().min()
     }
@@ -168,21 +179,22 @@ impl Desk {
             Order::Forget(rules) => *self.member.forgetting.borrow_mut() = rules,
             Order::Record(number, session, caller) => drop(self.sessions.insert(number, (session, caller))),
             Order::Lose(number, session, resources) => {
-                self.lost.insert(number);
-                spawn_local(lost::publish(Rc::clone(&self.member), number, session, resources));
+                let (member, value) = (&self.member, LostValue::new(session, &resources));
+                self.lost.add(member.cluster.keys.lost(member.id, number), &value);
+                member.own_lost.borrow_mut().insert(number, value);
+                self.lazy_at = Instant::now();
             }
             Order::Erase(number) => {
-                if self.erased.is_empty() && !self.seats.has_leaving() {
+                if self.erased.is_empty() && self.lost.is_empty() && !self.seats.has_leaving() {
                     self.lazy_at = Instant::now() + LAZY_PAUSE;
                 }
                 self.sessions.remove(&number);
                 let keys = &self.member.cluster.keys;
-                // The last goes first, and a lost session is published only while it is recorded.
-                self.erased.extend(
-                    self.lost
-                        .remove(&number)
-                        .then(|| keys.lost(self.member.id, number)),
-                );
+                if self.member.own_lost.borrow_mut().remove(&number).is_some() {
+                    let key = keys.lost(self.member.id, number);
+                    self.lost.remove(&key);
+                    self.erased.push(key);
+                }
                 self.erased.push(keys.session(self.member.id, number));
             }
             Order::Describe(reaches, reply) => {
@@ -201,14 +213,18 @@ impl Desk {
     /// Takes what is due, as far as it fits into one transaction.
     fn gather(&mut self) -> Batch {
         let (mut batch, now) = (Batch::default(), Instant::now());
-        while batch.sessions.len() < self.width.div_ceil(2)
+        batch.lost = self.lost.take(self.width.div_ceil(2));
+        batch.lost_at = self.member.roster.borrow().lost_at;
+        while batch.len() < self.width.div_ceil(2)
             && let Some(session) = self.sessions.pop_first()
         {
             batch.sessions.push(session);
         }
         let (mut bytes, mut audits) = (self.record.bytes(), false);
         let with_leaving = self.lazy_at <= now;
-        while batch.sessions.len() + batch.seats.len() < self.width
+        // No use may go before etcd has all lost sessions.
+        while self.lost.is_empty()
+            && batch.len() < self.width
             && let Some((id, acts)) = self.seats.next(now, with_leaving)
         {
             bytes += acts::bytes(&self.seats.place(id).name);
@@ -219,7 +235,7 @@ impl Desk {
             }
             batch.seats.push((id, acts));
         }
-        let room = (self.width + ERASED_MIN).saturating_sub(batch.sessions.len() + batch.seats.len());
+        let room = (self.width + ERASED_MIN).saturating_sub(batch.len());
         batch.erased = self.erased.split_off(self.erased.len().saturating_sub(room));
         batch
     }
@@ -228,8 +244,7 @@ impl Desk {
     async fn transact(&mut self) -> Result<(), String> {
         let (batch, started) = (self.gather(), Instant::now());
         let writes = batch.seats.iter().any(|(_, acts)| !acts.is_empty())
-            || !batch.sessions.is_empty()
-            || !batch.erased.is_empty()
+            || batch.len() > batch.seats.len()
             || self.record.is_new();
         let answers = match self.operations(&batch).await {
             Ok(operations) => self.turn.take(&self.member.cluster, operations, writes).await,
@@ -249,7 +264,7 @@ impl Desk {
                 sleep(BUSY_PAUSE).await;
             }
             Err(Missed::Failure(Failure::TooManyOperations | Failure::RequestTooLarge))
-                if batch.seats.len() + batch.sessions.len() + batch.erased.len() > ERASED_MIN + 1 =>
+                if batch.len() > ERASED_MIN + 1 =>
             {
                 self.width = (self.width / 2).max(1);
                 self.put_back(batch);
@@ -259,24 +274,25 @@ impl Desk {
         Ok(())
     }
 
-    fn subject(&self, id: NameId) -> Subject<'_> {
+    fn subject(&self, id: NameId, lost_at: i64) -> Subject<'_> {
         Subject {
             keys: &self.member.cluster.keys,
             name: &self.seats.place(id).name,
             id,
             me: self.member.id,
             floors: self.floors_revision,
+            lost_at,
             audit: None,
         }
     }
 
-    /// First the floors if they have changed, then one operation for each seat, then the rest.
+    /// First the floors if they have changed, then one operation for each seat, the other writes, and the lost sessions.
     async fn operations(&self, batch: &Batch) -> Result<Vec<TxnOp>, Failure> {
         let (keys, me) = (&self.member.cluster.keys, self.member.id);
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
         let mut operations = vec![TxnOp::txn(floors.or_else([TxnOp::get(keys.floors(), None)]))];
         for (id, acts) in &batch.seats {
-            let (mut subject, place) = (self.subject(*id), self.seats.place(*id));
+            let (mut subject, place) = (self.subject(*id, batch.lost_at), self.seats.place(*id));
             if let Some((Want::Reset(level, _), audit)) = place.want().zip(place.audit.as_ref())
                 && acts::audits(acts)
             {
@@ -291,6 +307,8 @@ impl Desk {
         }));
         operations.extend(batch.erased.iter().map(|key| TxnOp::delete(key.as_str(), None)));
         operations.extend(self.record.writes(keys, me));
+        operations.extend(batch.lost.writes());
+        operations.push(lost::reading(keys, batch.lost_at));
         Ok(operations)
     }
 
@@ -307,8 +325,13 @@ impl Desk {
                 resident.set_floors(self.seats.floors.clone());
             }
         }
+        let last = answers.rfind(|answer| matches!(answer, TxnOpResponse::Txn(_)));
+        lost::learn(&self.member, last, revision).map_err(|error| error.to_string())?;
         for (id, acts) in batch.seats {
-            match self.subject(id).read(&acts, answers.next(), Revision(revision)) {
+            match self
+                .subject(id, batch.lost_at)
+                .read(&acts, answers.next(), Revision(revision))
+            {
                 Ok((before, view)) => {
                     self.seats.see(id, view, before, Revision(revision));
                 }
@@ -326,6 +349,7 @@ impl Desk {
     fn put_back(&mut self, batch: Batch) {
         batch.seats.iter().for_each(|(id, _)| self.seats.again(*id));
         self.sessions.extend(batch.sessions);
+        self.lost.put_back(batch.lost);
         self.erased.extend(batch.erased);
     }
 
@@ -344,6 +368,7 @@ impl Desk {
             caller.tell(Err(error.clone()));
         }
         self.erased.extend(batch.erased);
+        self.lost.put_back(batch.lost);
         self.record.stored(&Err(error.clone()));
         self.lazy_at = now + LAZY_PAUSE;
     }

@@ -224,7 +224,8 @@ async fn refuse_stray_marks(cluster: &Cluster) -> Result<(), Unentered> {
     }
 }
 
-/// Changes the marker. If the last owner has not stopped cleanly, a record stands for it from now on.
+/// Changes the marker. If the last owner has not stopped cleanly, or has left sessions that it never saw end, a record
+/// stands for it from now on.
 fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Vec<TxnOp> {
     let (keys, settings) = (&cluster.keys, &cluster.settings);
     let unclean = Marker {
@@ -240,8 +241,20 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
         .as_ref()
         .map(|found| &found.value)
         .filter(|found| !found.clean);
+    let record = |state, overlap, settle_after| {
+        let owner = GateValue {
+            state,
+            uses_all: true,
+            version: String::new(),
+            ..GateValue::new("the instance that was active alone", overlap, settle_after)
+        };
+        TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
+    };
     let legacy = found.map_or_else(
-        || delete_below(keys.at(SESSION)),
+        || {
+            let has_no_sessions = Txn::new().when([none_below(keys.at(SESSION))]);
+            TxnOp::txn(has_no_sessions.or_else([record(State::Ended, Duration::ZERO, Duration::ZERO)]))
+        },
         |found| {
             let observed = leases.longest_observed();
             let overlap = Overlap::length(
@@ -251,13 +264,7 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
                 settings.owner_ttl,
             );
             let settle_after = found.marker().settle_after.max(unclean.settle_after);
-            let owner = GateValue {
-                state: State::Retired,
-                uses_all: true,
-                version: String::new(),
-                ..GateValue::new("the instance that was active alone", overlap, settle_after)
-            };
-            TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
+            record(State::Retired, overlap, settle_after)
         },
     );
     vec![TxnOp::put(keys.marker(), json(&marker), None), legacy]

@@ -8,13 +8,14 @@ use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
 use super::link::Board;
+use super::lost;
 use super::roster::{Gate, Roster};
-use super::values::{Sighting, State};
+use super::values::{LostValue, State};
 use crate::crew::GateId;
 use crate::ledger::Resident;
 use crate::ledger::etcd::cluster::Cluster;
 use crate::ledger::etcd::tenure::Tenure;
-use crate::proof::{Case, Finding, NameId, Wait};
+use crate::proof::{Case, Wait};
 use crate::rules::Forgetting;
 
 pub(super) struct Membership {
@@ -26,6 +27,8 @@ pub(super) struct Membership {
     pub resident: RefCell<Option<Weak<dyn Resident>>>,
     /// This gate's cases for the lost sessions of others.
     pub lost_cases: RefCell<HashMap<(GateId, u64), Arc<Case>>>,
+    /// This gate's lost sessions that the others are to look for, by their numbers.
+    pub own_lost: RefCell<HashMap<u64, LostValue>>,
     pub forgetting: RefCell<Arc<Forgetting>>,
     /// The revision of the floors in the latest listing.
     pub floors_listed: Cell<i64>,
@@ -52,6 +55,7 @@ impl Membership {
             roster: RefCell::default(),
             resident: RefCell::default(),
             lost_cases: RefCell::default(),
+            own_lost: RefCell::default(),
             forgetting: RefCell::default(),
             floors_listed: Cell::new(0),
             has_to_reconsider: Cell::new(false),
@@ -92,31 +96,15 @@ impl Membership {
         }
     }
 
-    /// A lost session that was last seen alive, and may write this resource. Its gate may have left the resource.
-    pub(super) fn alive_for(&self, name: &str) -> Option<String> {
-        let (roster, cases) = (self.roster.borrow(), self.lost_cases.borrow());
-        let mut alive = roster.lost.iter().filter(|(id, (value, _))| {
-            match cases.get(id).and_then(|case| case.finding()) {
-                Some(Finding::Gone) => false,
-                Some(Finding::Alive) => true,
-                Some(Finding::Unprovable(_)) | None => value.sighting == Some(Sighting::Alive),
-            }
-        });
-        let (_, (value, _)) =
-            alive.find(|(_, (value, _))| value.resources.contains(&NameId::of(name).to_string()))?;
-        Some(format!(
-            "an old session is still alive at {}",
-            value.session.upstream
-        ))
-    }
-
-    /// Whether something without a recorded use may still write this resource: such a session, or an owner that was
+    /// Whether something without a recorded use may still write this resource: a lost session, or an owner that was
     /// active alone. A wait up to `bearable` counts as over.
     pub(super) fn is_held(&self, name: Option<&str>, bearable: Wait) -> bool {
         let roster = self.roster.borrow();
         let mut owners = roster.gates.values().filter(|gate| gate.value.uses_all);
         roster.listed_at == 0
-            || name.is_some_and(|name| self.alive_for(name).is_some())
+            || name
+                .and_then(|name| lost::wait_for(self, name))
+                .is_some_and(|(wait, _)| wait > bearable)
             || owners.any(|gate| self.wait_for(gate, name).is_none_or(|wait| wait > bearable))
     }
 }

@@ -21,6 +21,7 @@ mod retiring;
 mod roster;
 mod seats;
 mod turn;
+mod unpublished;
 mod values;
 
 use std::rc::Rc;

@@ -46,7 +46,7 @@ pub(super) async fn lift(
     name: &str,
     how: &dyn Fn(Level) -> Option<Level>,
 ) -> Result<Option<(Level, Level)>, Unread> {
-    let subject = Subject::from_outside(&member.cluster.keys, name);
+    let mut subject = Subject::from_outside(&member.cluster.keys, name);
     let (mut acts, mut lifted) = (Vec::new(), None);
     for _ in 0..ROUNDS_MAX {
         let answer = member
@@ -73,6 +73,7 @@ pub(super) async fn lift(
             .map(|level| (highest, level));
         let level = lifted.map_or(highest, |(_, level)| level);
         let unchanged = vec![Test::MarkIs(mark_at), Test::WantIs(want_at)];
+        subject.lost_at = member.roster.borrow().lost_at;
         let is_free = view.others.is_empty() && !member.is_held(Some(name), Wait::Over);
         acts = vec![match (is_free, lifted.is_some()) {
             (true, is_lifted) if is_lifted || is_wanted => Act::If(
@@ -87,8 +88,8 @@ pub(super) async fn lift(
     Err(Failure::Busy.into())
 }
 
-/// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. It gives up
-/// when the others' wait is over anyway.
+/// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. Time doesn't
+/// settle a session that the others could still find. It gives up when their wait is over anyway.
 pub(super) async fn absolve(member: Rc<Membership>, resident: Arc<dyn Resident>) {
     let (cluster, settings) = (&member.cluster, &member.cluster.settings);
     let key = cluster.keys.of_gate(GATE, member.id);

@@ -114,7 +114,11 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
             known.legacy = Some(Legacy::new(
                 left,
                 known.seen_at + wait,
-                gate.settle_after(),
+                // A clean stop records no time, but a session that is seen alive can get out of sight again.
+                match gate.settle_after() {
+                    Duration::ZERO => cluster.settings.settle_after.get(),
+                    recorded => recorded,
+                },
                 resident.docket(),
             ));
         }
@@ -141,6 +145,8 @@ async fn sessions_of(
 
 /// Reads what an ended gate has recorded. Another gate may be deleting that, but only when all has settled.
 async fn left_by(member: &Membership, id: GateId, gate: &GateValue, revision: i64) -> Result<Left, Unread> {
+    // The news of its end may have come from a watch, and a stale read could lack its last sessions.
+    member.cluster.catch_up().await?;
     let stored = sessions_of(member, id, gate, revision).await?;
     let sessions: Vec<_> = stored
         .iter()

@@ -20,6 +20,8 @@ pub(super) struct Roster {
     pub wants: HashMap<NameId, Wanted>,
     /// Each with the revision of its key.
     pub lost: HashMap<(GateId, u64), (LostValue, i64)>,
+    /// The revision up to which `lost` lacks nothing.
+    pub lost_at: i64,
     /// The resources whose want has changed since the desk has last looked.
     pub news: Vec<NameId>,
     /// The revision of the latest listing.
@@ -57,9 +59,24 @@ impl Roster {
                 .map(|(id, _)| id),
         );
         self.alive.clear();
-        self.lost.clear();
+        self.list_lost(keys, all, revision)?;
         self.listed_at = revision;
         all.iter().try_for_each(|kv| self.put(keys, kv))
+    }
+
+    /// Takes the lost sessions among these keys as all that there were at `revision`, unless it knows a later one.
+    pub(super) fn list_lost(
+        &mut self,
+        keys: &Keys,
+        all: &[KeyValue],
+        revision: i64,
+    ) -> Result<(), OpenError> {
+        if revision >= self.lost_at {
+            let lost = all.iter().filter_map(|kv| Some((keys.read_lost(kv.key())?, kv)));
+            let read = lost.map(|(id, kv)| Ok((id, (values::read(kv)?, kv.mod_revision()))));
+            (self.lost, self.lost_at) = (read.collect::<Result<_, OpenError>>()?, revision);
+        }
+        Ok(())
     }
 
     pub(super) fn put(&mut self, keys: &Keys, kv: &KeyValue) -> Result<(), OpenError> {
@@ -70,8 +87,9 @@ impl Roster {
         );
         if let Some(id) = inside(ALIVE).and_then(GateId::parse) {
             self.alive.insert(id);
-        } else if let Some(id) = keys.read_lost(kv.key()) {
+        } else if let Some(id) = keys.read_lost(kv.key()).filter(|_| revision >= self.lost_at) {
             self.lost.insert(id, (values::read(kv)?, revision));
+            self.lost_at = revision;
         } else if let Some(id) = inside(GATE).and_then(GateId::parse)
             && self.gates.get(&id).is_none_or(|known| known.revision != revision)
         {

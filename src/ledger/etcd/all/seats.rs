@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::link::Teller;
+use super::lost;
 use super::membership::Membership;
 use super::values::State;
 use crate::base::TokenFormat;
@@ -379,7 +380,7 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
     if gates.len() > SHOWN_MAX {
         parts.push(format!("{} more gates", gates.len() - SHOWN_MAX));
     }
-    parts.extend(member.alive_for(name));
+    parts.extend(lost::wait_for(member, name).map(|(_, why)| why));
     parts.join("; ")
 }
 

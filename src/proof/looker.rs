@@ -1,0 +1,60 @@
+//! The clients that wait at a fence, and whose connections can look for old sessions.
+//!
+//! A gate may hear of a session only after its time is over, and after the new holder has logged in. The raise must
+//! not be faster than that holder's next look.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::Case;
+
+/// One such client. It counts until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Looker {
+    upstream: String,
+    /// The numbers of the cases that it has looked at.
+    seen: Mutex<HashSet<u64>>,
+}
+
+impl Looker {
+    pub(crate) fn at(upstream: String) -> Arc<Looker> {
+        let seen = Mutex::default();
+        Arc::new(Looker { upstream, seen })
+    }
+
+    /// Whether the case is one of its upstream that it has not looked at.
+    pub(crate) fn owes(&self, case: &Case) -> bool {
+        case.session.upstream == self.upstream && !self.seen.lock().contains(&case.number)
+    }
+
+    /// Call this after the findings are reported. True if a case was new to it.
+    pub(crate) fn has_seen(&self, cases: &[Arc<Case>]) -> bool {
+        let mut seen = self.seen.lock();
+        let before = seen.len();
+        seen.extend(cases.iter().map(|case| case.number));
+        seen.len() > before
+    }
+}
+
+/// Those of one keeper.
+#[derive(Debug, Default)]
+pub(crate) struct Lookers(Mutex<Vec<Weak<Looker>>>);
+
+impl Lookers {
+    pub(crate) fn add(&self, looker: &Arc<Looker>) {
+        let mut all = self.0.lock();
+        if all.len() == all.capacity() {
+            all.retain(|looker| looker.strong_count() > 0);
+        }
+        all.push(Arc::downgrade(looker));
+    }
+
+    pub(super) fn owe(&self, case: &Case) -> bool {
+        let all = self.0.lock();
+        all.iter()
+            .filter_map(Weak::upgrade)
+            .any(|looker| looker.owes(case))
+    }
+}
