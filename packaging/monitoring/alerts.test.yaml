@@ -18,6 +18,8 @@ tests:
         values: 0x20 60+60x20
       - series: 'fencegate_requests_total{job="fencegate",instance="a",decision="unavailable"}'
         values: 0x20 60+60x20
+      - series: 'fencegate_uncompared_writes_total{job="fencegate",instance="a"}'
+        values: 0x20 60+60x20
       - series: 'fencegate_in_doubt_writes{job="fencegate",instance="a"}'
         values: 0x20 1x20
       - series: 'fencegate_store_commit_seconds_sum{job="fencegate",instance="a"}'
@@ -42,6 +44,7 @@ tests:
           - { labels: '{alertname="FencegateDown"}', value: 1 }
           - { labels: '{alertname="FencegateOwnershipUnstable"}', value: 1 }
           - { labels: '{alertname="FencegateStaleHolder"}', value: 1 }
+          - { labels: '{alertname="FencegateTokenNotCompared"}', value: 1 }
           - { labels: '{alertname="FencegateUnavailable"}', value: 1 }
           - { labels: '{alertname="FencegateWritesInDoubt"}', value: 1 }
           - { labels: '{alertname="FencegateSlowCommits"}', value: 1 }
@@ -51,6 +54,18 @@ tests:
           - { labels: '{alertname="FencegateCertificateRefused"}', value: 1 }
           - { labels: '{alertname="FencegateCertificateExpires"}', value: 1 }
           - { labels: '{alertname="FencegateLogLinesDropped"}', value: 1 }
+
+  - name: one write before the first scrape is reported for a while
+    interval: 1m
+    input_series:
+      - series: 'fencegate_uncompared_writes_total{job="fencegate",instance="a"}'
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="FencegateTokenNotCompared"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: [] }
 
   - name: both instances stand by
     interval: 1m

@@ -32,6 +32,16 @@ groups:
           summary: "An old holder was refused by the rule {{ $labels.rule }}."
           description: "The log names the client and the resource. Find out why the client went on without its lock."
 
+      # The second part finds writes that came before the first scrape.
+      - alert: FencegateTokenNotCompared
+        expr: >-
+          increase(fencegate_uncompared_writes_total[15m]) > 0
+          or (fencegate_uncompared_writes_total > 0 unless fencegate_uncompared_writes_total offset 15m)
+        labels: { severity: warning }
+        annotations:
+          summary: "Writes with a token pass {{ $labels.listener }} without a fence."
+          description: "An old holder can write there. The log and the admin page name the nearest rule: correct it."
+
       - alert: FencegateUnavailable
         expr: rate(fencegate_requests_total{decision="unavailable"}[2m]) > 0 and on (job, instance) fencegate_owner == 1
         for: 5m

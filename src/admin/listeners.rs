@@ -46,6 +46,30 @@ fn counters(gates: &Gates) -> Json<Value> {
     Json(json!({ "rules": rules }))
 }
 
+/// The member `warnings` of the status.
+pub(super) fn warnings(gates: &Gates) -> Value {
+    let mut all = Vec::new();
+    for (listener, gate) in gates {
+        let kept = gate
+            .rule_counters()
+            .last()
+            .map(|(_, counters)| counters.warnings.all());
+        all.extend(kept.into_iter().flatten().map(|warning| {
+            json!({
+                "listener": &*listener.name,
+                "kind": warning.kind,
+                "message": warning.message,
+                "client": warning.client.to_string(),
+                "subject": warning.miss.subject,
+                "nearest_rule": warning.miss.rule.as_deref(),
+                "why": warning.miss.why,
+                "advice": warning.advice,
+            })
+        }));
+    }
+    all.into()
+}
+
 /// The arguments of `fencegate explain`.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]

@@ -155,6 +155,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["last_reload_successful"] = json!(metrics.last_reload_successful());
     body["log_lines_dropped"] = json!(admin.log.dropped());
     body["listeners"] = upstreams::listed(&admin);
+    body["warnings"] = listeners::warnings(&admin.gates.load());
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
         .map(|(name, trouble)| json!({ "name": name, "trouble": trouble }))

@@ -2,6 +2,7 @@
 
 mod record;
 mod scope;
+mod uncompared;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,6 +55,7 @@ pub struct Holder<'k, D: Dialect> {
     login_deadline: Instant,
     /// The session's rule, resources and tokens.
     claims: Claims,
+    has_unread_token: bool,
     /// There is one once the session was admitted with its present tokens.
     watch: Option<SessionWatch<'k>>,
     /// There is one during a statement or a transaction, so that a stop waits for its end.
@@ -94,6 +96,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             scope: None,
             stated: Stated::default(),
             claims,
+            has_unread_token: false,
             watch: None,
             busy: None,
             alarm: Alarm::default(),
@@ -192,7 +195,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     pub fn present(&mut self, user: &[u8], database: &[u8], settings: Vec<(Vec<u8>, Vec<u8>)>) {
         self.login.user = String::from_utf8_lossy(user).into_owned();
         self.login.database = String::from_utf8_lossy(database).into_owned();
-        self.login.settings = settings;
+        (self.login.settings, self.has_unread_token) = (settings, false);
         self.judge();
         self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
@@ -257,6 +260,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     fn judge(&mut self) {
         (self.claims, self.watch) = (self.claims_of(&self.login), None);
+        self.look_for_unread_token();
         let said = |label| match self.login.said(label, self.rule()) {
             Said::Once(text) => Some(text),
             Said::Nothing | Said::Twice => None,
@@ -377,6 +381,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         if let Some(observed) = &entered.observed {
             self.tell(observed, true);
         }
+        self.warn_of_unread_token();
         // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
         // that began before the raise must end (S15).
         if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())

@@ -142,18 +142,20 @@ impl Dialect for Mysql {
         _is_fenced: bool,
     ) -> Result<Screened, End> {
         let (piece, names) = (&link.client.inbox.filled()[..len], self.names.of(holder));
-        let subject = match self.statements.read(piece, &link.conversation, names) {
+        let (kind, name) = match self.statements.read(piece, &link.conversation, names) {
             Ok(None) => return Ok(Screened::Incomplete),
             Ok(Some(Reading::Nothing)) => return Ok(Screened::Fenced),
-            Ok(Some(Reading::Variable(name))) => format!("the variable @{}", shown(&name)),
-            Ok(Some(Reading::Attribute(name))) => format!("the query attribute {}", shown(&name)),
+            Ok(Some(Reading::Variable(name))) => ("the variable @", name),
+            Ok(Some(Reading::Attribute(name))) => ("the query attribute ", name),
             Err(malformed) => {
                 holder.object(Refusal::new(Reason::BadRequest, malformed.0))?;
                 return Ok(Screened::Fenced);
             }
         };
+        holder.note_assignment(&name);
+        let name = shown(&name);
         let detail = format!(
-            "{subject} can't change the token or the resource; send them in the login of a new connection, or of COM_CHANGE_USER"
+            "{kind}{name} can't change the token or the resource; send them in the login of a new connection, or of COM_CHANGE_USER"
         );
         holder.object(Refusal::new(Reason::NotAllowed, detail))?;
         Ok(Screened::Fenced)

@@ -18,7 +18,9 @@ mod refusals;
 pub(crate) mod statement;
 mod tls;
 mod upstreams;
+mod warnings;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
@@ -43,6 +45,7 @@ use self::recent::RecentActivity;
 use self::refusals::{Raises, Refusals};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use self::upstreams::UpstreamMetrics;
+pub(crate) use self::warnings::{Uncompared, Warnings};
 use crate::base::Reason;
 use crate::proof::Finding;
 
@@ -108,6 +111,8 @@ const DECISIONS: [(Decision, &str); 8] = [
 pub struct Decisions {
     by_decision: [RequestCounter; 8],
     unfenced_writes: RequestCounter,
+    /// A listener uses only those of its last counters.
+    pub(crate) warnings: Arc<Warnings>,
 }
 
 impl Decisions {
@@ -170,6 +175,7 @@ pub struct Metrics {
     registry: Mutex<Registry>,
     requests: Family<Labels<4>, RequestCounter>,
     unfenced_writes: Family<Labels<3>, RequestCounter>,
+    uncompared_writes: Family<Labels<1>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
     fences: Gauge,
@@ -236,6 +242,11 @@ impl Metrics {
                 "unfenced_writes",
                 "Writes that were forwarded without the token that their rule reads, or that match no rule",
             ),
+            uncompared_writes: register(
+                &mut registry,
+                "uncompared_writes",
+                "Writes that carried a token and were forwarded without a fence",
+            ),
             in_flight: register(
                 &mut registry,
                 "in_flight_writes",
@@ -301,7 +312,12 @@ impl Metrics {
     pub fn decisions(&self, listener: &str, rule: &str, mode: &'static str) -> Decisions {
         let [listener, rule, mode] = [("listener", listener), ("rule", rule), ("mode", mode)]
             .map(|(label, value)| (label, value.to_owned()));
+        let uncompared = self
+            .uncompared_writes
+            .get_or_create(std::array::from_ref(&listener))
+            .clone();
         Decisions {
+            warnings: Arc::new(Warnings::new(&listener.1, uncompared)),
             by_decision: DECISIONS.map(|(_, decision)| {
                 let decision = ("decision", decision.to_owned());
                 let labels = [listener.clone(), rule.clone(), mode.clone(), decision];

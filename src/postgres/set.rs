@@ -83,6 +83,9 @@ impl SessionSettings {
         conversation: &PostgresConversation,
         is_fenced: bool,
     ) -> Result<bool, End> {
+        for set in assignments.iter().filter(|set| set.value != Value::Default) {
+            holder.note_assignment(&set.name);
+        }
         let (mut login, mut sets_token) = (holder.login().clone(), false);
         let (leading, others): (Vec<_>, Vec<_>) = assignments.iter().partition(|set| set.way == Way::Leading);
         for assignment in leading {

@@ -3,6 +3,7 @@
 mod compare;
 mod locks;
 mod transaction;
+mod uncompared;
 
 use std::ops::Deref;
 

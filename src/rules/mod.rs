@@ -16,6 +16,7 @@ mod guard;
 mod http;
 mod index;
 mod kinds;
+mod miss;
 mod name_pattern;
 mod named;
 mod namesakes;
@@ -42,13 +43,14 @@ pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
-pub(crate) use self::http::Judged;
 pub use self::http::{
     Carrier, Conditions, Denial, Domains, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule,
     RuleSet, SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
+pub(crate) use self::http::{Judged, PathFrom};
 pub use self::index::Demands;
 pub use self::kinds::{Fenced, Kinds, Misfits};
+pub(crate) use self::miss::Miss;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::named::{BY_LOCK, LIST_BYTES_MAX, LOCKS_MAX, Locks, Said, changes_locks};
 pub(crate) use self::namesakes::Namesakes;

@@ -1,5 +1,6 @@
 //! The buffers in which a request is judged, and the verdict in the form that other crates read.
 
+use super::Miss;
 use super::http::Segments;
 use super::verdict::{Claims, Merged, Objection};
 use crate::base::{Reason, Token, TokenFormat};
@@ -10,6 +11,9 @@ pub struct Scratch {
     pub(super) segments: Segments,
     pub(super) destination: Segments,
     pub(crate) claims: Claims,
+    /// The next write that no rule takes is to be described in `miss`.
+    pub(super) wants_miss: bool,
+    pub(super) miss: Option<Box<Miss>>,
 }
 
 /// A resource that a request names, and the token that it presents for that resource.

@@ -40,6 +40,13 @@ impl Sent<'_> {
     pub(super) fn token(&self, format: TokenFormat) -> Option<Token> {
         self.read(format).unwrap_or_default()
     }
+
+    /// Whether this looks like a token of any format. A word such as `cafe` doesn't.
+    pub(super) fn is_some_token(&self) -> bool {
+        let mut formats = [TokenFormat::Integer, TokenFormat::Hex, TokenFormat::Pair].into_iter();
+        matches!(self, Sent::One(text) if text.iter().any(u8::is_ascii_digit))
+            && formats.any(|format| self.token(format).is_some())
+    }
 }
 
 /// The error for a text that is not a token of this format.

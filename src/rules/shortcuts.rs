@@ -13,7 +13,11 @@ use super::overlap::Comparison;
 
 /// The shortcuts of one list of rules. Each method must get that list.
 #[derive(Debug, Default)]
-pub(super) struct Shortcuts(OnceLock<Arc<Known>>);
+pub(super) struct Shortcuts {
+    known: OnceLock<Arc<Known>>,
+    /// For HTTP: the fields beside `Destination` in which some rule reads a second path.
+    pub(super) path_fields: OnceLock<Vec<Box<str>>>,
+}
 
 #[derive(Debug)]
 struct Known {
@@ -29,7 +33,7 @@ impl Shortcuts {
         if rules.len() <= FEW {
             return;
         }
-        self.0.get_or_init(|| {
+        self.known.get_or_init(|| {
             let demands: Vec<_> = rules.iter().map(AnyRule::demands).collect();
             let mut kinds = HashSet::new();
             Arc::new(Known {
@@ -51,7 +55,7 @@ impl Shortcuts {
         see: impl Fn(&Field) -> Seen<'a>,
         mut try_on: impl FnMut(&'r R) -> Option<T>,
     ) -> Option<T> {
-        let Some(known) = self.0.get() else {
+        let Some(known) = self.known.get() else {
             return rules.iter().find_map(try_on);
         };
         let mut last = None;
@@ -64,7 +68,7 @@ impl Shortcuts {
 
     /// At least one rule of each kind, in order.
     pub(super) fn samples<'r, R>(&'r self, rules: &'r [R]) -> impl Iterator<Item = &'r R> + Clone {
-        let (samples, all) = match self.0.get() {
+        let (samples, all) = match self.known.get() {
             Some(known) => (&known.samples[..], &[][..]),
             None => (&[][..], rules),
         };
@@ -73,7 +77,7 @@ impl Shortcuts {
 
     /// The result of `compare`, which runs only once for the list with the shortcuts `before`.
     pub(super) fn compare(&self, before: &Shortcuts, compare: impl FnOnce() -> Comparison) -> Comparison {
-        let (Some(known), Some(before)) = (self.0.get(), before.0.get()) else {
+        let (Some(known), Some(before)) = (self.known.get(), before.known.get()) else {
             return compare();
         };
         let before = Arc::downgrade(before);

@@ -12,7 +12,7 @@ use super::scratch::{Scratch, Unfit};
 use super::sent::Sent;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
 use super::{
-    AnyRule, Fenced, Former, Locks, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart,
+    AnyRule, Fenced, Former, Locks, Miss, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart,
     changes_locks, overlap,
 };
 use crate::base::{Labels, Reason, TokenFormat};
@@ -187,6 +187,25 @@ impl TcpRule {
                 claims.add_former(self, true, from, &earlier.readable_claims(opening, &locks));
             }
         }
+    }
+
+    /// Says where a session without a token for any fence has one all the same. The PROXY protocol leaves the
+    /// TLVs from 0xE0 on to applications.
+    pub(crate) fn miss(&self, opening: &Opening<'_>) -> Option<Miss> {
+        let names_resource = |kind| {
+            self.fences
+                .iter()
+                .any(|fence| fence.resource == TcpResource::Tlv(kind))
+        };
+        let mut unread = opening
+            .tlvs
+            .iter()
+            .filter(|(kind, _)| *kind >= 0xE0 && !names_resource(*kind));
+        let (kind, _) = unread.find(|(_, value)| Sent::One((*value).into()).is_some_token())?;
+        Some(Miss::unread(
+            format!("a session with a token in the TLV {kind:#04X}"),
+            self,
+        ))
     }
 
     /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only

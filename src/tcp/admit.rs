@@ -88,6 +88,12 @@ impl Subject<'_> {
         if let Some(observed) = &entered.observed {
             gate.tell(self.who, &self.stated, observed, true);
         }
+        if self.scratch.claims.is_uncompared()
+            && let Some(miss) = opening.judge(|opening, _| rule.miss(opening))
+        {
+            let warnings = &gate.decisions(None).warnings;
+            warnings.passed(warnings.sample(|| miss), self.who.client());
+        }
         let raised = entered.raised.then_some(rule.drain_timeout);
         let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
         let keeper = gate.current_keeper.get();

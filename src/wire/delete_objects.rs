@@ -43,6 +43,7 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, Malformed> {
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
     let (mut inside, mut keys, mut key) = (Inside::Prolog, Vec::new(), String::new());
+    let mut detail = String::new();
     loop {
         let is_first = reader.buffer_position() == 0;
         match (reader.read_event().map_err(|_| NOT_XML)?, inside) {
@@ -50,8 +51,19 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, Malformed> {
             (Event::Start(element), _) => inside = inside.enter(&element)?,
             (Event::Text(text), Inside::Key) => key += &text.decode().map_err(|_| NOT_UTF8)?,
             (Event::GeneralRef(reference), Inside::Key) => key.push(resolve(&reference)?),
-            (Event::GeneralRef(reference), Inside::Detail { .. }) => _ = resolve(&reference)?,
-            (Event::Text(_), Inside::Quiet | Inside::Detail { .. }) => {}
+            (Event::GeneralRef(reference), Inside::Detail { .. }) => detail.push(resolve(&reference)?),
+            (Event::Text(text), Inside::Detail { .. }) => detail += &text.decode().map_err(|_| NOT_UTF8)?,
+            (Event::End(_), Inside::Detail { .. }) => {
+                // SeaweedFS makes a path of a version's ID.
+                if std::mem::take(&mut detail)
+                    .split(['/', '\\'])
+                    .any(|part| part.trim() == "..")
+                {
+                    return Err(ODD_VERSION);
+                }
+                inside = inside.leave()?;
+            }
+            (Event::Text(_), Inside::Quiet) => {}
             (Event::Text(text), _) if text.trim_ascii().is_empty() => {}
             (Event::End(_), Inside::Key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => return Err(ONE_KEY),
             (Event::End(_), Inside::Key) if keys.len() == KEYS_MAX => return Err(COUNT),
@@ -130,6 +142,8 @@ const NOT_PLAIN: Malformed = Malformed(
 );
 const ONE_KEY: Malformed =
     Malformed("each Object of a DeleteObjects needs exactly one Key of 1 to 1024 bytes");
+const ODD_VERSION: Malformed =
+    Malformed("a VersionId has a .. segment; send the ID that the store has given");
 const COUNT: Malformed = Malformed("a DeleteObjects needs 1 to 1000 keys");
 
 #[cfg(test)]

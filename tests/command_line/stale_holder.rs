@@ -44,6 +44,7 @@ examples! {
     is_refused_by_each_tcp_listener: "tcp.yaml" => tcp;
     is_refused_on_both_levels_of_an_election: "two-level-election.yaml" => election;
     is_refused_before_webdav: "webdav.yaml" => share;
+    is_refused_before_a_stub_of_webhdfs: "webhdfs.yaml" => webhdfs;
 }
 
 #[test]
@@ -141,6 +142,29 @@ fn observed(file: &str) {
     let stale = metrics.lines().filter(|line| line.contains("decision=\"stale\""));
     let counts = stale.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
     assert_eq!(counts.sum::<u64>(), 2, "{metrics}");
+}
+
+fn webhdfs(file: &str) {
+    let stub = gate::Stub::start();
+    let example = Example::start(file, &[stub.port], &[]);
+    let put = |target: &str, token| gate::put(&format!("/webhdfs/v1{target}"), token).send(example.ports[0]);
+    put("/reports/a?op=CREATE&noredirect=false", 34).is_ok();
+    for (target, status) in [
+        ("/reports/a?op=CREATE&overwrite=true", 412),
+        ("/reports/a?op=RENAME&destination=/stage/f", 412),
+        ("/stage/f?op=RENAME&destination=/reports/a", 412),
+        ("/stage/f?op=RENAME&destination=%2Freports%2Fa+b", 412),
+        ("/stage/f?op=rename&destination=/reports/a", 400),
+        ("/stage/f?op=RENAME&destination=/reports", 403),
+        ("/stage/f?op=RENAME&destination=/.reserved/raw/reports/a", 403),
+        ("/.reserved/raw/reports/a?op=CREATE", 403),
+        ("/stage/link?op=CREATESYMLINK&destination=/stage/f", 403),
+        ("/stage/f?op=CREATE&noredirect=true", 403),
+    ] {
+        assert_eq!(put(target, 33).status, status, "{target}");
+    }
+    put("/stage/f?op=RENAME&destination=/reports/a", 34).is_ok();
+    assert_eq!(stub.tokens(), [34, 34]);
 }
 
 /// Debian has no document store, so Apache keeps the documents.

@@ -27,6 +27,7 @@ mod renamed;
 mod rollouts;
 mod rules;
 mod s3;
+mod second_places;
 mod signed_chunks;
 mod standby;
 mod staying_up;

@@ -65,6 +65,10 @@ export function alerts(status, config) {
     status.listeners.map(({ name, state, trouble }) =>
       trouble && alert(ROLES[state][0] === "bad" ? "bad" : "warn", "The upstream of ", code(name), ` ${ROLES[state][2]}.`)),
     status.locks.map(({ name, trouble }) => trouble && alert("warn", "The lock service ", code(name), " can't be asked.")),
+    status.warnings.map(({ listener, message, subject, nearest_rule, why, advice }) =>
+      notice("warn", "At ", code(listener), `, ${message}: `, code(subject), ". ",
+        nearest_rule && ["The nearest rule, ", code(nearest_rule), `, ${why}. `],
+        `${advice[0].toUpperCase()}${advice.slice(1)}. `, link("rules", {}, "Rules"))),
   ];
 }
 

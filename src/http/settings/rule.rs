@@ -9,8 +9,8 @@ use crate::config::{
     Text, TokenExpression, WithPlace, doubt_of_resource, fences_of, warn_of_shadows,
 };
 use crate::rules::{
-    Action, Carrier, Conditions, FenceRule, Pattern, Policy, Reads, Rule, RuleTerms, Template, TokenSource,
-    ValuePattern,
+    Action, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms, Template,
+    TokenSource, ValuePattern,
 };
 use crate::section;
 
@@ -64,16 +64,21 @@ section! {
         resource: Text => "orders/{id}",
         /// Where the token is in the request.
         token: TokenKeys,
-        /// Takes the parts of the name from a path in a header field, instead of the request's own path.
+        /// Takes the parts of the name from a path in a header field or a query field, instead of the request's own path.
         path_from: Optional<PathFromKeys>,
     }
 }
 
 section! {
-    /// Where a second path is in the request.
+    /// Where a second path is in the request. You must set exactly one of header and query.
     pub struct PathFromKeys = "path_from" {
         /// The header field that holds a path or a URL, such as Destination.
-        header: PathField => "Destination",
+        header: Optional<PathField> => "Destination",
+        /// The query field that holds an absolute path.
+        query: Optional<QueryName> => "destination",
+        /// The start of the rule's path that the store leaves out in the query field. If left out, it is
+        /// all up to /webhdfs/v1 in a path that has these segments, and nothing otherwise.
+        prefix: Optional<Text> => "/webhdfs/v1",
     }
 }
 
@@ -152,6 +157,48 @@ fn check_twins<'n>(reader: &mut Reader, names: impl Iterator<Item = &'n Placed<B
     Some(())
 }
 
+impl PathFromKeys {
+    /// The text for [`FenceRule::path_from`].
+    fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Box<str>> {
+        let (places, name) = (&self.places, self.places.name());
+        let (at, message) = match (self.header, self.query) {
+            (Some(header), None) if self.prefix.is_none() => return Some(header),
+            (Some(_), None) => (
+                places.key("prefix"),
+                format!("{name}: prefix is only for a path in the query; remove it"),
+            ),
+            (Some(_), Some(_)) => (
+                places.key("query"),
+                format!("{name} has both header and query; write a fence for each"),
+            ),
+            (None, None) => (
+                places.at,
+                format!("{name} lacks the key \"header\" or \"query\", which says where the path is"),
+            ),
+            (None, Some(query)) => match prefix_of(path.as_str(), self.prefix.as_deref()) {
+                Some(prefix) => return Some(format!("{prefix}?{query}").into()),
+                None => (
+                    places.at,
+                    format!(
+                        "{name}: the prefix must be whole segments at the start of the rule's path, without a capture, as /webhdfs/v1"
+                    ),
+                ),
+            },
+        };
+        reader.problem(at, message);
+        None
+    }
+}
+
+/// The start of a rule's path that is missing from a path in the query. `None` if it doesn't fit that path.
+fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
+    const WEBHDFS: &str = "/webhdfs/v1/";
+    let usual = path.find(WEBHDFS).map(|at| &path[..at + WEBHDFS.len()]);
+    let prefix = written.or(usual).unwrap_or_default().trim_end_matches('/');
+    let fits = path.strip_prefix(prefix)?.starts_with('/') && !prefix.contains(['{', '?']);
+    (prefix.is_empty() || fits).then_some(prefix)
+}
+
 impl FenceKeys {
     fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Placed<FenceRule>> {
         reader.doubt(
@@ -162,7 +209,10 @@ impl FenceKeys {
         let resource = Template::parse(&self.resource, path);
         let value = FenceRule {
             resource: reader.made(&self.places, "resource", resource)?,
-            path_from: self.path_from.map(|from| from.header),
+            path_from: match self.path_from {
+                Some(from) => Some(from.build(reader, path)?),
+                None => None,
+            },
             token: self.token.source,
             format: self.token.form.format,
             max_step: self.token.form.max_step,
@@ -288,15 +338,21 @@ impl RuleKeys {
 
     /// If `path_from` names a field, every write without that field is refused.
     fn warn_if_all_need_a_field(&self, reader: &mut Reader, rule: &Rule) {
-        let is_condition = |field: &str| {
-            let mut headers = rule.conditions.headers.iter();
-            headers.any(|(name, _)| name.eq_ignore_ascii_case(field))
+        let Conditions { headers, query, .. } = &rule.conditions;
+        let doubt = |field| match PathFrom::of(field) {
+            PathFrom::Header(field) => {
+                let is_condition = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(field));
+                (!is_condition).then_some((field, "list the methods that have it, as methods: [MOVE, COPY]"))
+            }
+            PathFrom::Query { name, .. } => query.is_empty().then_some((
+                name,
+                "match only the writes that have it, as query: { op: RENAME }",
+            )),
         };
         let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-        if let Some(field) = fields.find(|field| !is_condition(field)) {
+        if let Some((field, cure)) = fields.find_map(doubt) {
             let message = format!(
-                "{}: a fence has path_from: {field}, so every write without that field is refused, also a PUT; list \
-                 the methods that have it, as methods: [MOVE, COPY]",
+                "{}: a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}",
                 self.places.path("match")
             );
             reader.warn(self.places.key("match"), message);

@@ -104,6 +104,13 @@ impl Session<'_> {
             }
         };
         let claims = &self.notes.claims;
+        if claims.is_uncompared() && self.profile.identity.carries_token() {
+            let warnings = &gate.decisions(None).warnings;
+            if claims.verdict() != Verdict::Pass || warnings.wants_sample() {
+                return false;
+            }
+            warnings.count_uncompared();
+        }
         match claims.verdict() {
             Verdict::Pass => {
                 gate.count_free(claims);

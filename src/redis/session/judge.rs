@@ -80,6 +80,9 @@ impl<'a> Session<'a> {
             from: self.peer.sender(),
         };
         rules.extract(&act, keys.of(words, write), &mut self.notes);
+        let (claims, warnings) = (&self.notes.claims, &self.gate.decisions(None).warnings);
+        let uncompared = (claims.is_uncompared() && act.identity.carries_token())
+            .then(|| warnings.sample(|| rules.miss(&act, keys.of(words, write), claims)));
         self.room
             .used
             .note_all(&self.notes.claims, &self.profile.identity);
@@ -109,6 +112,9 @@ impl<'a> Session<'a> {
             }
             not_sent => not_sent,
         })?;
+        if let Some(write) = uncompared {
+            warnings.passed(write, self.peer.ip);
+        }
         let kind = match may_block {
             true => ReplyKind::Blocking { unblocking: None },
             false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),

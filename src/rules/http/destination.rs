@@ -1,4 +1,4 @@
-//! The second path of a write, which is in a header field such as WebDAV's `Destination`.
+//! The second path of a write, which is in a header field such as WebDAV's `Destination`, or in the query.
 //!
 //! The tokens of a write are for the resources that its rule claims. So a write only goes through if its
 //! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
@@ -7,6 +7,7 @@
 use super::claims::deny;
 use super::host::Host;
 use super::path;
+use super::path_from::{PathFrom, read_query};
 use super::request::{Asked, Request, split_target};
 use super::{Rule, RuleSet};
 use crate::base::Reason;
@@ -15,9 +16,27 @@ use crate::rules::verdict::Objection;
 use crate::rules::{Policy, Scratch};
 
 impl RuleSet {
+    /// The fields beside `Destination` in which some rule reads a second path. The store reads them also in
+    /// writes that fall under another rule, or under none.
+    #[inline]
+    pub(super) fn path_fields(&self) -> &[Box<str>] {
+        self.former.shortcuts.path_fields.get_or_init(|| {
+            let fences = self
+                .rules
+                .iter()
+                .filter(|rule| rule.enforces())
+                .flat_map(|rule| &rule.fences);
+            let mut fields: Vec<_> = fences.filter_map(|fence| fence.path_from.clone()).collect();
+            fields.retain(|field| !field.eq_ignore_ascii_case("destination"));
+            fields.sort();
+            fields.dedup();
+            fields
+        })
+    }
+
     /// Claims the resources of all second paths that the rule `found` reads, and checks these paths. Also
-    /// checks the `Destination`, if the write has one (`is_destination`). The scratch must have the claims
-    /// for the write's own path already.
+    /// checks the `Destination`, if the write has one (`is_destination`), and the fields of other rules. The
+    /// scratch must have the claims for the write's own path already.
     pub(super) fn check_second_paths(
         &self,
         asked: &Asked<'_>,
@@ -34,17 +53,30 @@ impl RuleSet {
                 }
             }
         }
-        let others = fields
+        let own = fields
             .map(|(_, field)| field)
             .filter(|field| !field.eq_ignore_ascii_case("destination"));
-        for field in others.chain(is_destination.then_some("destination")) {
+        let is_own = |field: &str| {
+            own.clone()
+                .any(|own| PathFrom::of(own).is_field_of(PathFrom::of(field)))
+        };
+        let others = self
+            .path_fields()
+            .iter()
+            .map(|field| &**field)
+            .filter(|field| !is_own(field));
+        for field in own
+            .clone()
+            .chain(others)
+            .chain(is_destination.then_some("destination"))
+        {
             if let Err(objection) = self.check_second_path(asked, found, field, scratch) {
                 scratch.claims.object(objection);
             }
         }
     }
 
-    /// Claims the resource that a fence names by the path in a header field.
+    /// Claims the resource that a fence names by the path in a field.
     fn claim_second_path(
         &self,
         asked: &Asked<'_>,
@@ -54,13 +86,20 @@ impl RuleSet {
         scratch: &mut Scratch,
     ) -> Result<(), Objection> {
         let Some(place) = self.read_second_path(asked, field, scratch)? else {
-            let detail = "the rule takes a second path from a header field, and that field is missing";
+            let detail = match PathFrom::of(field) {
+                PathFrom::Header(_) => {
+                    "the rule takes a second path from a header field, and that field is missing"
+                }
+                PathFrom::Query { .. } => {
+                    "the rule takes a second path from a query field, and that field is missing"
+                }
+            };
             return Err(deny(Reason::BadRequest, detail, Some(rule)));
         };
         match self.rule_of(&place, scratch)? {
             Some(other) if std::ptr::eq(rule, other) => {}
-            Some(_) => return Err(deny(Reason::UnmatchedWrite, OTHER_RULE, None)),
-            None => return Err(deny(Reason::UnmatchedWrite, NO_RULE, None)),
+            Some(_) => return Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
+            None => return Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
         }
         rule.claim(
             index,
@@ -71,7 +110,7 @@ impl RuleSet {
         Ok(())
     }
 
-    /// Checks that the path in a header field belongs to a claimed resource, or has no fence.
+    /// Checks that the path in a field belongs to a claimed resource, or has no fence.
     fn check_second_path(
         &self,
         asked: &Asked<'_>,
@@ -84,13 +123,13 @@ impl RuleSet {
         };
         match (found, self.rule_of(&place, scratch)?) {
             (_, None) if self.unmatched.writes == Policy::Pass => Ok(()),
-            (_, None) => Err(deny(Reason::UnmatchedWrite, NO_RULE, None)),
+            (_, None) => Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
             (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.has_claimed(&place, scratch),
-            (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, OTHER_RULE, None)),
+            (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
         }
     }
 
-    /// Reads the path in a header field into the scratch, and returns the request as if it were for that
+    /// Reads the path in a field into the scratch, and returns the request as if it were for that
     /// path. `None` if the request doesn't have the field.
     pub(super) fn read_second_path<'a>(
         &self,
@@ -99,6 +138,11 @@ impl RuleSet {
         scratch: &mut Scratch,
     ) -> Result<Option<Asked<'a>>, Objection> {
         let ambiguous = |detail| deny(Reason::AmbiguousPath, detail, None);
+        if let PathFrom::Query { prefix, name } = PathFrom::of(field) {
+            let query = asked.query.unwrap_or_default();
+            let is_there = read_query(query, (prefix, name), self.paths, &mut scratch.destination);
+            return Ok(is_there.map_err(ambiguous)?.then_some(*asked));
+        }
         let Some(target) = read(&asked.request, field).map_err(ambiguous)? else {
             return Ok(None);
         };
@@ -163,6 +207,22 @@ fn without_scheme(text: &str) -> Option<&str> {
     })
 }
 
-const NO_RULE: &str = "no rule matches the Destination";
-const OTHER_RULE: &str = "the Destination falls under another rule";
+fn no_rule(field: &str) -> &'static str {
+    match PathFrom::of(field) {
+        PathFrom::Header(_) => "no rule matches the Destination",
+        PathFrom::Query { .. } => {
+            "no rule matches the second path in the query; if the store leaves out the start of the path there, set path_from.prefix"
+        }
+    }
+}
+
+fn other_rule(field: &str) -> &'static str {
+    match PathFrom::of(field) {
+        PathFrom::Header(_) => "the Destination falls under another rule",
+        PathFrom::Query { .. } => {
+            "the second path in the query falls under another rule; one rule must match both paths"
+        }
+    }
+}
+
 const UNNAMED: &str = "the rule can't name a resource for the Destination";

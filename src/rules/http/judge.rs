@@ -139,9 +139,13 @@ impl RuleSet {
         if matches!(claims.verdict(), Verdict::Refuse(_)) {
             return Ok(());
         }
+        let may_have_second_path = write && (special.destination || !self.path_fields().is_empty());
         let Some(rule) = found else {
-            if write && special.destination && self.unmatched.writes == Policy::Pass {
-                self.check_second_paths(asked, None, true, scratch);
+            if may_have_second_path && self.unmatched.writes == Policy::Pass {
+                self.check_second_paths(asked, None, special.destination, scratch);
+            }
+            if write && std::mem::take(&mut scratch.wants_miss) {
+                scratch.miss = Some(Box::new(self.miss_of_path(asked, &scratch.segments)));
             }
             self.meet_no_rule(write, &mut scratch.claims);
             return Ok(());
@@ -151,7 +155,7 @@ impl RuleSet {
                 rule.claim(index, (asked, &scratch.segments), None, claims);
             }
         }
-        if write && (special.destination || rule.has_second_path()) {
+        if may_have_second_path || write && rule.has_second_path() {
             self.check_second_paths(asked, found, special.destination, scratch);
         }
         if write && rule.may_pass_without_token() {
@@ -313,7 +317,7 @@ impl Rule {
             .unwrap_or(Tried::Matches)
     }
 
-    fn takes_method(&self, asked: &Asked<'_>) -> Tried {
+    pub(super) fn takes_method(&self, asked: &Asked<'_>) -> Tried {
         if !asked.write {
             return match self.takes_reads() {
                 true => Tried::Matches,

@@ -12,6 +12,7 @@ mod host;
 mod judge;
 mod mixed;
 mod path;
+mod path_from;
 mod pattern;
 mod query;
 mod reach;
@@ -24,6 +25,7 @@ mod special_fields;
 mod template;
 #[cfg(test)]
 pub(super) mod tests;
+mod uncompared;
 pub mod why;
 
 use std::hash::Hash;
@@ -32,6 +34,7 @@ use std::ops::Deref;
 pub use self::condition::{Conditions, HostPattern, ValuePattern};
 pub use self::judge::{Denial, Judgement};
 pub(super) use self::path::Segments;
+pub(crate) use self::path_from::PathFrom;
 pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
 pub use self::s3::Domains;
@@ -86,7 +89,8 @@ pub struct Rule {
 pub struct FenceRule {
     /// How the resource is named.
     pub resource: Template,
-    /// The header field whose path names the resource; `None` for the request's own path.
+    /// The header field whose path names the resource, or `PREFIX?NAME` for a query field; `None` for the
+    /// request's own path.
     pub path_from: Option<Box<str>>,
     /// Where the token comes from.
     pub token: TokenSource,

@@ -42,6 +42,19 @@ pub(in crate::rules) struct Segments {
     pub(super) tail: Option<Tail>,
     /// It is a bucket and a key of S3.
     pub(super) is_key: bool,
+    pub(super) backslashes: Backslashes,
+}
+
+/// How the backslashes in the keys of one request to S3 are read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Backslashes {
+    /// As ordinary characters. No key has had one so far.
+    #[default]
+    Unseen,
+    /// As ordinary characters. Some key has had one.
+    Seen,
+    /// As slashes, and several in a row as one.
+    Slashes,
 }
 
 /// How many segments can follow the firm segments, depending on the backend.

@@ -132,6 +132,12 @@ impl Identity {
         self.slots.iter().filter_map(|slot| slot.labels.as_deref())
     }
 
+    /// Whether the connection has a token for any fence, or a list of them.
+    pub(crate) fn carries_token(&self) -> bool {
+        self.slots.iter().any(|slot| slot.presented != Presented::Nothing)
+            || self.labels().any(|labels| labels.tokens.is_some())
+    }
+
     /// Whether both present the same tokens, in whichever way.
     pub(crate) fn has_tokens_of(&self, other: &Identity) -> bool {
         (0..self.slots.len().max(other.slots.len())).all(|slot| {

@@ -159,7 +159,7 @@ impl RedisRule {
 
     /// A rule for `config` also takes `config set`.
     #[inline]
-    fn takes_command(&self, name: &str) -> bool {
+    pub(super) fn takes_command(&self, name: &str) -> bool {
         let Some(commands) = &self.commands else {
             return true;
         };

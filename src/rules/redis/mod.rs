@@ -11,6 +11,7 @@ mod scope;
 mod table;
 #[cfg(test)]
 mod tests;
+mod uncompared;
 
 use std::collections::HashMap;
 use std::ops::Deref;

@@ -87,6 +87,8 @@ pub(crate) struct Claims {
     has_conflict: bool,
     meets_enforcing_rule: bool,
     writes_unmatched: bool,
+    /// A rule that enforces lets a write pass without its token.
+    lacks_token: bool,
 }
 
 // ---- what a protocol tells
@@ -97,7 +99,7 @@ impl Claims {
         self.resources.clear();
         self.observers.clear();
         self.foreign_writes.clear();
-        self.has_foreign_read = false;
+        (self.has_foreign_read, self.lacks_token) = (false, false);
         (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
         (
             self.has_conflict,
@@ -140,6 +142,11 @@ impl Claims {
             Policy::Pass => self.writes_unmatched |= write,
             Policy::Deny => self.object(Objection::new(Fault::Unmatched { write, detail }, None)),
         }
+    }
+
+    /// Rules take the keys after all, in another reading.
+    pub(super) fn forget_unmatched(&mut self) {
+        self.writes_unmatched = false;
     }
 
     /// Claims the resource of a fence. `name` appends the resource's name to a text. A read without a token
@@ -281,7 +288,11 @@ impl Claims {
             Err(detail) => Fault::Malformed(detail),
             Ok(None) if rule.missing == Missing::Deny => Fault::Missing,
             Ok(Some(_)) if !rule.allows(claim.from) => Fault::MayNotPresent,
-            Ok(_) => return,
+            Ok(Some(_)) => return,
+            Ok(None) => {
+                self.lacks_token |= rule.mode == Mode::Enforce;
+                return;
+            }
         };
         self.object(Objection::to_claim(
             fault,
@@ -375,6 +386,14 @@ impl Claims {
     /// Whether the request may change something that no rule takes.
     pub(crate) fn writes_unmatched(&self) -> bool {
         self.writes_unmatched
+    }
+
+    /// Whether a token that the client has sent would not stop the write, or some part of it. Rules that only
+    /// observe don't count.
+    #[inline]
+    pub(crate) fn is_uncompared(&self) -> bool {
+        self.writes_unmatched
+            || self.lacks_token && self.all().all(|claim| !claim.write || claim.token.is_none())
     }
 
     /// The index of the first of the listener's rules that takes a part of the request.

@@ -33,6 +33,7 @@ listeners:
     bind: "127.0.0.1:%(redis)d"
     protocol: redis
     upstream: { url: "unix:%(folder)s/redis" }
+    unmatched: { writes: pass }
     rules: [{ name: orders, match: { keys: "orders:{id}*" }, resource: "orders/{id}", token: { connection: true } }]
   - name: ledger
     bind: "127.0.0.1:%(postgres)d"

@@ -142,6 +142,12 @@ def lowering_needs_a_reason_and_the_name(page, stage):
     page.wait("!document.querySelector('dialog').open")
 
 
+def a_token_that_nothing_compares_is_shown_with_the_nearest_rule(page, stage):
+    stage.send(35, "redis", b"FENCE 33\r\nSET order:<img> late\r\n")
+    page.see("#alerts", "passed without a fence", "set order:<img>", "nearest rule, orders", "orders:{id}*")
+    page.inspect("warning")
+
+
 def rules_show_what_enforcing_would_refuse(page, stage):
     page.press("nav a", "Rules")
     page.see("tr", "backups", "Never matched")
@@ -210,6 +216,7 @@ STEPS = [
     fences_show_waits_and_turns,
     lowering_needs_a_reason_and_the_name,
     rules_show_what_enforcing_would_refuse,
+    a_token_that_nothing_compares_is_shown_with_the_nearest_rule,
     the_system_shows_what_is_down,
     the_page_outlasts_a_crash_and_signs_out,
 ]

@@ -4,6 +4,8 @@
 //! | the request | what the rules see |
 //! | --- | --- |
 //! | a copy | a write of its target, and a GET of its source |
+//! | a copy that renames | a write of its target, and a DELETE of its source |
+//! | a key with a backslash | that key, and the one with a slash in its place |
 //! | `DeleteObjects` | a DELETE of each key in its body |
 //! | `SelectObjectContent` | a GET |
 //! | a listing | a GET of the keys below its prefix, if they all have one resource |
@@ -18,6 +20,7 @@ mod tests;
 
 pub use self::domains::Domains;
 use self::operation::{Fields, Post, only_makes};
+use super::path::Backslashes;
 use super::query::{self, Field, Plus};
 use super::request::{Asked, Request, split_target};
 use super::special_fields::SpecialFields;
@@ -49,6 +52,8 @@ struct Judge<'r, 'a, 's> {
     needs_keys: bool,
     /// The index of the latest key that was judged while nothing refused the request.
     key: Option<usize>,
+    /// No rule takes some written key, if its backslashes are slashes.
+    is_unmatched_with_slashes: bool,
 }
 
 impl RuleSet {
@@ -78,9 +83,10 @@ impl RuleSet {
             rule: None,
             needs_keys: false,
             key: None,
+            is_unmatched_with_slashes: false,
         };
         let found = judge
-            .request(&asked, (address.bucket, path), keys)
+            .all_readings(&asked, (address.bucket, path), keys)
             .map(|()| judge.rule);
         Judged {
             needs_keys: judge.needs_keys,
@@ -92,6 +98,29 @@ impl RuleSet {
 }
 
 impl<'r> Judge<'r, '_, '_> {
+    /// SeaweedFS reads a backslash as a slash, and most stores don't. The tokens must be good for both keys.
+    #[inline]
+    fn all_readings(
+        &mut self,
+        asked: &Asked<'_>,
+        place: (Option<&str>, &str),
+        keys: Option<&[String]>,
+    ) -> Result<(), Objection> {
+        self.scratch.segments.backslashes = Backslashes::Unseen;
+        self.request(asked, place, keys)?;
+        if self.scratch.segments.backslashes == Backslashes::Unseen
+            || matches!(self.scratch.claims.verdict(), Verdict::Refuse(_))
+        {
+            return Ok(());
+        }
+        self.scratch.segments.backslashes = Backslashes::Slashes;
+        self.request(asked, place, keys)?;
+        if !self.is_unmatched_with_slashes {
+            self.scratch.claims.forget_unmatched();
+        }
+        Ok(())
+    }
+
     fn request(
         &mut self,
         asked: &Asked<'_>,
@@ -113,7 +142,11 @@ impl<'r> Judge<'r, '_, '_> {
         if segments.count() == 0 {
             return self.object(asked);
         }
-        let (fields, query) = (Fields::of(asked), asked.query.unwrap_or_default());
+        let (mut fields, query) = (Fields::of(asked), asked.query.unwrap_or_default());
+        if !query.is_empty() {
+            fields.read_query(query).map_err(ambiguous)?;
+        }
+        let has_source = fields.copy_source != Said::Nothing || fields.copy_source_in_query != Said::Nothing;
         let post = match asked.request.method {
             "POST" => fields.post(query, is_bucket).map_err(bad)?,
             _ => Post::Other,
@@ -125,7 +158,7 @@ impl<'r> Judge<'r, '_, '_> {
             return self.object(&as_read(asked));
         }
         let is_folder = is_bucket || segments.is_marker();
-        if post == Post::Form || fields.hides_keys {
+        if post == Post::Form || fields.hides_keys || fields.moves_source && !has_source {
             let bucket = segments.at(0).to_owned();
             self.refuse_if_denied(asked)?;
             self.read_key(&bucket, "")?;
@@ -133,12 +166,18 @@ impl<'r> Judge<'r, '_, '_> {
         } else if fields.deletes_folder {
             self.object(asked)?;
             self.write_folder(asked, DELETES_FOLDER)?;
-        } else if is_folder && only_makes(asked, is_bucket) {
+        } else if is_bucket && asked.request.method == "DELETE" {
+            self.delete_bucket(asked)?;
+        } else if is_folder && !has_source && only_makes(asked, is_bucket) {
             self.make_folder(asked)?;
         } else {
             self.object(asked)?;
         }
-        self.copy_source(asked, fields.copy_source)
+        if has_source {
+            self.sources(asked, &fields)
+        } else {
+            Ok(())
+        }
     }
 
     /// Judges the path in the scratch as one object.
@@ -159,6 +198,11 @@ impl<'r> Judge<'r, '_, '_> {
 
     #[inline]
     fn take(&mut self, found: Option<&'r Rule>, asked: &Asked<'_>) -> Result<(), Objection> {
+        // `unmatched` has had its say about the key as it is written, and this reading reaches no fence.
+        if found.is_none() && self.scratch.segments.backslashes == Backslashes::Slashes {
+            self.is_unmatched_with_slashes |= asked.write;
+            return Ok(());
+        }
         let enforces = |rule: Option<&Rule>| rule.is_some_and(|rule| rule.mode == Mode::Enforce);
         if self.rule.is_none() || enforces(found) && !enforces(self.rule) {
             self.rule = found;
@@ -185,17 +229,46 @@ impl<'r> Judge<'r, '_, '_> {
         }
     }
 
-    fn copy_source(&mut self, asked: &Asked<'_>, source: Said<'_>) -> Result<(), Objection> {
-        let source = match source {
-            Said::Nothing => return Ok(()),
-            Said::Once(source) => std::str::from_utf8(source).map_err(|_| ambiguous(ODD_SOURCE))?,
-            Said::Twice => return Err(ambiguous("x-amz-copy-source was sent twice")),
+    fn sources(&mut self, asked: &Asked<'_>, fields: &Fields<'_>) -> Result<(), Objection> {
+        let asked = match fields.moves_source {
+            true => with_method(asked, "DELETE"),
+            false => as_read(asked),
         };
+        let text = |source| match source {
+            Said::Nothing => Ok(None),
+            Said::Once(source) => std::str::from_utf8(source)
+                .map(Some)
+                .map_err(|_| ambiguous(ODD_SOURCE)),
+            Said::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
+        };
+        if let Some(source) = text(fields.copy_source_in_query)? {
+            let source = query::decode(source, Plus::Space).ok_or_else(|| ambiguous(ODD_SOURCE))?;
+            self.source(&asked, &source)?;
+        }
+        text(fields.copy_source)?.map_or(Ok(()), |source| self.source(&asked, source))
+    }
+
+    fn source(&mut self, asked: &Asked<'_>, source: &str) -> Result<(), Objection> {
         let (path, segments) = (split_target(source).0, &mut self.scratch.segments);
         if segments.read_source(path, self.rules.paths).is_err() || segments.count() == 0 {
             return Err(ambiguous(ODD_SOURCE));
         }
-        self.object(&as_read(asked))
+        let moves_folder = asked.write && (segments.is_bucket() || segments.is_marker());
+        self.object(asked)?;
+        if moves_folder {
+            self.write_folder(asked, HIDDEN_KEYS)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// SeaweedFS deletes a bucket with all its keys, also if the query asks for something that it doesn't know.
+    /// A rule for the bucket says who may do that.
+    fn delete_bucket(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
+        match self.find(asked)? {
+            None if self.rules.unmatched.writes == Policy::Pass => self.write_folder(asked, DELETES_BUCKET),
+            found => self.take(found, asked),
+        }
     }
 
     fn delete_objects(
@@ -334,5 +407,7 @@ const HIDDEN_KEYS: &str = "the gate can't see the keys of a form upload, an arch
     bucket belong to one resource; upload each object with PUT, or with a presigned PUT";
 const DELETES_FOLDER: &str = "x-minio-force-delete removes all keys below the path, and they don't all belong to one \
     resource; delete the objects by their keys";
+const DELETES_BUCKET: &str = "some stores delete a bucket with all its keys, and these don't all belong to one resource; \
+    add a rule for the bucket itself";
 const ENCODED_KEYS: &str = "the gate reads the keys of a DeleteObjects; send it without Content-Encoding, signed chunks and x-minio-force-delete";
 const ODD_SOURCE: &str = "x-amz-copy-source must be BUCKET/KEY, percent-encoded, without . and .. segments";

@@ -1,11 +1,11 @@
 //! Reads a bucket and a key as the path that rules see: `/BUCKET/KEY`.
 //!
-//! A store decodes the whole path, so `%2F` is a slash, and a backslash is a character like any other. Some
+//! A store decodes the whole path, so `%2F` is a slash. A backslash is one only for some stores. Some
 //! stores drop empty segments or control characters, so these begin the tail (see `../path.rs`). Some keep objects as files, so `.`
 //! and `..` are refused, also between backslashes.
 
 use super::super::Paths;
-use super::super::path::{NOT_UTF8, Segments, Tail, check_segment, is_plain, percent_decoded};
+use super::super::path::{Backslashes, NOT_UTF8, Segments, Tail, check_segment, is_plain, percent_decoded};
 
 impl Segments {
     /// Reads the path of a request. `bucket` is the one in its host name.
@@ -89,6 +89,9 @@ impl Segments {
     }
 
     fn check_and_split(&mut self, paths: Paths) -> Result<(), &'static str> {
+        if self.text.contains('\\') {
+            self.meet_backslash();
+        }
         let is_control = |c: char| c.is_ascii_control();
         let first_control = self.text.find(is_control);
         if first_control.is_some() && (paths == Paths::Strict || self.text.contains('\0')) {
@@ -99,6 +102,18 @@ impl Segments {
             return Err("the key has a . or .. segment");
         }
         self.split(paths, first_control.unwrap_or(usize::MAX))
+    }
+
+    #[cold]
+    fn meet_backslash(&mut self) {
+        if self.backslashes != Backslashes::Slashes {
+            self.backslashes = Backslashes::Seen;
+            return;
+        }
+        let mut before = ' ';
+        self.text = self.text.replace('\\', "/");
+        self.text
+            .retain(|c| std::mem::replace(&mut before, c) != '/' || c != '/');
     }
 
     /// The segment with the byte at `first_control` begins the tail.
@@ -115,7 +130,10 @@ impl Segments {
             if is_empty && end == bytes.len() && self.tail.is_none() {
                 break;
             }
-            if !is_empty || paths == Paths::Strict || self.firm.is_empty() {
+            // For a store that reads a backslash as a slash, a ; behind it is an ordinary character.
+            if (!is_empty || paths == Paths::Strict || self.firm.is_empty())
+                && self.backslashes != Backslashes::Slashes
+            {
                 check_segment(&bytes[start..end])?;
             }
             if is_empty || first_control < end || self.tail.is_some() {

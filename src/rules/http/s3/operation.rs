@@ -3,15 +3,19 @@
 use httparse::Header;
 use memchr::memmem;
 
-use super::super::query::{self, Field};
+use super::super::query::{self, Field, Plus};
 use super::super::request::Asked;
 use crate::base::field::same_variable;
 use crate::rules::Said;
 
-/// The header fields of a write that change which objects it touches.
+/// The header fields and query fields of a write that change which objects it touches.
 #[derive(Default)]
 pub(super) struct Fields<'a> {
     pub(super) copy_source: Said<'a>,
+    /// The same in the query, where it is encoded once more.
+    pub(super) copy_source_in_query: Said<'a>,
+    /// Tigris removes the source of the copy.
+    pub(super) moves_source: bool,
     /// The write also changes keys that the gate doesn't see: an archive that MinIO unpacks, or the source of
     /// a rename.
     pub(super) hides_keys: bool,
@@ -42,14 +46,10 @@ impl<'a> Fields<'a> {
             let (name, value) = (field.name, field.value);
             let is = |known: &str| name.len() == known.len() && same_variable(name, known);
             match name.as_bytes() {
-                [b'x' | b'X', _, b'a' | b'A' | b'm' | b'M', ..] => match name.len() {
-                    17 if is("x-amz-copy-source") => found.copy_source.add(value),
-                    19 if is("x-amz-rename-source") => found.hides_keys = true,
-                    20 if is("x-amz-content-sha256") => found.is_encoded |= value.starts_with(b"STREAMING-"),
-                    20 if is("x-minio-force-delete") => found.deletes_folder = true,
-                    32 if is("x-amz-meta-snowball-auto-extract") => found.hides_keys = true,
-                    _ => {}
-                },
+                [b'x' | b'X', .., b'6'] if is_post && is("x-amz-content-sha256") => {
+                    found.is_encoded |= value.starts_with(b"STREAMING-");
+                }
+                _ if may_be_extension(name) => found.note_extension(name, value, false),
                 [b'c' | b'C', ..] if is_post && is("content-type") => {
                     found.is_form |=
                         memmem::find(&value.to_ascii_lowercase(), b"multipart/form-data").is_some();
@@ -60,7 +60,49 @@ impl<'a> Fields<'a> {
                 _ => {}
             }
         }
+        // Wasabi renames a key, or all keys with a prefix.
+        found.hides_keys |= asked.request.method == "MOVE";
         found
+    }
+
+    /// Adds what the query says. A presigned URL can have there what other requests have in their header.
+    pub(super) fn read_query(&mut self, query: &'a str) -> Result<(), &'static str> {
+        // Most SDKs send only the name of the operation.
+        if query == "x-id=PutObject" {
+            return Ok(());
+        }
+        for pair in query.split('&') {
+            for piece in pair.split(';') {
+                let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
+                let name = query::decode(name, Plus::Space).ok_or("the query has a bad percent-encoding")?;
+                let is = |known: &str| name.eq_ignore_ascii_case(known);
+                if is("uploadId") || is("versionId") {
+                    check_id(pair)?;
+                } else if is("renameObject") || is("rename") {
+                    self.hides_keys = true;
+                } else if may_be_extension(&name) {
+                    self.note_extension(&name, value.as_bytes(), true);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes a field `x-VENDOR-…`. Many stores have the fields of Amazon also under their own name.
+    fn note_extension(&mut self, name: &str, value: &'a [u8], in_query: bool) {
+        let word = name
+            .splitn(3, |c: char| !c.is_ascii_alphanumeric())
+            .nth(2)
+            .unwrap_or_default();
+        let is = |known: &str| same_variable(word, known);
+        match (is("copy-source"), in_query) {
+            (true, true) => self.copy_source_in_query.add(value),
+            (true, false) => self.copy_source.add(value),
+            (false, _) => {}
+        }
+        self.moves_source |= is("rename");
+        self.deletes_folder |= is("force-delete");
+        self.hides_keys |= is("rename-source") || is("move-source") || is("meta-snowball-auto-extract");
     }
 
     /// MinIO runs the operations of a bucket also for the path of an object in it.
@@ -79,6 +121,31 @@ impl<'a> Fields<'a> {
             }
             Field::Absent => Ok(Post::Other),
         }
+    }
+}
+
+/// A quick test that most fields fail, and that all names of [`Fields::note_extension`] pass.
+#[inline]
+fn may_be_extension(name: &str) -> bool {
+    name.len() >= 12
+        && matches!(
+            name.as_bytes(),
+            [
+                b'x' | b'X',
+                ..,
+                b'c' | b'C' | b'm' | b'M' | b't' | b'T',
+                b'e' | b'E' | b't' | b'T'
+            ]
+        )
+}
+
+/// SeaweedFS makes a path of the ID of an upload or a version, so `ID/../../table` names another folder.
+fn check_id(pair: &str) -> Result<(), &'static str> {
+    match query::decode(pair, Plus::Space) {
+        Some(pair) if pair.split(['=', '/', '\\']).all(|part| part != "..") => Ok(()),
+        _ => Err(
+            "an uploadId or a versionId has a .. segment or a bad encoding; send the ID that the store has given",
+        ),
     }
 }
 

@@ -129,7 +129,7 @@ fn an_object_has_one_resource_in_every_spelling() {
     );
     check(
         &lenient(vec![rule("/lake/{*key}", "{key}")]),
-        &[("PUT /lake/a%5Cb%2Fc%3Bd", "a\\b/c;d=7")],
+        &[("PUT /lake/a%5Cb%2Fc%3Bd", "a\\b/c;d=7, a/b/c;d=7")],
     );
     check(
         &set(vec![table_rule()]),

@@ -1,0 +1,156 @@
+//! Warnings about requests that pass, although their clients expect a fence. Each configuration of a listener
+//! has its own, so a reload clears them.
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::counter::RequestCounter;
+use super::events::Text;
+use crate::rules::Miss;
+
+/// The warnings of one listener.
+#[derive(Debug)]
+pub(crate) struct Warnings {
+    listener: Box<str>,
+    uncompared_writes: RequestCounter,
+    began: Instant,
+    /// Each sample uses up one second. This is the first unused one since `began`.
+    sampled_until: AtomicU64,
+    has_seen_s3: AtomicBool,
+    kept: Mutex<Vec<Warning>>,
+}
+
+/// One warning, with a request that has caused it.
+#[derive(Clone, Debug)]
+pub(crate) struct Warning {
+    pub(crate) kind: &'static str,
+    pub(crate) message: &'static str,
+    pub(crate) advice: &'static str,
+    pub(crate) client: IpAddr,
+    pub(crate) miss: Miss,
+    logged: Instant,
+}
+
+/// A write whose token no fence compares. Only some are examined, because that looks at all rules.
+#[derive(Debug)]
+pub(crate) struct Uncompared(Option<Box<Miss>>);
+
+impl Warnings {
+    pub(super) fn new(listener: &str, uncompared_writes: RequestCounter) -> Warnings {
+        Warnings {
+            listener: listener.into(),
+            uncompared_writes,
+            began: Instant::now(),
+            sampled_until: AtomicU64::new(0),
+            has_seen_s3: AtomicBool::new(false),
+            kept: Mutex::default(),
+        }
+    }
+
+    /// Whether [`Warnings::sample`] would examine a write now.
+    pub(crate) fn wants_sample(&self) -> bool {
+        self.sampled_until.load(Ordering::Relaxed) < self.began.elapsed().as_secs() + BURST
+    }
+
+    /// Examines the first writes of a burst, and then one a second.
+    pub(crate) fn sample(&self, examine: impl FnOnce() -> Miss) -> Uncompared {
+        let now = self.began.elapsed().as_secs();
+        let next = |until: u64| (until < now + BURST).then_some(until.max(now) + 1);
+        let taken = self
+            .sampled_until
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        Uncompared(taken.is_ok().then(|| Box::new(examine())))
+    }
+
+    /// Counts a write that has passed, without a look at it.
+    pub(crate) fn count_uncompared(&self) {
+        self.uncompared_writes.inc();
+    }
+
+    /// Counts a write that has passed, and warns of it if it was examined.
+    pub(crate) fn passed(&self, write: Uncompared, client: IpAddr) {
+        self.count_uncompared();
+        if let Some(miss) = write.0 {
+            self.warn(UNCOMPARED, *miss, client);
+        }
+    }
+
+    /// Whether [`Warnings::signed_for_s3`] has nothing more to say.
+    #[inline]
+    pub(crate) fn has_seen_s3(&self) -> bool {
+        self.has_seen_s3.load(Ordering::Relaxed)
+    }
+
+    /// Warns once that a listener without the key `s3` gets requests for S3.
+    pub(crate) fn signed_for_s3(&self, subject: String, client: IpAddr) {
+        if !self.has_seen_s3.swap(true, Ordering::Relaxed) {
+            self.warn(WITHOUT_S3, Miss::without_rule(subject), client);
+        }
+    }
+
+    pub(crate) fn all(&self) -> Vec<Warning> {
+        self.kept.lock().clone()
+    }
+
+    fn warn(&self, [kind, message, advice]: [&'static str; 3], mut miss: Miss, client: IpAddr) {
+        miss.subject = String::from(&*Text::of(&miss.subject));
+        miss.why = miss.why.map(|why| String::from(&*Text::of(why)));
+        let new = Warning {
+            kind,
+            message,
+            advice,
+            client,
+            miss,
+            logged: Instant::now(),
+        };
+        if self.keep(&new) {
+            tracing::warn!(
+                listener = &*self.listener,
+                %client,
+                subject = &*new.miss.subject,
+                nearest_rule = new.miss.rule.as_deref(),
+                why = new.miss.why.as_deref(),
+                advice,
+                "{message}"
+            );
+        }
+    }
+
+    /// Returns whether the warning is news. Writes that are far from every rule must not hide one that
+    /// misses a rule by a letter, so these are kept apart.
+    fn keep(&self, new: &Warning) -> bool {
+        let mut kept = self.kept.lock();
+        let is_alike = |old: &Warning| {
+            (old.kind, &old.miss.rule, old.miss.is_close) == (new.kind, &new.miss.rule, new.miss.is_close)
+        };
+        let of_kind = || (0..kept.len()).filter(|at| kept[*at].kind == new.kind);
+        let oldest = of_kind()
+            .min_by_key(|at| kept[*at].logged)
+            .filter(|_| of_kind().count() == KEPT_MAX);
+        match kept.iter().position(is_alike).or(oldest) {
+            None => kept.push(new.clone()),
+            Some(at) if new.logged.duration_since(kept[at].logged) >= REPEAT_AFTER => kept[at] = new.clone(),
+            Some(_) => return false,
+        }
+        true
+    }
+}
+
+const BURST: u64 = 32;
+const KEPT_MAX: usize = 8;
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+
+const UNCOMPARED: [&str; 3] = [
+    "uncompared-token",
+    "a write with a token passed without a fence",
+    "a stale holder can write there; correct the rule, or add one with mode: observe if this data needs no fence",
+];
+const WITHOUT_S3: [&str; 3] = [
+    "s3-without-key",
+    "a signed S3 request came to a listener without the key s3",
+    "a stale holder can get past the rules by a bucket in the host name, or by keys in a body; add s3: { domains: \
+     [the store's host names] }",
+];

@@ -1,0 +1,73 @@
+//! Where a request has a second path, and how one in a query is read.
+
+use super::Paths;
+use super::path::{self, Segments};
+use super::query::{self, Field, Plus};
+use crate::base::percent;
+
+/// [`super::FenceRule::path_from`], taken apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PathFrom<'a> {
+    Header(&'a str),
+    /// The store leaves `prefix` out of the path in this field.
+    Query {
+        prefix: &'a str,
+        name: &'a str,
+    },
+}
+
+impl<'a> PathFrom<'a> {
+    pub(crate) fn of(text: &'a str) -> PathFrom<'a> {
+        match text.split_once('?') {
+            Some((prefix, name)) => PathFrom::Query { prefix, name },
+            None => PathFrom::Header(text),
+        }
+    }
+
+    /// Whether both read the same field of a request.
+    pub(super) fn is_field_of(self, other: PathFrom<'_>) -> bool {
+        match (self, other) {
+            (PathFrom::Header(mine), PathFrom::Header(theirs)) => mine.eq_ignore_ascii_case(theirs),
+            (PathFrom::Query { name, .. }, PathFrom::Query { name: theirs, .. }) => name == theirs,
+            _ => false,
+        }
+    }
+}
+
+/// Reads the path in a query field, behind the prefix. False if the query doesn't have the field.
+pub(super) fn read_query(
+    query: &str,
+    (prefix, name): (&str, &str),
+    paths: Paths,
+    into: &mut Segments,
+) -> Result<bool, &'static str> {
+    let value = match query::find(query, name) {
+        Field::Absent => return Ok(false),
+        Field::Unclear => return Err(UNCLEAR),
+        Field::Once(value) => value,
+    };
+    let text = query::decode(value, Plus::Space).ok_or(NOT_A_PATH)?;
+    // Hadoop reads `//host/path` as a URL, and `/a,/b` in some fields as a list.
+    if !text.starts_with('/') || text.starts_with("//") || text.contains(",/") {
+        return Err(NOT_A_PATH);
+    }
+    let segments: Vec<String> = format!("{prefix}{text}")
+        .split('/')
+        .map(percent::encoded)
+        .collect();
+    path::read(&segments.join("/"), paths, into).map_err(|_| NOT_A_PATH)?;
+    // Backends differ on whether a + is a space, so no rule may look at its segment.
+    if let Some((before, _)) = value.split_once('+') {
+        let before = query::decode(before, Plus::Space).ok_or(NOT_A_PATH)?;
+        let firm = prefix.matches('/').count() + before.matches('/').count() - 1;
+        let moved = into.count().saturating_sub(firm);
+        into.firm.truncate(firm);
+        let tail = into.tail.get_or_insert_default();
+        (tail.least, tail.most) = (tail.least + moved, tail.most + moved);
+    }
+    Ok(true)
+}
+
+const UNCLEAR: &str =
+    "the query field with the second path was sent twice, in another spelling, or beside a ;";
+const NOT_A_PATH: &str = "the second path in the query must be one absolute path, without a host, a backslash, and empty, . or .. segments";
