@@ -7,6 +7,7 @@
 //! `h1/` and `h2/` read what clients send. The other files see both as a [`side::ClientSide`].
 
 mod answer;
+mod body_end;
 mod client;
 mod credentials;
 mod exchange;

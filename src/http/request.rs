@@ -1,6 +1,7 @@
 //! What the gate keeps of a request's head after it has read the head.
 
 use super::answer::Answer;
+use super::body_end::BodyEnd;
 use super::{Settings, Upgrades};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
@@ -20,6 +21,8 @@ pub struct Facts {
     pub version: Version,
     /// How the body ends.
     pub framing: Framing,
+    /// Where the body of a write ends for the backend.
+    pub(crate) body_end: BodyEnd,
     /// The client keeps its connection.
     pub keep_alive: bool,
     /// The client waits for a 100.
@@ -47,6 +50,7 @@ impl Facts {
             claims: false,
             version: head.version,
             framing: head.framing,
+            body_end: BodyEnd::LastByte,
             keep_alive: head.keep_alive,
             expect_continue: head.expect_continue,
             is_partial: false,

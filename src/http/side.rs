@@ -14,7 +14,7 @@ use super::request::Facts;
 use super::spliced::Unread;
 use crate::base::Buf;
 use crate::net::Stream;
-use crate::wire::http1::ResponseHead;
+use crate::wire::http1::{Framing, ResponseHead};
 
 /// A request and its answer, as the client sends and gets them.
 pub trait ClientSide: Send {
@@ -23,6 +23,14 @@ pub trait ClientSide: Send {
     /// The request's head in the form of HTTP/1.1. The rules judge these bytes, and the backend gets the same
     /// ones.
     fn head(&self) -> &[u8];
+
+    /// Whether the body is known to have come with the head. Only for a request that is not open yet.
+    fn has_come(&self, framing: Framing) -> bool {
+        framing.is_empty()
+    }
+
+    /// The first byte of the payload, once it has been read.
+    fn first_byte(&self) -> Option<u8>;
 
     /// Moves the first part of the body to the outbox, in the backend's framing. The head is dropped, except
     /// where the request may be sent again. [`ClientSide::forget_head`] drops it then.

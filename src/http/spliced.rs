@@ -35,17 +35,18 @@ impl Spliced {
         self.pipe.as_mut()
     }
 
-    /// Reads a piece that will follow `buffer` to `to`, as a chunk if `is_chunk`. `None` if the next bytes
-    /// have to be copied instead.
+    /// Reads at most `max` bytes that will follow `buffer` to `to`, as a chunk if `is_chunk`. `None` if the next
+    /// bytes have to be copied instead.
     pub fn read(
         &mut self,
         from: Unread<'_>,
         to: &Stream,
         buffer: &mut Buf,
         is_chunk: bool,
+        max: usize,
     ) -> Option<io::Result<usize>> {
         debug_assert!(self.is_empty());
-        let ahead = Some(from.body.payload_ahead()).filter(|ahead| *ahead >= SPLICED_MIN)?;
+        let ahead = Some(from.body.payload_ahead().min(max)).filter(|ahead| *ahead >= SPLICED_MIN)?;
         let mut pipe = SplicePipe::between(from.stream, to)?;
         let read = pipe.fill(from.stream, ahead);
         let Ok(len @ 1..) = read else {

@@ -68,6 +68,8 @@ pub enum Sleeps {
     Waiting,
     /// A flight before its commit point.
     Uncommitted,
+    /// A flight that counts as committed, but can still be cut.
+    Exposed,
     /// A flight past its commit point.
     Committed,
     /// A session, with or without a flight.

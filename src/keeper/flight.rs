@@ -3,14 +3,14 @@
 //! Forwarding takes a flight, so that sending without an admission doesn't compile. A flight may be dropped
 //! at any time: before its commit point it is then cut, and after that point it leaves a doubt.
 
+mod watch;
+
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
+pub use self::watch::Watch;
 use super::Keeper;
-use super::active::{self, SleeperId, Sleeps};
+use super::active::{self, Sleeps};
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::lapse_waiters::LapseWaiter;
 use super::sessions::Recorded;
@@ -233,7 +233,7 @@ impl<'k> Flight<'k> {
 
     /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
     /// of a stop, only writes past their commit point go on.
-    fn may_go_on(&self) -> bool {
+    pub(crate) fn may_go_on(&self) -> bool {
         let sure = |keeper: &Keeper| keeper.lapses() == self.born && keeper.is_owner();
         let is_late = |keeper: &Keeper| keeper.is_sealed() && self.kind == Kind::Write && !self.committed;
         self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
@@ -415,62 +415,6 @@ impl Drop for Flight<'_> {
         }
         if let Some(counted) = self.counted {
             keeper.tally.end(counted);
-        }
-    }
-}
-
-/// A flight's registration with its fences; see [`Flight::watch`].
-#[derive(Debug)]
-pub struct Watch<'k> {
-    posts: SmallVec<[(FenceRef<'k>, Option<SleeperId>); 1]>,
-    kind: Sleeps,
-    keeper: Option<&'k Arc<Keeper>>,
-}
-
-impl<'k> Watch<'k> {
-    /// The same registration, which doesn't count as a flight.
-    pub(super) fn uncounted(mut self) -> Watch<'k> {
-        self.kind = Sleeps::Session;
-        self
-    }
-
-    /// Why [`Watch::poll_shut`] was ready.
-    pub(super) fn cut(&self) -> Cut {
-        let at = self.first_shut().unwrap_or(0);
-        let (fence_ref, _) = &self.posts[at];
-        why_cut(fence_ref, at)
-    }
-
-    /// The first fence at which the flight could not commit now.
-    pub(super) fn first_shut(&self) -> Option<usize> {
-        self.posts.iter().position(|(fence_ref, _)| !fence_ref.is_open())
-    }
-
-    /// Ready when one of the fences has shut, or was raised since the admission. A flight that has not committed is
-    /// then cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
-    pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for (fence_ref, sleeper) in &mut self.posts {
-            let fence = &fence_ref.fence;
-            // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
-            // missed.
-            let mut slot = fence.active();
-            let is_late =
-                self.kind == Sleeps::Uncommitted && self.keeper.is_some_and(|keeper| keeper.is_sealed());
-            if is_late || !fence_ref.is_open() {
-                return Poll::Ready(());
-            }
-            active::open(&mut slot, fence).sleep(sleeper, self.kind, cx.waker());
-        }
-        Poll::Pending
-    }
-}
-
-impl Drop for Watch<'_> {
-    fn drop(&mut self) {
-        for (fence_ref, sleeper) in self.posts.drain(..) {
-            if let Some(id) = sleeper {
-                active::forget(&fence_ref.fence, id);
-            }
         }
     }
 }

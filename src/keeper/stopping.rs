@@ -49,8 +49,13 @@ impl Keeper {
             return;
         }
         let mut wakers = Vec::new();
-        self.table
-            .each_active(|_, active| wakers.extend(active.wakers(Sleeps::Uncommitted)));
+        self.table.each_active(|_, active| {
+            wakers.extend(
+                active
+                    .wakers(Sleeps::Uncommitted)
+                    .chain(active.wakers(Sleeps::Exposed)),
+            )
+        });
         wakers.into_iter().for_each(std::task::Waker::wake);
     }
 

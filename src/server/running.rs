@@ -395,10 +395,12 @@ impl Running {
         }
         self.listeners.close().await;
         let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
+        // The backend needs a moment to finish with an upload that is cut.
+        let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
         while Instant::now() < deadline {
             let (keeper, now) = (self.current_keeper.get(), Instant::now());
             let is_sealed = seal_at.is_some_and(|at| at <= now);
-            if is_sealed {
+            if is_sealed || cut_at <= now {
                 keeper.seal();
             }
             // Before the look at the keeper, because a connection that ends may leave a doubt.

@@ -137,6 +137,20 @@ impl Conn {
         })
     }
 
+    /// Sends at most `len` bytes of `outbox`, which are not enough for the backend to carry out the request.
+    pub(crate) fn send_front(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf, len: usize) -> Sent {
+        self.write_once(flight, false, false, |stream| {
+            let result = stream.try_write(&outbox.filled()[..len]);
+            (result.inspect(|taken| outbox.consume(*taken)), false)
+        })
+    }
+
+    /// Takes back an early commit, because the backend can't carry out what it has got.
+    pub(crate) fn uncommit(&mut self, flight: &mut Flight<'_>) {
+        self.has_leased_write = false;
+        flight.uncommit();
+    }
+
     /// As [`Conn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
     pub fn send_spliced(
         &mut self,

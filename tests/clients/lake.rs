@@ -8,8 +8,20 @@ use crate::harness::{gate, pages, skip};
 
 #[test]
 fn tools_work_on_minio_as_without_the_gate_and_only_with_the_lock_of_their_table() {
+    run_short_part("tests/lake/run.py", &[]);
+}
+
+#[test]
+fn uploads_that_are_cut_at_their_last_bytes_never_land_late_in_minio_or_seaweedfs() {
+    run_short_part("tests/lake/cuts.py", &["seaweedfs/bin/weed"]);
+}
+
+fn run_short_part(script: &str, other_programs: &[&str]) {
     let programs = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    for program in ["minio-server/bin/minio", "minio-client/bin/mc", "awscli/bin/aws"] {
+    for program in ["minio-server/bin/minio", "minio-client/bin/mc", "awscli/bin/aws"]
+        .iter()
+        .chain(other_programs)
+    {
         if !programs.join(program).exists() {
             return skip(&format!(
                 "{program} is missing. `.ci/setup` installs it with micromamba"
@@ -19,7 +31,7 @@ fn tools_work_on_minio_as_without_the_gate_and_only_with_the_lock_of_their_table
     let mut suite = Command::new(python());
     suite
         .arg("-B")
-        .arg(pages::at("tests/lake/run.py"))
+        .arg(pages::at(script))
         .arg("--short")
         .env("FENCEGATE_BIN", gate::program())
         .env("LAKE_PROGRAMS", programs);

@@ -1,6 +1,8 @@
 //! Bodies are streamed in both directions with bounded memory. The gate holds back only the last piece, and
 //! can cut an upload at once (rule S5 of `docs/guarantees.md`).
 
+mod own_ends;
+
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::sync::mpsc::channel;

@@ -236,6 +236,38 @@ fn stopped_in_the_middle_of_an_upload_and_woken_after_the_next_owners_write_it_s
 }
 
 #[test]
+fn woken_after_the_next_owners_write_it_does_not_finish_an_upload_that_has_committed_early() {
+    let pair = Pair::start();
+    let kinds = [
+        ("Content-Range", "bytes 0-999/2000"),
+        ("Content-Type", "application/json"),
+    ];
+    let mut uploads = kinds.map(|field| {
+        let mut upload = Conn::open(pair.first.port);
+        upload
+            .send(head("PUT", "/orders/1", Some(5), Some(1000), &[field]))
+            .send([b'x'; 999]);
+        upload
+    });
+    pair.stub.wait(|state| state.arrived.len() == 2);
+    pair.first.signal(libc::SIGSTOP);
+    pair.wait_for_takeover();
+    pair.second.send(put("/orders/1", 6)).is_ok();
+    for upload in &mut uploads {
+        upload.send(b"x");
+    }
+    pair.first.signal(libc::SIGCONT);
+    for upload in &mut uploads {
+        assert_eq!(
+            upload.reply().is(502, "upstream-failed").json()["applied"],
+            "unknown"
+        );
+    }
+    pair.stub.wait(|state| state.incomplete.len() == 2);
+    assert_eq!(pair.stub.tokens(), [6]);
+}
+
+#[test]
 fn stopped_with_a_write_on_its_way_it_tells_that_client_that_nobody_knows() {
     let pair = Pair::start();
     let sent = put("/orders/1", 5)

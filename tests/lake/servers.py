@@ -51,10 +51,10 @@ def etcd(stack, folder):
     return f"etcd://{address}"
 
 
-def gate(stack, folder, program, store, has_keys):
-    """Only the addresses and the keys differ from config/data-lake.yaml."""
+def gate(stack, folder, program, store, has_keys, changes=None):
+    """Only the addresses, the keys and `changes` differ from config/data-lake.yaml."""
     address, admin = free_address(), free_address()
-    changes = {"127.0.0.1:8080": address, "s3.example.com": s3.DOMAIN}
+    changes = {"127.0.0.1:8080": address, "s3.example.com": s3.DOMAIN} | (changes or {})
     changes["\nlisteners:"] = f'\nadmin: {{ bind: "{admin}" }}\nlisteners:'
     if has_keys:
         for name, key in zip(("access-key", "secret-key"), s3.KEYS, strict=True):

@@ -3,9 +3,11 @@
 //!
 //! `admit.rs` compares the tokens. `claim.rs` answers requests that only claim a resource. `keys.rs` reads
 //! the keys of S3's `DeleteObjects`. `refusal.rs` tells the client why its request doesn't go through. `line.rs` keeps the request's first line for the log.
+//! `cut.rs` follows a cut write to its end.
 
 mod admit;
 mod claim;
+mod cut;
 mod keys;
 mod line;
 mod refusal;
@@ -17,6 +19,7 @@ use self::keys::Deletion;
 use self::line::Line;
 use self::refusal::RefusedRequest;
 use super::answer::Answer;
+use super::body_end::BodyEnd;
 use super::credentials::SignedChunks;
 use super::exchange::{About, Answered, Exchange, Failure, open_request};
 use super::redirect::Origin;
@@ -182,12 +185,16 @@ impl<'a, S: ClientSide> Client<'a, S> {
             );
             // `run` only borrows it, or the task would need room for two.
             let outcome = exchange.run().await;
+            let cut_write = exchange.cut_write();
             drop(exchange);
             match outcome {
                 Ok(Answered { next, own }) => {
                     self.space.own = own;
                     self.side.forget_head();
                     return next;
+                }
+                Err(failure) if let Some(write) = cut_write => {
+                    return Box::pin(self.end_cut_write(&plan, *write, failure)).await;
                 }
                 Err(Failure::Reset) => return Next::Reset,
                 Err(Failure::Refused(answer)) => return self.refuse_plan(&plan, answer).await,
@@ -233,6 +240,11 @@ impl<'a, S: ClientSide> Client<'a, S> {
         line.note_statement(&head);
         if facts.write {
             origin.note(&head, self.peer.secure);
+            // A request that has come whole nearly always leaves by one system call.
+            facts.body_end = match self.side.has_come(head.framing) {
+                true => BodyEnd::Unknown,
+                false => BodyEnd::of(&head),
+            };
         }
         path.clear();
         if settings.keys.errors == Errors::S3 {

@@ -15,7 +15,7 @@ use crate::upstream::Conn;
 use crate::wire::http1::{BodyReader, HeaderStorage, Piece, ResponseHead, find_head_end, parse_response};
 
 /// The largest head of an answer.
-const ANSWER_HEAD_MAX: usize = 256 * 1024;
+pub(super) const ANSWER_HEAD_MAX: usize = 256 * 1024;
 
 impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) fn wants_answer(&self) -> bool {
@@ -216,9 +216,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         self.stop_sending = true;
         self.keep_client = false;
         self.return_outbox();
-        if self.flight.take_if(|flight| !flight.is_committed()).is_some() {
-            self.watch = None;
-        }
+        self.watch = None;
+        self.flight.take_if(|flight| !flight.is_committed());
     }
 
     /// The whole answer has come.

@@ -3,18 +3,22 @@
 //! The loop in [`Exchange::run`] moves bytes in both directions, and waits when nothing can be moved. When it
 //! ends, the flight is settled, lost or cut. Dropping a flight is always safe.
 //!
-//! `up.rs` sends the request, `down.rs` passes the answer on, `wait.rs` knows the time limits, and
-//! `tunnel.rs` relays an upgraded connection.
+//! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
+//! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
 
+mod cut_write;
 mod down;
+mod tail;
 mod tunnel;
 mod up;
 mod wait;
 
 use std::time::Instant;
 
+pub(crate) use self::cut_write::CutWrite;
 pub(crate) use self::up::open_request;
 use super::answer::Answer;
+use super::body_end::BodyEnd;
 use super::credentials::{Mask, SignedChunks};
 use super::redirect::Origin;
 use super::request::Facts;
@@ -90,8 +94,12 @@ pub struct Exchange<'a, 'k, S> {
     watch: Option<Watch<'k>>,
     /// Wakes this task when this instance is no longer the owner.
     lapse: Option<LapseWaiter>,
-    /// The write counts as committed from its first byte on.
+    /// The backend writes while the body arrives, so a newer holder doesn't cut the write once it has begun.
     commits_at_first_byte: bool,
+    /// Where the request ends for the backend.
+    end: BodyEnd,
+    /// The backend may have got enough to carry out the write before the request's end: see `tail.rs`.
+    is_exposed: bool,
     /// The backend has taken the whole request.
     is_sent: bool,
     /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
@@ -168,7 +176,13 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         conn: Conn,
     ) -> Self {
         let (facts, now) = (about.facts, Instant::now());
+        let commits_at_first_byte = facts.write && (facts.is_partial || gate.commits_at_first_byte());
         Exchange {
+            end: match commits_at_first_byte {
+                true => BodyEnd::Unknown,
+                false => tail::with_head(facts.body_end, outbox.filled()),
+            },
+            is_exposed: false,
             gate,
             core,
             owes_continue: facts.expect_continue && !side.is_whole(),
@@ -184,7 +198,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             mask: None,
             watch: None,
             lapse: None,
-            commits_at_first_byte: facts.write && (facts.is_partial || gate.commits_at_first_byte()),
+            commits_at_first_byte,
             is_sent: false,
             stop_sending: false,
             was_blocked: false,
@@ -227,12 +241,36 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         }
     }
 
+    /// After [`Exchange::run`]: the write, if it was cut and has not settled.
+    #[inline]
+    pub(crate) fn cut_write(&mut self) -> Option<Box<CutWrite<'k>>> {
+        if !self.needs_orderly_cut() {
+            return None;
+        }
+        let (conn, flight) = (self.conn.take()?, self.flight.take()?);
+        Some(Box::new(CutWrite { conn, flight }))
+    }
+
+    /// Whether the flight has committed early and can still be cut. A cut then leaves a [`CutWrite`].
+    #[inline]
+    fn needs_orderly_cut(&self) -> bool {
+        self.is_exposed
+            && !(self.is_sent || self.stop_sending || self.commits_at_first_byte)
+            && self.flight.as_ref().is_some_and(Flight::is_committed)
+    }
+
     fn cut_if_stale(&mut self) -> Result<(), Failure<'k>> {
-        match &self.flight {
-            Some(flight) if flight.is_fenced_write() && !flight.is_committed() && !flight.is_current() => {
-                Err(self.cut(flight.cut()))
-            }
-            _ => Ok(()),
+        let Some(flight) = self.flight.as_ref().filter(|flight| flight.is_fenced_write()) else {
+            return Ok(());
+        };
+        if self.is_sent || self.stop_sending && flight.is_committed() {
+            Ok(())
+        } else if !flight.may_go_on() {
+            Err(self.not_owner())
+        } else if flight.is_current() || flight.is_committed() && self.commits_at_first_byte {
+            Ok(())
+        } else {
+            Err(self.cut(flight.cut()))
         }
     }
 
@@ -255,8 +293,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     /// The backend's answer is lost, and the client gets `answer` if nothing has gone to it. A committed
     /// flight is in doubt from now on, and the backend's connection is reset.
     fn lose(&mut self, mut answer: Answer) -> Failure<'k> {
-        let committed = self.flight.as_ref().is_some_and(Flight::is_committed);
-        answer.in_doubt = self.about.facts.write && (self.is_sent || committed);
+        answer.in_doubt = self.about.facts.write && (self.is_sent || self.is_exposed);
         self.watch = None;
         self.conn = None;
         self.lose_flight(answer.refusal.reason.as_str());
@@ -269,23 +306,52 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     }
 
     fn lose_flight(&mut self, reason: &'static str) {
-        let Some(flight) = self.flight.take() else { return };
-        let About { names, rule, .. } = self.about;
-        flight.lose_known(&Lost {
-            reason,
-            listener: &self.gate.listener.name,
-            rule: rule.map(|rule| &*rule.name),
-            resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
-        });
+        if let Some(flight) = self.flight.take() {
+            lose(flight, reason, self.gate, self.about.names, self.about.rule);
+        }
     }
 
-    /// The flight may not commit. The backend's connection is reset, so that nothing more of the request
-    /// leaves.
-    fn cut(&mut self, cut: Cut) -> Failure<'k> {
-        self.watch = None;
-        self.conn = None;
-        self.flight = None;
-        let keeper = self.gate.current_keeper.get();
-        Failure::Refused(Refusal::cut(cut, &asks_of(&self.about.names.claims), &keeper).into())
+    /// The client's body is malformed, or doesn't go on.
+    fn break_off(&mut self, answer: Answer) -> Failure<'k> {
+        match self.needs_orderly_cut() {
+            true => self.refuse(answer),
+            false => self.lose(answer),
+        }
     }
+
+    /// The flight may not send any more.
+    fn cut(&mut self, cut: Cut) -> Failure<'k> {
+        let keeper = self.gate.current_keeper.get();
+        self.refuse(Refusal::cut(cut, &asks_of(&self.about.names.claims), &keeper).into())
+    }
+
+    /// Unless the write is exposed, the backend's connection is reset, so that nothing more of it leaves.
+    fn refuse(&mut self, mut answer: Answer) -> Failure<'k> {
+        self.watch = None;
+        answer.in_doubt = self.is_exposed;
+        if !self.needs_orderly_cut() {
+            self.conn = None;
+            self.flight = None;
+        }
+        match self.client_gone {
+            true => Failure::Reset,
+            false => Failure::Refused(answer),
+        }
+    }
+}
+
+/// The answer to this flight is lost.
+pub(crate) fn lose(
+    flight: Flight<'_>,
+    reason: &'static str,
+    gate: &Gate,
+    names: &Scratch,
+    rule: Option<&Rule>,
+) {
+    flight.lose_known(&Lost {
+        reason,
+        listener: &gate.listener.name,
+        rule: rule.map(|rule| &*rule.name),
+        resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
+    });
 }

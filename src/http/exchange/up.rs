@@ -10,6 +10,7 @@ use super::super::credentials::SignedChunks;
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Pulled};
 use super::super::spliced::{SPLICED_MIN, Spliced};
+use super::tail::Sendable;
 use super::{Exchange, Failure, Step};
 use crate::base::Buf;
 use crate::upstream::{Conn, Sent};
@@ -59,7 +60,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     pub(super) fn has_unsent(&self) -> bool {
-        (!self.outbox.is_empty() || !self.spliced.is_empty()) && !self.holds_head()
+        (!self.outbox.is_empty() || !self.spliced.is_empty())
+            && !self.holds_head()
+            && self.sendable() != Sendable::Front(0)
     }
 
     /// Whether nothing may go to the backend before the client's body has ended.
@@ -70,10 +73,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Reads a piece of a large body without copying it. `None` if that isn't possible.
     fn splice_request(&mut self) -> Option<Pulled> {
         let conn = self.conn.as_ref()?;
-        let from = self
-            .side
-            .unread()
-            .filter(|from| from.body.payload_ahead() >= SPLICED_MIN)?;
+        let ahead = self.side.unread()?.body.payload_ahead();
+        let max = Some(self.splice_max(ahead)).filter(|max| *max >= SPLICED_MIN)?;
+        let from = self.side.unread()?;
         // The head goes first. Until then the request may move to another connection, with its outbox only.
         if conn.sent() == 0 {
             // If the head has to wait, the body is copied. Unread, it would wake this task again and again.
@@ -85,6 +87,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 conn.stream(),
                 self.outbox,
                 self.about.facts.framing == Framing::Chunked,
+                max,
             )? {
                 Ok(1..) => Pulled::Moved,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Pulled::Blocked,
@@ -97,6 +100,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         if !self.wants_request() {
             return Ok(false);
         }
+        self.decide_end();
         let gate = self.gate;
         let pulled = match &mut self.chunks {
             Some(chunks) => through(chunks, self.side, self.outbox, |side, inbox| {
@@ -116,23 +120,34 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Ok(Pulled::Blocked) => Ok(false),
             // Before its commit point, a write ends with its client.
             Ok(Pulled::Gone) => Err(Failure::Reset),
-            Err(answer) => Err(self.lose(answer)),
+            Err(answer) => Err(self.break_off(answer)),
         }
     }
 
     pub(super) fn push_request(&mut self) -> Step<'k> {
+        self.decide_end();
         if self.stop_sending || !self.has_unsent() {
             return Ok(false);
         }
+        if self.is_exposed {
+            // A flight that has committed asks nothing more by itself.
+            self.cut_if_stale()?;
+        }
+        let sendable = self.sendable();
+        let exposes = sendable == Sendable::Exposing;
         let (Some(conn), Some(flight)) = (&mut self.conn, &mut self.flight) else {
             return Ok(false);
         };
         let is_last = self.side.is_whole() && (self.outbox.is_empty() || self.spliced.is_empty());
         let was_full = self.spliced.is_empty() && self.outbox.len() == self.outbox.capacity();
-        let sent = match self.spliced.pipe().filter(|_| self.outbox.is_empty()) {
-            Some(pipe) => conn.send_spliced(flight, pipe, is_last, self.commits_at_first_byte),
-            None => conn.send(flight, self.outbox, is_last, self.commits_at_first_byte),
+        let sent = match (self.spliced.pipe().filter(|_| self.outbox.is_empty()), sendable) {
+            (Some(pipe), _) => conn.send_spliced(flight, pipe, is_last, exposes),
+            (None, Sendable::Front(len)) => conn.send_front(flight, self.outbox, len),
+            (None, _) => conn.send(flight, self.outbox, is_last, exposes),
         };
+        if exposes && conn.sent() > 0 && !matches!((&sent, is_last), (Sent::All, true) | (Sent::Cut(_), _)) {
+            self.expose();
+        }
         self.spliced.finish(self.outbox);
         match sent {
             Sent::All if is_last => {

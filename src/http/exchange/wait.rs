@@ -57,7 +57,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Woken::NotOwner => Err(self.not_owner()),
             Woken::TimedOut => self.timed_out(limit),
             // Before its commit point, a write ends with its client.
-            Woken::ClientGone if !self.side.is_whole() => Err(Failure::Reset),
+            Woken::ClientGone if !self.side.is_whole() && !self.stop_sending => Err(Failure::Reset),
             Woken::ClientGone => self.drop_client(),
         }
     }
@@ -71,7 +71,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         }
         let matters = !self.is_sent || matches!(self.answer, Progress::Body { .. });
         if self.watch.is_none() && flight.is_fenced_write() && matters && self.raise_wait.is_none() {
-            self.watch = Some(flight.watch());
+            self.watch = Some(match self.needs_orderly_cut() {
+                true => flight.watch().of_exposed(),
+                false => flight.watch(),
+            });
         }
     }
 
@@ -146,9 +149,14 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn fence_shut(&mut self) -> Result<(), Failure<'k>> {
         self.watch = None;
         if let Some(flight) = &self.flight
-            && !flight.is_committed()
+            && (!flight.is_committed() || self.needs_orderly_cut())
         {
-            return Err(self.cut(flight.cut()));
+            return Err(match flight.may_go_on() {
+                false => self.not_owner(),
+                // Only the end of a stop cuts a flight whose fences are open.
+                true if flight.is_current() => self.cut(Cut::NotOwner),
+                true => self.cut(flight.cut()),
+            });
         }
         let now = Instant::now();
         self.raise_wait = Some(RaiseWait {
@@ -160,7 +168,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     /// This instance is no longer the owner. The backend's connection is reset, whatever it carries.
-    fn not_owner(&mut self) -> Failure<'k> {
+    pub(super) fn not_owner(&mut self) -> Failure<'k> {
         match &self.flight {
             Some(flight) if !flight.is_committed() && flight.is_fenced_write() => self.cut(Cut::NotOwner),
             _ => self.lose_answer("this instance stopped being the owner before the answer came"),
@@ -171,7 +179,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         match limit {
             Limit::Upload => {
                 let detail = "the body stopped for longer than idle_timeout";
-                Err(self.lose(Answer::bad_request(408, detail)))
+                Err(self.break_off(Answer::bad_request(408, detail)))
             }
             Limit::Answer => {
                 let detail = "the backend's answer did not come within response_timeout";

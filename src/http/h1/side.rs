@@ -76,6 +76,17 @@ impl ClientSide for Http1Side {
         &self.inbox.filled()[..self.head_len]
     }
 
+    fn has_come(&self, framing: Framing) -> bool {
+        match framing {
+            Framing::Length(length) => length <= (self.inbox.len() - self.head_len) as u64,
+            _ => framing.is_empty(),
+        }
+    }
+
+    fn first_byte(&self) -> Option<u8> {
+        self.upload.as_ref()?.first_byte
+    }
+
     fn open(&mut self, facts: &Facts, outbox: &mut Buf, gate: &Gate) -> Result<(), Answer> {
         self.version = facts.version;
         if !facts.is_repeatable() {
@@ -198,6 +209,7 @@ impl ClientSide for Http1Side {
             &self.stream,
             &mut self.reply,
             self.framing == Framing::Chunked,
+            usize::MAX,
         )
     }
 

@@ -2,7 +2,7 @@
 //! the backend reads the body exactly as the gate has read it.
 
 use super::super::answer::Answer;
-use crate::base::buf::BUF_MAX;
+use crate::base::buf::{BUF_MAX, BUF_MIN};
 use crate::base::{Buf, Reason};
 use crate::http::Settings;
 use crate::wire::http1::{
@@ -14,6 +14,7 @@ use crate::wire::http1::{
 pub struct Upload {
     pub body: BodyReader,
     pub is_chunked: bool,
+    pub first_byte: Option<u8>,
     /// Nobody knows where the next request begins, so the connection can't take one.
     is_malformed: bool,
 }
@@ -24,6 +25,7 @@ impl Upload {
         Upload {
             body: BodyReader::new(framing, trailer_bytes_max),
             is_chunked: framing == Framing::Chunked,
+            first_byte: None,
             is_malformed: false,
         }
     }
@@ -36,11 +38,14 @@ impl Upload {
     /// How many bytes may be read directly into the outbox. Zero for chunks.
     pub fn straight(&self) -> usize {
         let left = self.body.remaining().unwrap_or(0);
-        usize::try_from(left).unwrap_or(usize::MAX)
+        // The first read is short, because the rest can be spliced once the first byte is known.
+        let max = self.first_byte.map_or(BUF_MIN, |_| usize::MAX);
+        usize::try_from(left).map_or(max, |left| left.min(max))
     }
 
     /// Notes bytes that were read directly into the outbox.
     pub fn took_straight(&mut self, bytes: &[u8]) {
+        self.first_byte = self.first_byte.or(bytes.first().copied());
         let piece = self.body.next(bytes);
         debug_assert!(matches!(piece, Ok(Piece::Data { skip: 0, len }) if len == bytes.len()));
     }
@@ -61,6 +66,7 @@ impl Upload {
             match self.body.next(inbox.filled()).map_err(malformed)? {
                 Piece::Data { skip, len } => {
                     let payload = &inbox.filled()[skip..skip + len];
+                    self.first_byte = self.first_byte.or(payload.first().copied());
                     match self.is_chunked {
                         true => write_chunk(out, payload),
                         false => out.extend_from_slice(payload),

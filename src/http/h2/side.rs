@@ -38,6 +38,7 @@ pub struct Http2Side<'s> {
     is_chunked: bool,
     body: RecvStream,
     upload: Upload,
+    first_byte: Option<u8>,
     /// The client has reset the stream, or its connection is gone.
     pub is_gone: bool,
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
@@ -101,6 +102,7 @@ impl<'s> Http2Side<'s> {
                 _ => Upload::Coming,
             },
             body,
+            first_byte: None,
             is_gone: false,
             inbox: Buf::default(),
             withheld: 0,
@@ -158,6 +160,7 @@ impl<'s> Http2Side<'s> {
                 Some(Ok(data)) => {
                     self.inbox.take_spare_up_to(self.share.buffer_max());
                     self.inbox.end().extend_from_slice(&data);
+                    self.first_byte = self.first_byte.or(data.first().copied());
                     self.left = self.left.saturating_sub(data.len() as u64);
                     if self.body.is_end_stream() {
                         self.upload = Upload::Came(None);
@@ -259,6 +262,10 @@ impl Drop for Http2Side<'_> {
 impl ClientSide for Http2Side<'_> {
     fn head(&self) -> &[u8] {
         self.head.filled()
+    }
+
+    fn first_byte(&self) -> Option<u8> {
+        self.first_byte
     }
 
     fn open(&mut self, facts: &Facts, outbox: &mut Buf, gate: &Gate) -> Result<(), Answer> {

@@ -1,0 +1,100 @@
+//! How much of a request the backend needs before it can carry out the write (S5).
+//!
+//! That can be less than HTTP's framing says. A backend may stop reading at the end of a JSON document, or not
+//! read a body at all. So only the upload of a plain file counts as incomplete until its last byte.
+
+use crate::wire::http1::RequestHead;
+
+/// Where a body ends for the backend.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum BodyEnd {
+    /// With the last byte of its payload.
+    LastByte,
+    /// The head announces a plain file, and the payload has not begun: see [`BodyEnd::of_first_byte`].
+    Undecided,
+    /// Not before so many bytes. That is the length of the object in an `aws-chunked` body.
+    NotBefore(u64),
+    /// Anywhere. Even the head may be enough.
+    Unknown,
+}
+
+/// The ends of the names of fields that give a body another length, that have it unpacked, or that take the
+/// data from another place.
+const UNUSUAL_FIELDS: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];
+/// The beginnings of the media types that a backend stores without parsing them.
+const PLAIN_TYPES: &[&str] = &[
+    "application/octet-stream",
+    "binary/octet-stream",
+    // curl's default. It has no end of its own.
+    "application/x-www-form-urlencoded",
+    "text/plain",
+    "text/csv",
+];
+/// The beginnings of the query fields of S3's uploads. Any other field may select another operation.
+const PLAIN_QUERIES: &[&str] = &["partNumber=", "uploadId=", "x-id=", "x-amz-"];
+
+impl BodyEnd {
+    /// What the head of a write says.
+    pub(crate) fn of(head: &RequestHead<'_, '_>) -> BodyEnd {
+        if head.method != "PUT" || !has_plain_query(head.target) {
+            return BodyEnd::Unknown;
+        }
+        let (mut object_length, mut payload_hash, mut is_parsed) = (None, None, false);
+        for field in head.fields {
+            let is = |name: &str| field.name.eq_ignore_ascii_case(name);
+            if field.name.len() < 9 || is("content-length") {
+                continue;
+            } else if is("content-type") {
+                is_parsed |= !begins_with_any(field.value, PLAIN_TYPES);
+            } else if is("content-encoding") {
+                is_parsed = true;
+            } else if is("x-amz-content-sha256") {
+                payload_hash = Some(field.value);
+            } else if is("x-amz-decoded-content-length") && object_length.is_none() {
+                object_length = Some(field.value);
+            } else if is_unusual(field.name) {
+                return BodyEnd::Unknown;
+            }
+        }
+        match (object_length, payload_hash) {
+            (Some(length), _) => match str::from_utf8(length).map(str::parse) {
+                Ok(Ok(length @ 1..)) => BodyEnd::NotBefore(length),
+                _ => BodyEnd::Unknown,
+            },
+            (None, Some(hash)) if begins_with_any(hash, &["STREAMING-"]) => BodyEnd::Unknown,
+            // S3 only stores an object's type and encoding.
+            (None, None) if is_parsed => BodyEnd::Unknown,
+            (None, _) => BodyEnd::Undecided,
+        }
+    }
+
+    /// Many backends parse a document whatever its `Content-Type` says. These bytes can begin JSON, XML, YAML,
+    /// a form, a byte order mark or gzip.
+    pub(crate) fn of_first_byte(byte: u8) -> BodyEnd {
+        match b"{[\"<- \t\r\n\xef\xfe\xff\x1f".contains(&byte) {
+            true => BodyEnd::Unknown,
+            false => BodyEnd::LastByte,
+        }
+    }
+}
+
+fn has_plain_query(target: &str) -> bool {
+    target.split_once('?').is_none_or(|(_, query)| {
+        let mut fields = query.split('&');
+        fields.all(|field| begins_with_any(field.as_bytes(), PLAIN_QUERIES))
+    })
+}
+
+fn begins_with_any(text: &[u8], beginnings: &[&str]) -> bool {
+    beginnings.iter().any(|beginning| {
+        let own = text.get(..beginning.len());
+        own.is_some_and(|own| own.eq_ignore_ascii_case(beginning.as_bytes()))
+    })
+}
+
+fn is_unusual(name: &str) -> bool {
+    let last_word = &name[name.bytes().rposition(|byte| byte == b'-').unwrap_or(0)..];
+    UNUSUAL_FIELDS
+        .iter()
+        .any(|end| last_word.eq_ignore_ascii_case(end))
+}

@@ -1,0 +1,112 @@
+//! Which bytes of an upload may complete the write at the backend (S5).
+//!
+//! Where [`BodyEnd`] tells, these bytes stay in the outbox until the client has sent the whole request. Otherwise
+//! the write is *exposed*: its flight commits early, so that a raise waits for it, but it can still be cut.
+
+use super::super::body_end::BodyEnd;
+use super::super::side::ClientSide;
+use super::Exchange;
+use crate::wire::http1::{Framing, find_head_end};
+
+/// The last byte of a chunk's payload, and the CRLF behind it.
+const CHUNK_END: usize = 3;
+/// More than the line before a chunk and the CRLF behind it.
+const CHUNK_FRAMING_MAX: usize = 32;
+
+/// What the next write to the backend may carry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Sendable {
+    /// Everything. The backend needs the request's very last byte.
+    All,
+    /// So many bytes of the outbox. The others are held back.
+    Front(usize),
+    /// Everything, and any part of it may be enough for the backend.
+    Exposing,
+}
+
+/// Makes [`BodyEnd::NotBefore`] count from the beginning of the request, whose head is in `outbox`. Framing counts
+/// as payload there, so the number is never too large.
+pub(super) fn with_head(end: BodyEnd, outbox: &[u8]) -> BodyEnd {
+    let BodyEnd::NotBefore(length) = end else {
+        return end;
+    };
+    BodyEnd::NotBefore(length.saturating_add(find_head_end(outbox, 0).unwrap_or(0) as u64))
+}
+
+impl<S: ClientSide> Exchange<'_, '_, S> {
+    #[inline]
+    pub(super) fn sendable(&self) -> Sendable {
+        let len = self.outbox.len();
+        match self.end {
+            BodyEnd::Unknown => Sendable::Exposing,
+            BodyEnd::LastByte | BodyEnd::Undecided if !self.writes_chunks() => Sendable::All,
+            // The body may turn out to be empty.
+            BodyEnd::Undecided => Sendable::Exposing,
+            // `splice_max` has left out the bytes that count.
+            BodyEnd::LastByte | BodyEnd::NotBefore(_) if !self.spliced.is_empty() => Sendable::All,
+            BodyEnd::LastByte if self.side.is_whole() => Sendable::Exposing,
+            BodyEnd::LastByte => Sendable::Front(len.saturating_sub(CHUNK_END)),
+            BodyEnd::NotBefore(end) => match self.bytes_before(end) {
+                0 if self.side.is_whole() || len >= self.side.buffer_max() => Sendable::Exposing,
+                before if before < len => Sendable::Front(before),
+                _ => Sendable::All,
+            },
+        }
+    }
+
+    /// How many bytes of the payload may be spliced. A pipe can't hold a part of them back.
+    pub(super) fn splice_max(&self, payload_ahead: usize) -> usize {
+        match self.end {
+            BodyEnd::Undecided => 0,
+            BodyEnd::LastByte if self.writes_chunks() => payload_ahead.saturating_sub(1),
+            BodyEnd::LastByte | BodyEnd::Unknown => payload_ahead,
+            BodyEnd::NotBefore(end) => {
+                let taken = self.outbox.len() + CHUNK_FRAMING_MAX;
+                payload_ahead.min(self.bytes_before(end).saturating_sub(taken))
+            }
+        }
+    }
+
+    /// Looks at the first byte of the payload, before that byte is sent.
+    #[inline]
+    pub(super) fn decide_end(&mut self) {
+        if self.end == BodyEnd::Undecided
+            && let Some(byte) = self.side.first_byte()
+            && !self.stop_sending
+        {
+            self.decide_end_by(byte);
+        }
+    }
+
+    fn decide_end_by(&mut self, byte: u8) {
+        self.end = BodyEnd::of_first_byte(byte);
+        if self.end == BodyEnd::LastByte && std::mem::take(&mut self.is_exposed) {
+            self.watch = None;
+            if let (Some(conn), Some(flight)) = (&mut self.conn, &mut self.flight) {
+                conn.uncommit(flight);
+            }
+        }
+    }
+
+    /// Bytes that were [`Sendable::Exposing`] may have left, and the request goes on.
+    pub(super) fn expose(&mut self) {
+        if !std::mem::replace(&mut self.is_exposed, true) {
+            self.watch = None;
+        }
+        if self.end != BodyEnd::Undecided {
+            self.end = BodyEnd::Unknown;
+        }
+    }
+
+    fn writes_chunks(&self) -> bool {
+        self.about.facts.write && self.about.facts.framing == Framing::Chunked
+    }
+
+    /// How many more bytes the backend can get without having `end` bytes.
+    fn bytes_before(&self, end: u64) -> usize {
+        let Some(conn) = &self.conn else { return 0 };
+        let before = usize::try_from((end - 1).saturating_sub(conn.sent())).unwrap_or(usize::MAX);
+        // `sent` counts too much after a part of a TLS record, and that record can't get shorter.
+        before.max(conn.stream().sealed())
+    }
+}
