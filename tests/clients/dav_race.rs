@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::backends::Apache;
+use crate::harness::backends::{Apache, Nginx};
 use crate::harness::gate::{self, Conn, Setup, ask, head};
 
 /// `None` if `FENCEGATE_SKIP_DAV` is set.
@@ -107,4 +107,24 @@ fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_la
         "{} kills: {applied} old writes took effect afterwards, and none replaced a newer file",
         trials()
     );
+}
+
+/// The gate can't reset such an upload, and ends it in order.
+#[test]
+fn half_a_document_is_not_stored_and_leaves_no_doubt() {
+    let (Some(apache), nginx) = (apache(), Nginx::start()) else {
+        return;
+    };
+    let chunked = [("Transfer-Encoding", "chunked")];
+    for port in [apache.port, nginx.port] {
+        for (length, fields, half) in [(Some(9), &[][..], "[1, "), (None, &chunked, "4\r\n[1, \r\n")] {
+            let gate = Setup::default().settle_after("60s").start(port);
+            is_written(&gate.send(ask("PUT", "/orders/1").token(33).body("[]")));
+            let mut upload = Conn::open(gate.port);
+            upload.send(head("PUT", "/orders/1", Some(33), length, fields) + half);
+            gate::wait_until("the upload", || gate::fences(&gate)[0]["in_flight"] == 1);
+            assert_eq!(gate.send(ask("GET", "/orders/1").token(34)).is_ok().body, b"[]");
+            upload.reply().is(412, "stale-token");
+        }
+    }
 }
