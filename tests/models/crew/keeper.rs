@@ -5,6 +5,7 @@ use fencegate::crew::{Offer, Own, Standing, Want};
 use fencegate::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
 
 use super::checks::Rule;
+use super::lost::Case;
 use super::mutants::Mutant;
 use super::world::{Command, Fence, Flight, Phase, Rank, Session, State, World, level};
 
@@ -32,6 +33,7 @@ impl World {
         let request = self.requests[at];
         let gate = request.gate;
         state.flights[at].phase = Phase::Waiting;
+        self.log_in(state, gate);
         if request
             .claimed()
             .any(|(resource, _)| state.fence(gate, resource).is_away())
@@ -128,12 +130,13 @@ impl World {
     pub fn prove(&self, state: &mut State, at: usize) {
         let until = self.end_of_doubt();
         self.end(state, at, |fence| {
-            Some(fence.core.prove(&fence.door, until, NOW, NOW))
+            // Without a user, the doubt may be over, and one that ends at the same time is another write's.
+            (!self.has_no_user).then(|| fence.core.prove(&fence.door, until, NOW, NOW))
         });
     }
 
     fn end_of_doubt(&self) -> Moment {
-        if self.needs_proof {
+        if self.needs_proof && !self.has_no_user {
             Moment(u64::MAX)
         } else {
             NEXT_TICK
@@ -288,6 +291,7 @@ impl Flight {
     pub const ENDED: Flight = Flight {
         phase: Phase::Ended,
         may_land: [None; 2],
+        case: Case::NONE,
     };
 }
 

@@ -14,6 +14,7 @@
 mod checks;
 mod found;
 mod keeper;
+mod lost;
 mod mutants;
 mod outside;
 mod retiring;
@@ -193,6 +194,19 @@ fn a_false_proof_is_found() {
             (Mutant::TrustsAKill, Rule::Promise),
             (Mutant::RecordsWhileRetired, Rule::Promise),
             (Mutant::ProofBeforeRetiring, Rule::Promise),
+        ],
+    );
+}
+
+#[test]
+fn a_living_session_that_is_forgotten_is_found() {
+    must_find(
+        &worlds::long_statement(),
+        &[
+            (Mutant::AbsolvesWithAnOpenCase, Rule::Promise),
+            (Mutant::PublishesOnce, Rule::Promise),
+            (Mutant::NoTestOfLostSessions, Rule::Promise),
+            (Mutant::OnlyASightingHolds, Rule::Promise),
         ],
     );
 }

@@ -80,4 +80,14 @@ pub enum Mutant {
     RecordsWhileRetired,
     /// The sessions are looked at before the gate is retired.
     ProofBeforeRetiring,
+
+    // ---- lost sessions; version 0.6.0 made all four
+    /// A retired gate records a clean stop when its doubts are over, although a session was never seen to end.
+    AbsolvesWithAnOpenCase,
+    /// A gate tries only once to tell the others of a lost session.
+    PublishesOnce,
+    /// A gate writes a mark although it has not heard of a lost session yet.
+    NoTestOfLostSessions,
+    /// A raise doesn't wait for the new holder's look, but only for a session that was seen alive before.
+    OnlyASightingHolds,
 }

@@ -20,7 +20,8 @@ impl World {
             Test::MarkIs(view.mark.map(|mark| mark.1).unwrap_or_default()),
             Test::WantIs(view.want.map(|want| want.1).unwrap_or_default()),
         ];
-        let then = if view.others.is_empty() && !state.store.is_held {
+        let known = self.published(state);
+        let then = if view.others.is_empty() && !state.store.is_held && !self.reach(known, resource) {
             tests.extend((!self.breaks(Mutant::LiftTrustsItsView)).then_some(Test::NoOthers));
             (step > 0 || view.want.is_some()).then(|| vec![Act::Mark(level), Act::Unwant])
         } else {
@@ -34,6 +35,8 @@ impl World {
                 acts,
                 audit,
             }],
+            lost: 0,
+            known,
             floor: None,
         })
     }

@@ -10,7 +10,7 @@ use super::world::{Flight, Gate, Phase, Session, State, World};
 
 const TICK: Duration = Duration::from_secs(1);
 /// One tick of `owner_ttl`, and one of `settle_after`.
-const WAIT: u8 = 2;
+pub const WAIT: u8 = 2;
 
 impl World {
     /// Whether others may clear the gate's uses.

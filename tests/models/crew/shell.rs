@@ -34,7 +34,13 @@ impl World {
         }
     }
 
-    fn around<T>(&self, state: &State, gate: usize, call: impl FnOnce(&Around<'_>) -> T) -> T {
+    fn around<T>(
+        &self,
+        state: &State,
+        gate: usize,
+        resource: usize,
+        call: impl FnOnce(&Around<'_>) -> T,
+    ) -> T {
         let is_retired = |other: GateId| {
             state.gates[index(other)].retired_for.is_some()
                 && !self.breaks(Mutant::KeepsTheResetOfARetiredGate)
@@ -42,7 +48,8 @@ impl World {
         call(&Around {
             me: id(gate),
             floor: state.gates[gate].floor,
-            is_held: state.store.is_held && !self.breaks(Mutant::IgnoresTheHold),
+            is_held: state.store.is_held && !self.breaks(Mutant::IgnoresTheHold)
+                || self.reach(self.holding(state, gate), resource),
             is_retired: &is_retired,
             is_settled: &|other| self.is_settled(&state.gates[index(other)]),
         })
@@ -50,7 +57,7 @@ impl World {
 
     fn plan(&self, state: &State, gate: usize, resource: usize) -> Plan {
         let seat = &state.gates[gate].places[resource].seat;
-        self.around(state, gate, |around| seat.plan(around))
+        self.around(state, gate, resource, |around| seat.plan(around))
     }
 
     /// The resources that the gate's next transaction can have, as bits.
@@ -79,6 +86,8 @@ impl World {
         let resources = (0..own.places.len()).filter(|at| resources & 1 << at != 0);
         Transaction {
             parts: resources.map(part).collect(),
+            lost: self.unpublished(state, gate),
+            known: self.known(state, gate),
             floor: own.floor,
         }
     }
@@ -92,6 +101,7 @@ impl World {
         } else if !self.breaks(Mutant::SeesAfterARefusal) {
             return;
         }
+        self.hear_of_lost(state, gate);
         let view = |part: &Part| (part.resource, state.store.resources[part.resource].view(gate));
         let views = transaction.parts.iter().map(view).collect();
         let floor = state.store.floor;
@@ -106,7 +116,7 @@ impl World {
         state.gates[gate].floor = answer.floor;
         for (resource, view) in answer.views {
             let mut seat = std::mem::take(&mut state.gates[gate].places[resource].seat);
-            let (standing, rests) = self.around(state, gate, |around| {
+            let (standing, rests) = self.around(state, gate, resource, |around| {
                 (seat.see(view, around), seat.plan(around) == Plan::Rest)
             });
             let want = seat.view().want.filter(|_| seat.is_here());
@@ -125,6 +135,7 @@ impl World {
     /// The gate plans for these resources, and gets no answer.
     pub fn time_out(&self, state: &mut State, gate: usize, resources: u8) {
         let transaction = self.transaction(state, gate, resources);
+        self.fail_to_publish(state, &transaction);
         for part in &transaction.parts {
             if !self.breaks(Mutant::NoFail) {
                 state.gates[gate].places[part.resource].seat.fail();
@@ -161,6 +172,6 @@ impl World {
 
 impl Transaction {
     fn is_read_only(&self) -> bool {
-        self.parts.iter().all(|part| part.acts.is_empty())
+        self.lost == 0 && self.parts.iter().all(|part| part.acts.is_empty())
     }
 }

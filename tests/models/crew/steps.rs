@@ -49,6 +49,9 @@ pub enum Action {
     RetireWrongly(usize),
     LookForSessions(usize),
     EndSession(usize),
+    HearOfLost(usize),
+    /// A retired gate records that it has stopped cleanly.
+    Absolve(usize),
     Tick,
 }
 
@@ -127,6 +130,7 @@ impl World {
         }
         all.chance(state.lift.is_some(), Action::LandLift);
         let has_timer = state.store.is_held
+            || self.has_no_user
             || state.flights.iter().any(|flight| flight.phase == Phase::InDoubt)
             || state.gates.iter().any(|gate| gate.retired_for.is_some());
         all.progress(has_timer, Action::Tick);
@@ -168,6 +172,7 @@ impl World {
             Action::RetireWrongly(gate),
         );
         all.progress(!own.is_up() && is_member, Action::RetireCrashed(gate));
+        all.chance(self.may_absolve(state, gate), Action::Absolve(gate));
         all.progress(self.may_look(own), Action::LookForSessions(gate));
         all.progress(own.session == Session::Killed, Action::EndSession(gate));
         all.chore(
@@ -187,6 +192,14 @@ impl World {
             all.progress(true, Action::Transact(gate, resources));
             all.chance(faults.store_failures > 0, Action::TimeOut(gate, resources));
         }
+        let publishes =
+            self.unpublished(state, gate) != 0 && own.answer.is_none() && own.retired_for.is_none();
+        all.progress(publishes, Action::Transact(gate, 0));
+        all.chance(publishes && faults.store_failures > 0, Action::TimeOut(gate, 0));
+        all.chance(
+            self.published(state) & !self.known(state, gate) != 0,
+            Action::HearOfLost(gate),
+        );
         all.progress(own.answer.is_some(), Action::Receive(gate));
         all.progress(!own.announcements.is_empty(), Action::Announce(gate));
         for (at, (place, resource)) in own.places.iter().zip(&state.store.resources).enumerate() {
@@ -275,6 +288,8 @@ impl World {
             Action::RetireCrashed(gate) | Action::RetireWrongly(gate) => self.retire(state, gate),
             Action::LookForSessions(gate) => self.look(&mut state.gates[gate]),
             Action::EndSession(gate) => self.end_session(state, gate),
+            Action::HearOfLost(gate) => self.hear_of_lost(state, gate),
+            Action::Absolve(gate) => state.gates[gate].has_proof = true,
             Action::Tick => self.tick(state),
         }
     }

@@ -7,6 +7,13 @@ use super::checks::Rule;
 use super::mutants::Mutant;
 use super::world::{Rank, Resource, State, Transaction, World, id, index};
 
+/// Whether the plans of a transaction rest on all that the store has.
+#[derive(Clone, Copy)]
+struct Knows {
+    floors: bool,
+    lost: bool,
+}
+
 impl World {
     /// Compares and rewrites the gate's turn key. False if the gate knows an old revision; then it learns the new one.
     pub fn take_turn(&self, state: &mut State, gate: usize) -> bool {
@@ -29,11 +36,14 @@ impl World {
     }
 
     pub fn execute(&self, state: &mut State, gate: usize, transaction: &Transaction) {
-        let knows_floors = transaction.floor == state.store.floor;
+        let knows = Knows {
+            floors: transaction.floor == state.store.floor,
+            lost: self.publish(state, transaction),
+        };
         for part in &transaction.parts {
             let resource = &mut state.store.resources[part.resource];
             let mut chosen = Vec::new();
-            self.choose(&part.acts, resource, gate, knows_floors, &mut chosen);
+            self.choose(&part.acts, resource, gate, knows, &mut chosen);
             if chosen
                 .iter()
                 .any(|act| matches!(act, Act::Mark(_) | Act::Want(_)))
@@ -62,21 +72,21 @@ impl World {
         acts: &'a [Act],
         resource: &Resource,
         gate: usize,
-        knows_floors: bool,
+        knows: Knows,
         chosen: &mut Vec<&'a Act>,
     ) {
         for act in acts {
             if let Act::If(tests, then, otherwise) = act {
-                let holds = |test: &Test| self.holds(*test, resource, gate, knows_floors);
+                let holds = |test: &Test| self.holds(*test, resource, gate, knows);
                 let branch = if tests.iter().all(holds) { then } else { otherwise };
-                self.choose(branch, resource, gate, knows_floors, chosen);
+                self.choose(branch, resource, gate, knows, chosen);
             } else if !(matches!(act, Act::Want(_)) && self.breaks(Mutant::NoWant)) {
                 chosen.push(act);
             }
         }
     }
 
-    fn holds(&self, test: Test, resource: &Resource, gate: usize, knows_floors: bool) -> bool {
+    fn holds(&self, test: Test, resource: &Resource, gate: usize, knows: Knows) -> bool {
         let Resource { mark, want, .. } = resource;
         let (holds, mutant) = match test {
             Test::MarkIs(revision) => (
@@ -91,8 +101,11 @@ impl World {
                 want.map_or(Revision(0), |want| want.1) == revision,
                 Mutant::NoTestOfTheWant,
             ),
-            Test::NoOthers => (resource.others(gate).next().is_none(), Mutant::NoTestOfOthers),
-            Test::FloorsAreKnown => (knows_floors, Mutant::NoTestOfTheFloors),
+            Test::NoOthers => (
+                resource.others(gate).next().is_none() && knows.lost,
+                Mutant::NoTestOfOthers,
+            ),
+            Test::FloorsAreKnown => (knows.floors, Mutant::NoTestOfTheFloors),
         };
         holds || self.breaks(mutant)
     }

@@ -10,6 +10,7 @@ use fencegate::crew::{Act, GateId, Level, Offer, Own, Seat, View, Want};
 use fencegate::fence::{Claim, Core, Door};
 use fencegate::owner::Revision;
 
+use super::lost::Case;
 use super::mutants::Mutant;
 
 /// The gates, the clients, and what may go wrong.
@@ -25,6 +26,8 @@ pub struct World {
     pub faults: Faults,
     /// No time bounds a write, so only proof settles it.
     pub needs_proof: bool,
+    /// With `needs_proof`: the gates can't look for sessions by themselves, so time ends their doubts.
+    pub has_no_user: bool,
     /// A run that has recorded no uses may write until the first tick.
     pub is_held: bool,
     /// Other steps come between a transaction and its answer.
@@ -246,6 +249,10 @@ pub enum Command {
 #[derive(Clone, Hash, Debug)]
 pub struct Transaction {
     pub parts: Vec<Part>,
+    /// The lost sessions that it publishes, as bits of their requests.
+    pub lost: u32,
+    /// Those that the plans rest on.
+    pub known: u32,
     /// The floor that the plans rest on.
     pub floor: Option<Token>,
 }
@@ -269,6 +276,7 @@ pub struct Flight {
     pub phase: Phase,
     /// By resource: the rank of a write that can still take effect.
     pub may_land: [Option<Rank>; 2],
+    pub case: Case,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -114,6 +114,16 @@ pub fn proof() -> World {
     }
 }
 
+/// A statement outlasts `settle_after`, and only a holder's login can end it. The store fails, and a gate is retired.
+pub fn long_statement() -> World {
+    let faults = faults(|most| (most.wrong_retirements, most.lost_answers, most.store_failures) = (1, 1, 1));
+    World {
+        needs_proof: true,
+        has_no_user: true,
+        ..pair(vec![write(0, 1), read(1, 2)], faults)
+    }
+}
+
 /// A reset meets a raise at another gate. The store fails, and a gate crashes.
 pub fn reset_and_raise() -> World {
     let faults = faults(|most| (most.store_failures, most.crashes) = (1, 1));
@@ -198,6 +208,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("crash", retirement(false)),
         ("wrong retirement", retirement(true)),
         ("proof", proof()),
+        ("long statement", long_statement()),
         ("reset and raise", reset_and_raise()),
         ("two resets", two_resets()),
         ("two resources", two_resources()),
@@ -289,7 +300,7 @@ pub fn random(random: &mut Random) -> World {
         token: below(4).into(),
     });
     let resets = resets.collect();
-    let crashes = below(4) / 2;
+    let (crashes, needs_proof) = (below(4) / 2, below(3) == 0);
     World {
         gates: 3,
         marks: (0..2).map(|_| (below(3) > 0).then_some(1)).collect(),
@@ -309,7 +320,8 @@ pub fn random(random: &mut Random) -> World {
             forgettings: below(3),
             lifts: below(3),
         },
-        needs_proof: below(3) == 0,
+        needs_proof,
+        has_no_user: needs_proof && below(2) == 0,
         is_held: below(8) == 0,
         has_slow_answers: below(3) > 0,
         has_slow_announcements: below(3) == 0,
