@@ -138,7 +138,7 @@ pub(crate) trait Resident: Send + Sync {
     /// Another gate has looked for a session of [`Crew::lose`].
     fn found(self: Arc<Self>, number: u64, finding: Finding);
 
-    /// Whether no write of this keeper is in flight or in doubt.
+    /// Whether no write of this keeper is in flight or in doubt, or in a session that was never seen to end.
     fn is_settled(&self) -> bool;
 
     /// Whether the keeper needs [`Resident::hear_of_mark`].
