@@ -6,15 +6,18 @@ The seed decides each track's faults, their targets and their lengths. It can't 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from random import Random
 from signal import SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM, Signals
 
 from checker import Finding, Kind
 from etcd import Member
+from journal import Journal
+from long_statements import blocked, take_over
 from network import Host, Way
 from process import Failure, insist
-from setting import DELAY_MAX, LOGS, PATIENCE, WRITTEN_OFF
+from setting import DELAY_MAX, LOGS, PATIENCE, SETTLE_AFTER, WRITTEN_OFF
+from stores.sql import SqlStore
 from world import World
 
 
@@ -100,6 +103,35 @@ class Fault:
         member = await self._member()
         others = [other.host for other in self.world.etcd.members if other is not member]
         await self._cut("member of etcd cut off from the others", member.host, others)
+
+    async def split_etcd(self) -> None:
+        """No lease ends without a leader, so the gates can stay members through this."""
+        hosts = [member.host for member in self.world.etcd.members]
+        # No other fault ends this gate until the new holders have come: they would learn of its sessions by that.
+        async with self.gate.turn:
+            async with self.world.network.cut([(one, other) for one in hosts for other in hosts if one != other]):
+                await self._last("all members of etcd cut off from each other", "all members")
+            await self._wait(4 * SETTLE_AFTER)
+
+    async def under_long_statements(self, journal: Journal, step: "Step") -> None:
+        """Another fault, while a statement of this gate waits in each database. New holders come during it or later."""
+        self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
+        delay = self.random.choice((self.random.uniform(0, self.length), *[self.length + 3 * SETTLE_AFTER] * 2))
+        others = [gate.host for gate in self.random.sample(self.world.gates, 3) if gate is not self.gate]
+        async with AsyncExitStack() as locks:
+            stores = [
+                store
+                for store in self.world.stores
+                if isinstance(store, SqlStore)
+                and await locks.enter_async_context(blocked(journal, store, self.gate.host, self.over))
+            ]
+            if not stores:
+                raise Failure("no statement has reached a database")
+            self._note("statements that outlast settle_after", f"{self.gate.name}, with {step.__name__}")
+            fault = asyncio.ensure_future(step(self))
+            await self._wait(delay)
+            await asyncio.gather(*(take_over(journal, store, others, self.over) for store in stores))
+            await fault
 
     async def fill_etcd(self) -> None:
         self.length = min(self.length, 6)
@@ -199,20 +231,34 @@ TRACKS: list[tuple[list[Step], float]] = [
     (_ETCD, 12),
     ([Fault.delay_writes, Fault.lose_answers, Fault.lose_answers, Fault.reload_gate], 8),
 ]
+_UNDER_LONG_STATEMENTS: list[Step] = [*_GATES, Fault.freeze_gate, Fault.split_etcd, Fault.split_etcd]
 
 
-async def inflict(world: World, seed: int, seconds: float, over: asyncio.Event) -> None:
+async def inflict(world: World, journal: Journal, seed: int, seconds: float, over: asyncio.Event) -> None:
     """Returns when `over` is set and all faults are mended."""
     # A short run has shorter rests.
     pace = min(1, seconds / 60)
+    # With one active gate, the record of sessions is incomplete, so `settle_after` must cover each statement.
+    has_long = world.active == "all" and any(store.slow for store in world.stores)
+    long = [([_under_long_statements(journal, step) for step in _UNDER_LONG_STATEMENTS], 15)] if has_long else []
     async with asyncio.TaskGroup() as tracks:
-        for number, (steps, rest) in enumerate(TRACKS):
+        for number, (steps, rest) in enumerate([*TRACKS, *long]):
             tracks.create_task(_track(world, over, Random(f"{seed} {number}"), steps, rest * pace))
     for gate in world.gates:
         await world.revive(gate)
     if await insist(world.etcd.is_full):
         await insist(world.etcd.cure)
     log("all faults are mended")
+
+
+def _under_long_statements(journal: Journal, step: Step) -> Step:
+    async def long_statements(fault: Fault) -> None:
+        try:
+            await fault.under_long_statements(journal, step)
+        except (ConnectionError, EOFError) as error:
+            raise Failure(f"a database has closed a direct connection: {error!r}") from error
+
+    return long_statements
 
 
 async def _track(world: World, over: asyncio.Event, random: Random, steps: list[Step], rest: float) -> None:

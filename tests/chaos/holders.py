@@ -42,7 +42,8 @@ class Holders:
 
     def last(self) -> list[Holder]:
         """The steady holders, and a new one for each other resource."""
-        holders = [self.journal.grant(store, (name,)) for store in self.stores for name in (*store.busy, store.rare)]
+        names = [(store, name) for store in self.stores for name in (*store.busy, store.rare, *store.slow)]
+        holders = [self.journal.grant(store, (name,)) for store, name in names]
         token = self.journal.grant(self.stores[0], (SHARED,)).token
         return [*self.steady, *holders, *(Holder(store, (SHARED,), token) for store in self.stores)]
 

@@ -82,7 +82,7 @@ class Trial:
         asyncio.get_running_loop().call_later(self.options.seconds, over.set)
         async with asyncio.TaskGroup() as tasks:
             load = tasks.create_task(self.holders.work())
-            await faults.inflict(self.world, self.options.seed, self.options.seconds, over)
+            await faults.inflict(self.world, self.journal, self.options.seed, self.options.seconds, over)
             load.cancel()
 
 

@@ -7,7 +7,7 @@ from process import call, insist
 from sandbox import NOT_AS_ROOT
 from setting import DATA
 
-from stores.sql import ADMIN, SqlClient, SqlStore, error
+from stores.sql import ADMIN, LATCH, SqlClient, SqlStore, error
 from stores.store import SERVER_PORT
 
 FOLDER = DATA / "mysql"
@@ -50,6 +50,11 @@ class MysqlClient(SqlClient):
     def insert(self, rows: str) -> str:
         return f"INSERT INTO effects (resource, number) VALUES {rows}"
 
+    async def write_behind_lock(self, number: int) -> None:
+        await self.query("SET innodb_lock_wait_timeout = 3600")
+        row = f"'{self.resources[0]}', '#{number}#'"
+        await self.query(f"INSERT INTO effects (resource, number) SELECT {row} FROM latch FOR UPDATE")
+
     async def finish(self, statement: str, pause: float) -> list[list[str]]:
         await asyncio.sleep(pause)
         return await super().finish(statement, 0)
@@ -84,6 +89,8 @@ class Mysql(SqlStore):
     port = 3307
     client_kind = MysqlClient
     token_source = ("connection_attribute", "fencing_token")
+    no_idle_limit = "SET idle_write_transaction_timeout = 0"
+    count_blocked = "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'INSERT%latch%'"
 
     async def start_server(self) -> None:
         await call(
@@ -93,7 +100,7 @@ class Mysql(SqlStore):
         (FOLDER / "first.sql").write_text(f"CREATE DATABASE chaos;\nCREATE USER {users};\nGRANT ALL ON *.* TO {users};\n")
         await self.serve(*NOT_AS_ROOT, "mariadbd", *OPTIONS, *SERVER_OPTIONS, f"--init-file={FOLDER}/first.sql")
         await insist(lambda: self.administer("SELECT 1"))
-        await self.administer(*SCHEMA, self.counters())
+        await self.administer(*SCHEMA, *LATCH, self.counters())
 
 
 def _counted(text: bytes) -> bytes:

@@ -6,7 +6,7 @@ from process import Failure, call, insist
 from sandbox import NOT_AS_ROOT
 from setting import DATA
 
-from stores.sql import ADMIN, SqlClient, SqlStore, error
+from stores.sql import ADMIN, LATCH, SqlClient, SqlStore, error
 from stores.store import SERVER_PORT
 
 FOLDER = DATA / "postgres"
@@ -46,6 +46,12 @@ class PostgresClient(SqlClient):
     def present(self) -> str:
         return f"SET LOCAL fencegate.token = '{self.token}'"
 
+    async def write_behind_lock(self, number: int) -> None:
+        # As if the gate's requests to cancel got lost.
+        wait = "LOOP BEGIN PERFORM FROM latch FOR UPDATE; EXIT; EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP"
+        insert = self.insert(f"('{self.resources[0]}', '#{number}#')")
+        await self.query(f"DO $$ BEGIN {wait}; {insert}; END $$")
+
     async def query(self, text: str) -> list[list[str]]:
         self.send(struct.pack("!cI", b"Q", len(text) + 5) + text.encode() + b"\0")
         return await self._rows()
@@ -71,6 +77,8 @@ class Postgres(SqlStore):
     port = 5433
     client_kind = PostgresClient
     token_source = ("startup_option", "fencegate.token")
+    no_idle_limit = "SET idle_in_transaction_session_timeout = 0"
+    count_blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DO%latch%'"
 
     async def start_server(self) -> None:
         await call([*NOT_AS_ROOT, "initdb", "--no-sync", "--no-locale", "-A", "trust", "-U", ADMIN, str(FOLDER)])
@@ -79,7 +87,7 @@ class Postgres(SqlStore):
             *NOT_AS_ROOT, "postgres", "-D", str(FOLDER), *(f"--{key}={value}" for key, value in SETTINGS.items())
         )
         await insist(lambda: self.administer("SELECT 1"))
-        await self.administer(SCHEMA, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
+        await self.administer(SCHEMA, *LATCH, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
 
 
 def _values(row: bytes) -> list[str]:

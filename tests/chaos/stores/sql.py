@@ -24,12 +24,14 @@ from stores.store import (
 
 ADMIN = "admin"
 SCOPES = ("session", "transaction")
+# Long statements wait for its only row.
+LATCH = ["CREATE TABLE latch (n int PRIMARY KEY)", "INSERT INTO latch VALUES (0)"]
 
 
 class SqlClient(Client):
     def __init__(self, address: str, port: int, resources: Resources, token: int) -> None:
         super().__init__(address, port, resources, token)
-        self.scope = SCOPES[token % 2]
+        self.scope = scope_of(token)
         self.user = user(resources, self.scope) if resources else ADMIN
 
     async def write(self, number: int, pause: float) -> None:
@@ -58,6 +60,10 @@ class SqlClient(Client):
         return f"INSERT INTO writes (resource, number) VALUES {rows}"
 
     @abstractmethod
+    async def write_behind_lock(self, number: int) -> None:
+        """One statement that waits for the latch, however long, and then writes."""
+
+    @abstractmethod
     def present(self) -> str:
         """The statement that gives a transaction its token."""
 
@@ -68,12 +74,19 @@ class SqlClient(Client):
 class SqlStore(Store):
     client_kind: type[SqlClient]
     token_source: tuple[str, str]
+    # What lets a transaction rest without a limit, and what counts the statements that wait for the latch.
+    no_idle_limit: str
+    count_blocked: str
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self.slow = (f"{self.name}_slow",)
 
     def users(self) -> list[str]:
-        return [user(claim, scope) for claim in self.claims for scope in SCOPES]
+        return [user(claim, scope) for claim in (*self.claims, self.slow) for scope in SCOPES]
 
     def counters(self) -> str:
-        return "INSERT INTO counters VALUES " + ", ".join(f"('{resource}', 0)" for resource in self.resources)
+        return "INSERT INTO counters VALUES " + ", ".join(f"('{resource}', 0)" for resource in self.resources + self.slow)
 
     async def administer(self, *statements: str) -> list[list[str]]:
         client = self.client_kind(self.host.address, SERVER_PORT, (), 0)
@@ -83,6 +96,17 @@ class SqlStore(Store):
         finally:
             client.close()
 
+    async def lock_row(self) -> SqlClient:
+        """Locks the latch until the client is closed."""
+        client = self.client_kind(self.host.address, SERVER_PORT, (), 0)
+        await client.open()
+        for statement in (self.no_idle_limit, "BEGIN", "SELECT n FROM latch FOR UPDATE"):
+            await client.query(statement)
+        return client
+
+    async def has_blocked(self) -> bool:
+        return await self.administer(self.count_blocked) != [["0"]]
+
     async def read_order(self) -> Order:
         order = Order()
         for resource, number, at in await self.administer("SELECT resource, number, moment FROM effects ORDER BY place"):
@@ -90,18 +114,30 @@ class SqlStore(Store):
         return order
 
     def listeners(self, gate: Host) -> list[Json]:
-        rules = [
-            {"name": user(claim, scope), "match": {"user": user(claim, scope)}, "scope": scope}
-            | fences(claim, dict([self.token_source]))
-            for claim in self.claims
-            for scope in SCOPES
-        ]
         # One gate has no user of its own, and needs the logins of holders for its proof.
         own_user = {} if gate.name.endswith("3") else {"username": ADMIN}
-        return [self.listener(gate, rules, response_timeout="5s", **own_user)]
+        # No gate has a user for this URL. It leads past the relay, so the checker excuses no late write as slow.
+        direct = f"tcp://{self.host.address}:{SERVER_PORT}"
+        return [
+            self.listener(gate, self._rules(self.claims), response_timeout="5s", **own_user),
+            self.listener(gate, self._rules([self.slow]), response_timeout="10s", url=direct)
+            | {"name": f"{self.name}-slow", "bind": f"{gate.address}:{self.port + 1}"},
+        ]
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
-        return self.client_kind(gate.address, self.port, resources, token)
+        return self.client_kind(gate.address, self.port + (resources == self.slow), resources, token)
+
+    def _rules(self, claims: list[Resources]) -> list[Json]:
+        return [
+            {"name": user(claim, scope), "match": {"user": user(claim, scope)}, "scope": scope}
+            | fences(claim, dict([self.token_source]))
+            for claim in claims
+            for scope in SCOPES
+        ]
+
+
+def scope_of(token: int) -> str:
+    return SCOPES[token % 2]
 
 
 def user(resources: Resources, scope: str) -> str:

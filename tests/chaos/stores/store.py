@@ -69,6 +69,8 @@ class Store(ABC):
         self.busy = (f"{self.name}_a", f"{self.name}_b")
         self.rare = f"{self.name}_rare"
         self.steady = f"{self.name}_steady"
+        # The resource of long statements, if the store has such.
+        self.slow: Resources = ()
         self.resources = (*self.busy, self.rare, self.steady, SHARED)
         # What one request can name.
         self.claims: list[Resources] = [*((resource,) for resource in self.resources), self.busy]
