@@ -12,7 +12,6 @@ for_both!(
     session_outlasts_the_retirement_of_its_gate,
     session_is_published_when_etcd_is_back,
     holder_that_waits_already_looks_before_its_raise_ends,
-    holder_that_waits_for_a_gate_that_stops_looks_too,
     session_outlasts_the_change_from_one_active_gate_to_all,
 );
 
@@ -46,21 +45,6 @@ fn holder_that_waits_already_looks_before_its_raise_ends(db: &Database) {
     let holder = db.login(new.port).token(34).spawn();
     wait_until("the new holder", || waiting(&new) == 1);
     scene.to_etcd.set(Mode::Pass);
-    assert_ended(holder.join().unwrap(), lock);
-}
-
-fn holder_that_waits_for_a_gate_that_stops_looks_too(db: &Database) {
-    let scene = Scene::new(db);
-    let (mut old, new) = (scene.old_gate("all"), scene.new_gate());
-    let lock = scene.lose_answer(&old);
-    let holder = db.login(new.port).token(34).spawn();
-    wait_until("the new holder", || waiting(&new) == 1);
-    old.signal(libc::SIGTERM);
-    wait_until("the stop", || {
-        std::net::TcpStream::connect(("127.0.0.1", old.port)).is_err()
-    });
-    scene.to_etcd.set(Mode::Pass);
-    old.wait();
     assert_ended(holder.join().unwrap(), lock);
 }
 

@@ -12,6 +12,7 @@ mod forgetting;
 mod full_gate;
 mod ignored_tokens;
 mod late_writes;
+mod living_sessions;
 mod lock_names;
 mod pipelines;
 mod plain;

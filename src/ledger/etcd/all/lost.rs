@@ -17,7 +17,7 @@ use crate::ledger::etcd::OpenError;
 use crate::ledger::etcd::cluster::ranges_read;
 use crate::ledger::etcd::values::{FORMAT_ALL, Keys, json};
 use crate::ledger::etcd::writer::Written;
-use crate::proof::{Finding, LOST_RESOURCES_MAX, NameId, Session, Wait};
+use crate::proof::{Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Wait};
 
 impl LostValue {
     pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {
@@ -137,6 +137,8 @@ pub(super) async fn run(member: &Membership) -> Written {
         let Some(resident) = member.resident() else {
             continue;
         };
+        let is_timed =
+            |case: &Arc<Case>| matches!(case.wait(resident.docket(), Instant::now()), Wait::Until(_));
         for ((gate, number), (value, revision)) in lost {
             if gate == member.id {
                 if let Some(sighting) = value
@@ -148,11 +150,17 @@ pub(super) async fn run(member: &Membership) -> Written {
                 continue;
             }
             let case = member.lost_cases.borrow().get(&(gate, number)).cloned();
-            let sighting = match case.and_then(|case| case.finding()) {
+            let sighting = match case.as_ref().and_then(|case| case.finding()) {
                 Some(Finding::Gone) => Sighting::Gone,
                 Some(Finding::Alive) => Sighting::Alive,
                 Some(Finding::Unprovable(_)) if value.sighting == Some(Sighting::Alive) => {
                     Sighting::OutOfSight
+                }
+                // It was alive between two ticks: nothing else gives this gate's case a time.
+                Some(Finding::Unprovable(_))
+                    if value.sighting.is_none() && case.as_ref().is_some_and(is_timed) =>
+                {
+                    Sighting::Alive
                 }
                 Some(Finding::Unprovable(_)) | None => continue,
             };
