@@ -48,3 +48,4 @@ mod transactions_faults;
 mod transactions_mysql;
 mod transactions_postgres;
 mod verdicts;
+mod warnings;

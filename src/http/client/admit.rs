@@ -36,6 +36,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
         if let Some(observed) = &entered.observed {
             self.report(observed, plan.rule, None, None);
         }
+        if let Some(write) = plan.uncompared.take_if(|_| !plan.facts.claims) {
+            gate.decisions(None).warnings.passed(write, self.peer.address);
+        }
         plan.raised = entered.raised;
         Ok(entered.flight)
     }

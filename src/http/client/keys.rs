@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::refusal::RefusedRequest;
-use super::{Client, Plan};
+use super::{Client, Plan, warn};
 use crate::base::{Buf, Reason};
 use crate::http::answer::Answer;
 use crate::http::side::{ClientSide, Pulled};
@@ -87,6 +87,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let judged = self.gate.settings.extract(&request, Some(&keys), scratch);
         plan.rule = judged.rule;
         let Some(mut refusal) = Self::refusal(self.gate, scratch, plan.rule) else {
+            plan.uncompared = warn::uncompared(self.gate, &request, Some(&keys), scratch);
             return Ok(());
         };
         if let Some(index) = judged.key.filter(|_| refusal.resource.is_none()) {

@@ -3,6 +3,7 @@
 //!
 //! `admit.rs` compares the tokens. `claim.rs` answers requests that only claim a resource. `keys.rs` reads
 //! the keys of S3's `DeleteObjects`. `refusal.rs` tells the client why its request doesn't go through. `line.rs` keeps the request's first line for the log.
+//! `warn.rs` notices gaps in the configuration.
 //! `cut.rs` follows a cut write to its end.
 
 mod admit;
@@ -11,6 +12,7 @@ mod cut;
 mod keys;
 mod line;
 mod refusal;
+mod warn;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use crate::config::EXCLUDED_CLIENT;
 use crate::gate::OUTDATED;
 use crate::keeper::Work;
 use crate::net::Alarm;
+use crate::observe::Uncompared;
 use crate::rules::verdict::Verdict;
 use crate::rules::{self, Judged, Rule, Scratch, why};
 use crate::upstream::{Conn, Use};
@@ -93,6 +96,8 @@ struct Plan<'a> {
     rule: Option<&'a Rule>,
     /// The request was the first one to present its token.
     raised: bool,
+    /// The request is a write whose token no fence compares.
+    uncompared: Option<Uncompared>,
     /// The request's keys are in its body.
     deletion: Option<Box<Deletion>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
@@ -264,6 +269,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             method: claimed.unwrap_or(head.method),
             ..self.peer.request(&head)
         };
+        warn::of_s3(gate, &request, asked_path);
         if settings
             .credentials()
             .is_some_and(|credentials| !credentials.allow(&request.from))
@@ -285,6 +291,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             }
             return Err(refuse(refusal.into(), rule));
         }
+        let uncompared = warn::uncompared(gate, &request, None, scratch);
         outbox.clear();
         outbox.take_spare_up_to(self.side.buffer_max());
         let forwarded = Forwarded {
@@ -313,6 +320,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             facts,
             rule,
             raised: false,
+            uncompared,
             deletion,
             chunks,
         })
