@@ -530,7 +530,7 @@ fn a_fence_may_be_named_by_the_path_in_a_field() {
     for (path_from, words) in [
         ("{ header: Host }", "can hold a path"),
         ("{ header: a b }", "can hold a path"),
-        ("{ query: x }", "unknown key"),
+        ("{ cookie: x }", "unknown key"),
         ("Destination", "must be a map of keys"),
     ] {
         let found = problems(&with(path_from));
