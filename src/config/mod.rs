@@ -9,6 +9,7 @@
 //! reads the files that a configuration names, but it never opens a socket or a store.
 
 mod across;
+mod cover;
 mod credentials;
 mod doubt;
 mod encoding;
@@ -45,6 +46,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
+pub(crate) use self::cover::Cover;
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
 pub(crate) use self::doubt::{Doubted, Doubtful, doubt_of_resource, nearest, warn_of_shadows};
 pub use self::key::{Kind, Scalar, Section};

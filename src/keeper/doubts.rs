@@ -1,6 +1,8 @@
 //! The writes that may still take effect although nobody waits for their answers: those in doubt, and those of a
 //! run that has crashed. Time settles them, or proof does. A session that is seen alive outlasts the time.
 
+mod interrupted;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
+use self::interrupted::Interrupted;
 use super::active::{self, ActiveFence};
 use super::{Fence, Keeper};
 use crate::base::Moment;
@@ -27,6 +30,7 @@ pub(super) struct Doubts {
     has_lost: AtomicBool,
     /// The fences that a finding may let go on.
     held: Mutex<HashSet<Key>>,
+    interrupted: Interrupted,
     pub(super) next_session: AtomicU64,
 }
 
@@ -132,7 +136,9 @@ impl Keeper {
             let waits = legacy.wait(Some(resource), self.docket(), now) > Wait::Unlooked;
             waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
         };
-        let session = of_lost().map(|why| (Awaited::Session, why));
+        let session = of_lost()
+            .or_else(|| self.doubts.interrupted.why(key, now))
+            .map(|why| (Awaited::Session, why));
         session
             .or_else(|| Some((Awaited::EarlierRun, of_legacy()?)))
             .or_else(|| Some((Awaited::Gates, self.waits_for_gates(resource)?)))

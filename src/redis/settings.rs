@@ -7,7 +7,7 @@ use super::credentials::{CredentialKeys, User};
 use super::doubts::{doubt_in_rule, doubt_of_name};
 use crate::base::url::Host;
 use crate::config::{
-    Choice, Configured, Count, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
+    Choice, Configured, Count, Cover, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
     ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
     TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file,
     settle_after, warn_of_shadows,
@@ -31,6 +31,10 @@ impl Settings {
     /// The credentials with which the gate logs in for its clients.
     pub(super) fn credentials(&self) -> Option<&Credentials<User>> {
         self.keys.upstream.credentials.as_ref()
+    }
+
+    pub(super) fn cover(&self) -> Cover {
+        Cover::new(self.keys.upstream.proof_covers.as_deref().unwrap_or_default())
     }
 
     /// Whether a connection that was opened under `earlier` has the user and the server that it would get now.
@@ -84,6 +88,9 @@ section! {
         /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
         /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
         proof: Flag = "true",
+        /// Modules that write nothing once their client is gone or unblocked, as the log names them. With any other
+        /// module that fencegate doesn't know, a new holder waits for settle_after in place of proof.
+        proof_covers: Optional<List<Text>> => "[my_module]",
         ..shared: UpstreamKeys,
         ..sentinels: SentinelKeys,
     }

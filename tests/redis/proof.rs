@@ -2,6 +2,8 @@
 //!
 //! `settle_after` is longer than any test's patience, so a new holder that gets through has had proof.
 
+mod running_on;
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -20,15 +20,23 @@ pub(in crate::redis) struct SessionId {
 }
 
 const VERSION: u32 = 1;
+/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
+/// don't read this version.
+const VERSION_UNCOVERED: u32 = 2;
 
 impl SessionId {
-    pub(in crate::redis) fn new(server: Option<&Url>, run_id: String, id: i64) -> SessionId {
+    pub(in crate::redis) fn new(
+        server: Option<&Url>,
+        run_id: String,
+        id: i64,
+        is_covered: bool,
+    ) -> SessionId {
         let server = server.and_then(|server| match &server.target {
             Target::Tcp { host, port } => Some((host.clone(), *port)),
             Target::Unix { .. } => None,
         });
         SessionId {
-            redis: VERSION,
+            redis: if is_covered { VERSION } else { VERSION_UNCOVERED },
             server,
             run_id,
             id,
@@ -41,7 +49,7 @@ impl SessionId {
 
     pub(super) fn parse(text: &str) -> Option<SessionId> {
         let session: SessionId = serde_json::from_str(text).ok()?;
-        (session.redis == VERSION && session.id > 0).then_some(session)
+        (matches!(session.redis, VERSION | VERSION_UNCOVERED) && session.id > 0).then_some(session)
     }
 
     pub(super) fn server(&self) -> Option<Url> {
@@ -86,6 +94,12 @@ pub(in crate::redis) fn is_error(answer: &Value, code: &str) -> bool {
     matches!(answer, Value::Error(text) if text.split(|byte| *byte == b' ').next() == Some(code.as_bytes()))
 }
 
+/// The names and values in an answer to [`INFO`].
+pub(super) fn fields(info: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let lines = text(info).unwrap_or_default().lines();
+    lines.filter_map(|line| line.split_once(':'))
+}
+
 fn text(answer: &Value) -> Option<&str> {
     std::str::from_utf8(answer.text()?).ok()
 }
@@ -102,7 +116,7 @@ mod tests {
         let session = SessionId::parse(&stored).unwrap();
         assert_eq!(session.server().unwrap().to_string(), "tcp://[::1]:6379");
         assert_eq!(session.text(), stored);
-        assert_eq!(SessionId::parse(&stored.replace(":1,", ":2,")), None);
+        assert_eq!(SessionId::parse(&stored.replace(":1,", ":3,")), None);
         assert_eq!(SessionId::parse(r#"{"pid":7}"#), None);
     }
 

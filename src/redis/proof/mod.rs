@@ -1,10 +1,12 @@
 //! Proof for Redis: ends old sessions at their server, and sees that they are gone.
 //!
 //! A server runs one command at a time. So when it says that it has no client with an id, no command of that client
-//! runs, and none will. Only the run that gave the id is asked to end it.
+//! runs, and none will. Only the run that gave the id is asked to end it. `parts.rs` finds the servers for which
+//! this doesn't hold.
 
 pub(super) mod identity;
 mod loans;
+pub(super) mod parts;
 mod survey;
 
 use std::io;
@@ -16,10 +18,11 @@ use tokio::time::{Instant, timeout_at};
 use self::identity::{CLIENT_ID, INFO, SessionId, client_id, is_error, run_id};
 pub(super) use self::loans::Loan;
 use self::loans::Login;
+use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::survey::{Survey, Surveyed};
 use super::link::{Link, OwnUser};
 use super::settings::Settings;
-use crate::config::{Credentials, Upstream, Url};
+use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::proof::{Case, Finding};
 use crate::upstream::{Route, Unheard};
 use crate::wire::resp::Value;
@@ -32,7 +35,7 @@ pub(super) async fn prove(
     cases: &[Arc<Case>],
 ) -> Vec<Finding> {
     let deadline = Instant::now() + LOOK_MAX;
-    let logins = logins(upstream, settings);
+    let (logins, cover) = (logins(upstream, settings), settings.cover());
     let present = route.and_then(|route| route.server());
     let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
     let mut servers = by_server(upstream, cases);
@@ -49,7 +52,7 @@ pub(super) async fn prove(
             true => upstream.at(&server),
             false => upstream.clone(),
         };
-        let looked = timeout_at(deadline, look_as_anyone(&server, &logins, &sessions)).await;
+        let looked = timeout_at(deadline, look_as_anyone(&server, &logins, &cover, &sessions)).await;
         let for_all = |finding| vec![finding; sessions.len()];
         let found = match looked {
             Ok(Ok(found)) => found,
@@ -155,10 +158,11 @@ impl Hindrance {
 async fn look_as_anyone(
     server: &Upstream,
     logins: &[Login],
+    cover: &Cover,
     sessions: &[SessionId],
 ) -> Result<Vec<Finding>, Hindrance> {
     for login in logins {
-        match look(server, login, sessions).await {
+        match look(server, login, cover, sessions).await {
             Err(Hindrance::Rights) => {}
             looked => return looked,
         }
@@ -167,13 +171,23 @@ async fn look_as_anyone(
 }
 
 /// All questions go over one connection, so the run that has named itself is the one that ends the sessions.
-async fn look(server: &Upstream, login: &Login, sessions: &[SessionId]) -> Result<Vec<Finding>, Hindrance> {
+async fn look(
+    server: &Upstream,
+    login: &Login,
+    cover: &Cover,
+    sessions: &[SessionId],
+) -> Result<Vec<Finding>, Hindrance> {
     let mut link = Link::open(server).await?;
     if let Some(user) = login {
         link.log_in(user, "upstream.username").await?;
     }
     let info = link.ask(INFO).await?;
     let run_id = run_id(&info).ok_or_else(|| Hindrance::of("INFO", &info))?;
+    let mut parts = Vec::from_iter(other_product(&info));
+    // Each of its proxies counts its own clients, so a kill could hit another one.
+    if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
+        return Ok(vec![Finding::Unprovable(why); sessions.len()]);
+    }
     let own_id = client_id(&link.ask(CLIENT_ID).await?);
     let obstacle = |session: &SessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
         (false, _) => Some(unprovable(OTHER_RUN)),
@@ -193,18 +207,31 @@ async fn look(server: &Upstream, login: &Login, sessions: &[SessionId]) -> Resul
         link.send(&twice).await?;
         for session in sessions {
             findings.push(match obstacle(session) {
-                Some(finding) => finding,
+                Some(finding) => (finding, false),
                 None => read_kills(&mut link).await?,
             });
         }
     }
-    Ok(findings)
+    // After the kills, because until then a session could call a module that was loaded a moment ago.
+    parts.extend(match modules(&link.ask(HELLO).await?) {
+        Some(names) => names,
+        None => modules_or_unlisted(&link.ask(MODULE_LIST).await?),
+    });
+    let gap = cover.gap(&parts);
+    let weighed = findings.into_iter().map(|found| match (found, &gap) {
+        // Its last command may have begun just now, so the time has to count from here.
+        ((Finding::Gone, true), Some(_)) => Finding::Alive,
+        ((Finding::Gone, false), Some(why)) => Finding::Unprovable(Arc::clone(why)),
+        ((finding, _), _) => finding,
+    });
+    Ok(weighed.collect())
 }
 
-async fn read_kills(link: &mut Link) -> Result<Finding, Hindrance> {
+/// Also says whether the first kill has found the session.
+async fn read_kills(link: &mut Link) -> Result<(Finding, bool), Hindrance> {
     match (link.reply().await?, link.reply().await?) {
-        (_, Value::Integer(0)) => Ok(Finding::Gone),
-        (_, Value::Integer(1)) => Ok(Finding::Alive),
+        (first, Value::Integer(0)) => Ok((Finding::Gone, first.integer() != Some(0))),
+        (_, Value::Integer(1)) => Ok((Finding::Alive, true)),
         (_, answer) => Err(Hindrance::of("CLIENT KILL", &answer)),
     }
 }

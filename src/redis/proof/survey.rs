@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::identity::{CLIENT_ID, INFO, client_id, run_id};
+use super::parts::ask_modules;
+use crate::config::Cover;
 use crate::redis::control::{Control, ControlError};
 
 /// One core's latest result, and until when it counts.
@@ -14,8 +16,13 @@ pub(in crate::redis) struct Survey(Mutex<Option<(Instant, Surveyed)>>);
 
 #[derive(Clone, Debug)]
 pub(in crate::redis) enum Surveyed {
-    /// The backend replies, if only with errors. This is the `run_id` and the id of the control connection.
-    Replies(Option<(String, i64)>),
+    /// The backend replies, if only with errors.
+    Replies {
+        /// The `run_id` and the id of the control connection.
+        control: Option<(String, i64)>,
+        /// See `parts.rs`.
+        modules: Vec<String>,
+    },
     /// It has closed the connection.
     Closes,
 }
@@ -29,7 +36,12 @@ impl Survey {
             return Ok(surveyed);
         }
         let surveyed = match control.ask_all([CLIENT_ID, INFO]).await {
-            Ok([id, info]) => Surveyed::Replies(run_id(&info).zip(client_id(&id))),
+            Ok([id, info]) => Surveyed::Replies {
+                control: run_id(&info).zip(client_id(&id)),
+                modules: ask_modules(control)
+                    .await
+                    .unwrap_or_else(|_| vec![Cover::UNLISTED.into()]),
+            },
             Err(ControlError::Broken(_)) => Surveyed::Closes,
             Err(error) => return Err(error),
         };

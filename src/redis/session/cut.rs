@@ -61,12 +61,20 @@ impl<'a> Session<'a> {
     }
 
     /// Tells the client why the gate has had its blocking command ended.
-    pub(super) fn tell_why_unblocked(&mut self, reply: &PendingReply<'a>) {
+    pub(super) fn tell_why_unblocked(&mut self, reply: &PendingReply<'a>, may_run_on: bool) {
         if reply.muted || self.client.is_gone {
             return;
         }
         let flight = &reply.request.flight;
         let answer = match flight.is_current() {
+            // A refusal would say that the command had no effect.
+            _ if may_run_on => {
+                let detail = "the gate has unblocked the command, and its module may still carry it out";
+                let error = ErrorReply::new(Reason::UpstreamFailed, detail);
+                reply
+                    .gate
+                    .refuse(&error, self.peer, &self.profile.stated(), self.keeper)
+            }
             true => {
                 let is_stopping = reply.gate.phase.is_closed();
                 let detail = if is_stopping {

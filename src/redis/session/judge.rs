@@ -13,6 +13,7 @@ use super::client::Transaction;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
 use super::resource::{Resource, Resources, asks, error_reply};
+use super::running_on::is_built_in;
 use super::wait::WakeOn;
 use super::{RULES_CHANGED, Session};
 use crate::admission::{self, Refusal};
@@ -119,6 +120,7 @@ impl<'a> Session<'a> {
             true => ReplyKind::Blocking { unblocking: None },
             false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),
         };
+        self.blocks_in_module = may_block && !is_built_in(name);
         if name == "asking" {
             self.identify_before_prefix().await?;
             self.prepare_asking();

@@ -24,6 +24,7 @@ mod record;
 mod replies;
 mod resource;
 mod room;
+mod running_on;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -86,6 +87,8 @@ pub struct Session<'a> {
     writes_without_token: bool,
     /// The last command is a write outside a transaction, and its token names a lock.
     writes_by_lock: bool,
+    /// The last blocking command may belong to a module that goes on with it after `CLIENT UNBLOCK`.
+    blocks_in_module: bool,
 }
 
 /// The parts of a session that stay when there is a new configuration.
@@ -165,6 +168,7 @@ impl<'a> Session<'a> {
             is_ending: false,
             writes_without_token: false,
             writes_by_lock: false,
+            blocks_in_module: false,
         }
     }
 
@@ -196,9 +200,10 @@ impl<'a> Session<'a> {
             End::Order | End::Gone | End::Replaced => "given-up",
             End::Lost(reason) => reason.as_str(),
         };
+        let is_kept = self.record.is_kept();
         let mut recorded = self.record.into_recorded();
         self.pending.give_up(reason, recorded.as_mut());
-        if let Some(recorded) = recorded {
+        if let Some(recorded) = recorded.filter(|_| !is_kept) {
             recorded.ended();
         }
         match end {

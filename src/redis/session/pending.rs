@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
 use super::resource::Resources;
-use crate::keeper::{Flight, LapseWaiter, Lost, Recorded, Watch, Work};
+use crate::keeper::{Flight, LapseWaiter, Recorded, Watch, Work};
 use crate::redis::Gate;
 use crate::redis::command::SubscriptionKind;
 use crate::upstream::QueuedRequest;
@@ -238,7 +238,9 @@ impl<'a> PendingReplies<'a> {
                 break;
             };
             let text = &bytes[settled..settled + len];
-            if text == b"+QUEUED\r\n" || text[0] == b'-' && is_redirect(&text[1..]) {
+            if text == b"+QUEUED\r\n"
+                || text[0] == b'-' && (is_redirect(&text[1..]) || Frame::breaks_off(&text[1..]))
+            {
                 break;
             }
             fine |= text[0] != b'-';
@@ -382,20 +384,7 @@ impl<'a> PendingReplies<'a> {
     /// Gives all replies up. Each write that was sent to the server is in doubt from now on.
     pub(super) fn give_up(self, reason: &'static str, mut session: Option<&mut Recorded>) {
         for reply in self.row {
-            let (gate, resources) = (reply.gate, &reply.resources);
-            let lost = Lost {
-                reason,
-                listener: &gate.listener.name,
-                rule: resources.first().map(|first| gate.rule_name(first.rule())),
-                resource: &|index| {
-                    let ask = resources.get(index)?.ask();
-                    Some((ask.name, ask.format))
-                },
-            };
-            match &mut session {
-                Some(session) => reply.request.flight.lose_in(session, &lost),
-                None => reply.request.flight.lose_known(&lost),
-            }
+            reply.lose(reason, session.as_deref_mut());
         }
     }
 }

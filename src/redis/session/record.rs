@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -22,6 +22,7 @@ use crate::proof;
 use crate::redis::proof::identity::{
     CLIENT_ID, INFO, SessionId, client_address, client_id, is_error, run_id,
 };
+use crate::redis::proof::parts::other_product;
 use crate::redis::proof::{Loan, SHARED, Surveyed};
 use crate::redis::{Settings, User};
 use crate::rules::{Mode, Rules};
@@ -41,6 +42,8 @@ pub(super) struct Record {
     demanded_at: u64,
     learned: Learned,
     recorded: Option<Box<(proof::Session, Recorded)>>,
+    /// Until then, a write that has its reply may still take effect.
+    kept_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -64,6 +67,15 @@ impl Record {
         self.is_done = !settings.keys.upstream.proof;
     }
 
+    /// The record has to outlast the connection for this time, so that the run after a crash waits too.
+    pub(super) fn keep_for(&mut self, time: Duration) {
+        self.kept_until = self.kept_until.max(Some(Instant::now() + time));
+    }
+
+    pub(super) fn is_kept(&self) -> bool {
+        self.kept_until.is_some_and(|until| Instant::now() < until)
+    }
+
     pub(super) fn into_recorded(self) -> Option<Recorded> {
         self.recorded.map(|recorded| recorded.1)
     }
@@ -81,7 +93,7 @@ impl Session<'_> {
             }
             Learned::NotYet => None,
             Learned::Never(why) => {
-                self.warn_once(why);
+                self.warn_once("the backend doesn't say who a connection is", why);
                 None
             }
         };
@@ -127,15 +139,15 @@ impl Session<'_> {
         error_reply(refusal, resources).into()
     }
 
-    fn warn_once(&self, why: &'static str) {
-        static TOLD: Mutex<BTreeSet<(Arc<str>, &str)>> = Mutex::new(BTreeSet::new());
+    fn warn_once(&self, problem: &str, why: &str) {
+        static TOLD: Mutex<BTreeSet<(Arc<str>, String)>> = Mutex::new(BTreeSet::new());
         let (listener, backend) = (&self.gate.listener.name, &self.gate.listener.upstream);
-        if TOLD.lock().insert((Arc::clone(listener), why)) {
+        if TOLD.lock().insert((Arc::clone(listener), why.to_owned())) {
             tracing::warn!(
                 listener = &**listener,
                 %backend,
                 why,
-                "the backend doesn't say who a connection is: after a lost answer or a crash, new holders wait for settle_after"
+                "{problem}: after a lost answer or a crash, new holders wait for settle_after"
             );
         }
     }
@@ -175,8 +187,8 @@ impl Session<'_> {
 
     async fn learn(&mut self) -> Result<Learned, End> {
         let core = self.core;
-        let control = match self.meanwhile(core.survey.of(&core.control)).await? {
-            Ok(Surveyed::Replies(control)) => control,
+        let (control, mut parts) = match self.meanwhile(core.survey.of(&core.control)).await? {
+            Ok(Surveyed::Replies { control, modules }) => (control, modules),
             Ok(Surveyed::Closes) => return Ok(Learned::Never(CLOSES)),
             Err(_) => return Ok(Learned::Never(NO_CONTROL)),
         };
@@ -207,8 +219,13 @@ impl Session<'_> {
             Some(_) if found == control => Learned::Never(SHARED),
             Some((run_id, id)) => {
                 self.server.state.client_id = Some(Some(id));
+                parts.extend(other_product(&info));
+                let gap = self.gate.settings.cover().gap(&parts);
+                if let Some(why) = &gap {
+                    self.warn_once("the end of a session is no proof here", why);
+                }
                 let server = self.server.conn().and_then(Conn::server);
-                Learned::Identity(Box::new(SessionId::new(server, run_id, id)))
+                Learned::Identity(Box::new(SessionId::new(server, run_id, id, gap.is_none())))
             }
         })
     }

@@ -128,7 +128,9 @@ impl<'a> Session<'a> {
                 }
             }
             ReplyKind::Quit => self.is_ending = true,
-            ReplyKind::Blocking { unblocking: Some(_) } if !fine => self.tell_why_unblocked(&reply),
+            ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
+                self.tell_why_unblocked(&reply, self.may_run_on(&reply, frame));
+            }
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
             ReplyKind::Discard if fine => self.profile.end_transaction(),
             ReplyKind::Reset if fine => {
@@ -165,7 +167,10 @@ impl<'a> Session<'a> {
             // Other commands, and those that have failed, change nothing.
             _ => {}
         }
-        reply.request.flight.settle();
+        match self.may_run_on(&reply, frame) {
+            true => self.leave_running(reply),
+            false => reply.request.flight.settle(),
+        }
     }
 
     /// Notes a message, a confirmation, or another push of RESP3.

@@ -232,6 +232,7 @@ impl Session<'_> {
             );
             return Err(End::Lost(Reason::UpstreamFailed));
         };
+        Box::pin(self.look_at_modules()).await?;
         let patience = self.gate.settings.keys.upstream.response_timeout;
         let unblocking = tokio::time::timeout(patience, self.core.control.unblock(id));
         match self.meanwhile(unblocking).await? {

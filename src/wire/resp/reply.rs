@@ -50,6 +50,7 @@ pub struct Frame {
     head: SmallVec<[u8; HEAD_BYTES_MAX]>,
     /// The last integer in it.
     integer: Option<i64>,
+    is_broken_off: bool,
 }
 
 const HEAD_BYTES_MAX: usize = 64;
@@ -75,6 +76,7 @@ impl Replies {
         if self.open.is_empty() && self.state == State::Type {
             self.frame.head.clear();
             self.frame.integer = None;
+            self.frame.is_broken_off = false;
         }
         let mut at = 0;
         while at < bytes.len() {
@@ -143,6 +145,7 @@ impl Replies {
         }
         self.state = State::Type;
         if matches!(kind, b'+' | b'-' | b'_' | b',' | b'#' | b'(') {
+            self.frame.is_broken_off |= kind == b'-' && Frame::breaks_off(&self.line);
             return Ok((taken, true));
         }
         // A push inside of a reply is no element of it. A push between two replies is read like a reply.
@@ -275,6 +278,16 @@ impl Frame {
     #[must_use]
     pub fn is_error(&self) -> bool {
         matches!(self.kind(), b'-' | b'!')
+    }
+
+    /// Whether it has an error with which the server stops waiting for a command that blocks, also as an element.
+    pub(crate) fn is_broken_off(&self) -> bool {
+        self.is_broken_off
+    }
+
+    /// Whether this is the text of such an error. The second one comes in a script or a transaction.
+    pub(crate) fn breaks_off(error: &[u8]) -> bool {
+        error.starts_with(b"UNBLOCKED ") || error.starts_with(b"ERR Blocking module command")
     }
 
     /// Whether the server has sent it without a command.

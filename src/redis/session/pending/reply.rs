@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::keeper::{Lost, Recorded};
 use crate::redis::command::SubscriptionKind;
 use crate::redis::session::resource::Resources;
 use crate::redis::{Gate, User};
@@ -134,6 +135,24 @@ impl PendingReply<'_> {
 
     pub fn is_fenced_write(&self) -> bool {
         self.request.flight.is_fenced_write()
+    }
+
+    /// A write that was sent is in doubt from now on. With a `session`, proof can end the doubt.
+    pub(crate) fn lose(self, reason: &'static str, session: Option<&mut Recorded>) {
+        let (gate, resources) = (self.gate, &self.resources);
+        let lost = Lost {
+            reason,
+            listener: &gate.listener.name,
+            rule: resources.first().map(|first| gate.rule_name(first.rule())),
+            resource: &|index| {
+                let ask = resources.get(index)?.ask();
+                Some((ask.name, ask.format))
+            },
+        };
+        match session {
+            Some(session) => self.request.flight.lose_in(session, &lost),
+            None => self.request.flight.lose_known(&lost),
+        }
     }
 
     /// Whether its request is a fenced write that may not be sent any more.

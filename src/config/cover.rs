@@ -1,0 +1,53 @@
+//! `upstream.proof_covers`: the parts of a server of which the operator says that their work ends with its session.
+
+use std::sync::Arc;
+
+use super::{Places, Reader};
+
+/// The names in `upstream.proof_covers`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cover(Vec<String>);
+
+impl Cover {
+    /// Stands for the parts of a server that doesn't list them.
+    pub(crate) const UNLISTED: &str = "unlisted";
+
+    pub(crate) fn new(names: &[String]) -> Cover {
+        Cover(names.to_vec())
+    }
+
+    /// The names that were read in this map. It serves sections whose released struct can't get another field.
+    pub(crate) fn read_in(reader: &Reader, upstream: &Places) -> Vec<String> {
+        let path = upstream.path("proof_covers");
+        let read = reader.shown.iter().rfind(|(known, _)| *known == path);
+        let names = read.and_then(|(_, list)| list.as_array()).into_iter().flatten();
+        names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
+    }
+
+    /// Why the end of a session proves nothing at a server with these parts. `None` if all of them are covered.
+    pub(crate) fn gap(&self, parts: &[String]) -> Option<Arc<str>> {
+        let is_open = |part: &&String| !self.0.iter().any(|name| name.eq_ignore_ascii_case(part));
+        let open = parts.iter().filter(is_open).take(NAMED_MAX);
+        let open: Vec<String> = open.map(|part| part.escape_debug().take(64).collect()).collect();
+        let names = open.join(", ");
+        let cause = match &*names {
+            _ if open.is_empty() => return None,
+            Cover::UNLISTED => "doesn't list its modules or extensions".to_owned(),
+            names => format!("has {names}"),
+        };
+        Some(
+            format!(
+                "{GAP}, because the server {cause}; if no write does, add {names} to upstream.proof_covers"
+            )
+            .into(),
+        )
+    }
+
+    /// Whether a reason comes from [`Cover::gap`].
+    pub(crate) fn is_gap(why: &str) -> bool {
+        why.starts_with(GAP)
+    }
+}
+
+const GAP: &str = "work can outlive its session";
+const NAMED_MAX: usize = 8;
