@@ -2,7 +2,8 @@
 //!
 //! The server gets no more messages of the client. A flight is settled when the server has answered all
 //! that it owes. If the server may be waiting for the client, the gate ends its side of the connection, and
-//! the flight is settled when the server has closed its side too. Every other end leaves a doubt (S6).
+//! the flight is settled when the server has closed its side too. Every other end leaves a doubt (S6), and so does
+//! an interrupted statement whose work may go on elsewhere (`proof/remote.rs`).
 
 use std::future::{poll_fn, ready};
 use std::io;
@@ -30,7 +31,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         dialect,
         mut holder,
         flight,
-        record,
+        mut record,
         outbox,
         answer_len,
         link,
@@ -65,6 +66,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
             record.ended();
         }
         Some(flight) => {
+            let was_at_work = drain.conversation.activity() != Activity::Idle;
             // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no answer.
             let settled = tokio::select! {
                 biased;
@@ -75,8 +77,21 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
             match settled {
                 Ok(()) => {
                     let _in_time = timeout(CANCEL_MAX, dialect.cancels_ended()).await;
+                    let is_interrupted =
+                        flight.is_fenced_write() && (was_at_work || drain.conversation.is_interrupted());
+                    if is_interrupted && !drain.has_unsent && !is_overdue {
+                        let looking =
+                            holder.look_for_new_parts(&dialect, (&mut drain.server, 0), &drain.conversation);
+                        drain.has_unsent = !looking.await;
+                    }
                     drain.close().await;
-                    flight.settle();
+                    match holder.gap().filter(|_| is_interrupted) {
+                        Some(why) => {
+                            holder.leave_running(flight, &mut record, &why);
+                            last.is_incomplete = true;
+                        }
+                        None => flight.settle(),
+                    }
                     record.ended();
                 }
                 Err(doubt) => {
@@ -274,7 +289,7 @@ impl<C: Conversation> Drain<C> {
     }
 }
 
-const UNKNOWN: &str = "the last statements may or may not have taken effect";
+pub(super) const UNKNOWN: &str = "the last statements may or may not have taken effect";
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The same while the listener stops.

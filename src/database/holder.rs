@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::record::Record;
 use super::link::{ClientLink, End};
-use super::proof::Sight;
+use super::proof::{Remote, Sight};
 use super::{Database, Dialect, Settings};
 use crate::admission::{self, Entrance, Refusal, ask, asks_of};
 use crate::base::{Buf, ClientCert, Reason};
@@ -38,6 +38,7 @@ pub struct Holder<'k, D: Dialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
     pub(super) sight: Sight,
+    pub(super) remote: Remote,
     current_gate: CurrentGate<Database<D>>,
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
@@ -84,6 +85,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Holder {
             is_read_only: false,
             sight: Sight::default(),
+            remote: Remote::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open: serving.gate.sessions.open(),
             loose_before: None,

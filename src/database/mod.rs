@@ -40,7 +40,7 @@ use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::keeper::Flight;
 use crate::proof::{Case, Finding};
 use crate::rules::database::DatabaseRules;
-use crate::upstream::{self, Amiss, Guide, Pool, Search};
+use crate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
 use crate::wire::conversation::Conversation;
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
@@ -76,6 +76,24 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn has_user(_options: &Self::Options) -> bool {
         false
+    }
+
+    /// The names in `upstream.proof_covers`.
+    #[doc(hidden)]
+    fn proof_covers(_options: &Self::Options) -> &[String] {
+        &[]
+    }
+
+    /// Asks a server at rest for the parts that `proof/remote.rs` is about. An open transaction may be replaced by an
+    /// empty one. `answer_len` bytes at the front of the inbox are for the client.
+    #[doc(hidden)]
+    fn remote_parts(
+        &self,
+        _server: &mut Conn,
+        _answer_len: usize,
+        _conversation: &Self::Conversation,
+    ) -> impl Future<Output = Result<Vec<String>, End>> + Send {
+        async { Ok(Vec::new()) }
     }
 
     /// See [`Protocol::prove`].
@@ -159,6 +177,8 @@ pub struct Core {
     spare: Pool,
     /// The log has said why a session has no identity.
     has_told_no_proof: AtomicBool,
+    /// The log has said that work can outlive a session.
+    has_told_gap: AtomicBool,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -192,6 +212,7 @@ impl<D: Dialect> Protocol for Database<D> {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
             has_told_no_proof: AtomicBool::new(false),
+            has_told_gap: AtomicBool::new(false),
         }
     }
 

@@ -252,6 +252,9 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.was_at_rest = self.is_server_at_rest();
         let piece = &self.link.client.inbox.filled()[..len];
         self.link.conversation.send(piece);
+        if self.holder.remote.detaches(piece) {
+            self.link.conversation.set_interrupted(true);
+        }
         self.outbox.end().extend_from_slice(piece);
         self.link.client.inbox.consume(len);
     }
@@ -331,6 +334,9 @@ impl<'k, D: Dialect> Session<'k, D> {
             && self.outbox.is_empty()
             && conversation.activity() == Activity::Idle
         {
+            if conversation.is_interrupted() {
+                return self.settle_interrupted();
+            }
             flight.settle_here();
             // The rest of a message belongs to the flight of its beginning.
             if !conversation.is_sending() {

@@ -8,14 +8,17 @@ mod password;
 mod proof;
 mod role;
 mod transaction;
+mod upstream_keys;
 
 use std::sync::Arc;
 
 use self::kill::{Killer, ServerSession};
 use self::packets::Packets;
+use self::proof::{Borrowed, SetAside};
+use self::upstream_keys::MysqlUpstreamKeys;
 use crate::admission::Refusal;
 use crate::base::Reason;
-use crate::config::{Configured, File, List, ListenerKeys, Optional, Reader, Text};
+use crate::config::{Configured, Cover, File, List, ListenerKeys, Optional, Reader, Text};
 use crate::database::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, SessionNames, Settings, shown,
@@ -24,7 +27,7 @@ use crate::gate::Gate;
 use crate::proof::{Case, Finding};
 use crate::rules::database::Login;
 use crate::section;
-use crate::upstream::{Guide, Search};
+use crate::upstream::{Conn, Guide, Search};
 use crate::wire::mysql::{
     COM_INIT_DB, HEADER, LoginPacket, MysqlCommands, MysqlConversation, MysqlStatements, OK, Reading, error,
 };
@@ -45,7 +48,7 @@ section! {
     pub struct MysqlKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The server.
-        upstream: MysqlServerKeys,
+        upstream: MysqlUpstreamKeys,
         /// The rules, in order. The first rule that matches a login takes the session.
         rules: List<RuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
         ..session: SessionKeys,
@@ -71,6 +74,7 @@ section! {
 pub struct Options {
     killer: Option<Killer>,
     proof: bool,
+    proof_covers: Vec<String>,
 }
 
 impl Dialect for Mysql {
@@ -83,13 +87,14 @@ impl Dialect for Mysql {
 
     fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Options>>> {
         let MysqlServerKeys {
-            places: _,
+            places,
             server,
             username,
             password_file,
         } = keys.upstream;
         let password = server.own_password(reader, password_file.as_deref());
         let killer = username.map(|user| Killer::new(user, password, &server));
+        let proof_covers = Cover::read_in(reader, &places);
         database::check(
             reader,
             (&keys.listener, &server, &keys.session),
@@ -98,6 +103,7 @@ impl Dialect for Mysql {
             Options {
                 killer,
                 proof: server.proof,
+                proof_covers,
             },
         )
     }
@@ -114,12 +120,34 @@ impl Dialect for Mysql {
         options.killer.is_some()
     }
 
+    fn proof_covers(options: &Options) -> &[String] {
+        &options.proof_covers
+    }
+
+    async fn remote_parts(
+        &self,
+        server: &mut Conn,
+        answer_len: usize,
+        _: &MysqlConversation,
+    ) -> Result<Vec<String>, End> {
+        let aside = SetAside::new(server, answer_len);
+        let mut line = Borrowed {
+            server: &mut *aside.server,
+            url: self.at_server.url(),
+            login: &self.login,
+            greeting: None,
+            is_free: true,
+        };
+        database::proof::parts_after_cancel::<Self>(&mut line).await
+    }
+
     async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
         let Some(user) = &gate.settings.options.killer else {
             return vec![Finding::Unprovable("there is no upstream.username".into()); cases.len()];
         };
-        let open = |server: &_| role::open(user, server);
-        database::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, open).await
+        let open = |server: &_, _database: Option<&str>| role::open(user, server);
+        let cover = Cover::new(&gate.settings.options.proof_covers);
+        database::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, &cover, open).await
     }
 
     async fn log_in(

@@ -15,12 +15,21 @@ use super::packets::Packets;
 use crate::config::Url;
 use crate::database::End;
 use crate::database::proof::{Identity, Line, POOLER, Unanswered, Witness};
+use crate::database::transaction::put_before;
 use crate::observe::paced;
 use crate::proof::{Finding, NameId};
 use crate::upstream::{Conn, Unheard};
 use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginPacket, OK, first_column};
 
 impl Witness for Mysql {
+    /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
+    /// and routines can write, so the tables don't count.
+    const REMOTE_PARTS: &'static str = "SELECT CAST(ENGINE AS BINARY) FROM information_schema.ENGINES \
+        WHERE SUPPORT IN ('YES', 'DEFAULT') AND UPPER(ENGINE) NOT IN ('INNODB', 'MYISAM', 'MRG_MYISAM', 'ARIA', 'MEMORY', \
+        'CSV', 'ARCHIVE', 'BLACKHOLE', 'SEQUENCE', 'PERFORMANCE_SCHEMA', 'ROCKSDB', 'TOKUDB', 'MROONGA', 'OQGRAPH', \
+        'NDBINFO') ORDER BY 1 LIMIT 64";
+    const HAS_PARTS_PER_DATABASE: bool = false;
+
     async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {
         // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.
         for _ in 0..15 {
@@ -162,6 +171,26 @@ impl Line for Borrowed<'_> {
             true => kill_overtaken(self.url, self.server, self.login).await,
             false => Ok(()),
         }
+    }
+}
+
+/// Keeps the client's answers out of the server's inbox, until it is dropped.
+pub(super) struct SetAside<'a> {
+    pub server: &'a mut Conn,
+    answers: Vec<u8>,
+}
+
+impl<'a> SetAside<'a> {
+    pub fn new(server: &'a mut Conn, answer_len: usize) -> Self {
+        let answers = server.inbox.filled()[..answer_len].to_vec();
+        server.inbox.consume(answer_len);
+        SetAside { server, answers }
+    }
+}
+
+impl Drop for SetAside<'_> {
+    fn drop(&mut self) {
+        put_before(&mut self.server.inbox, &self.answers);
     }
 }
 

@@ -8,6 +8,7 @@ mod proof;
 mod role;
 mod set;
 mod transaction;
+mod upstream_keys;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -16,8 +17,9 @@ use self::cancel::CancelKey;
 use self::proof::Borrowed;
 use self::set::SessionSettings;
 use self::transaction::Pooled;
+use self::upstream_keys::PostgresUpstreamKeys;
 use crate::base::{Reason, Secret};
-use crate::config::{Configured, File, Flag, List, ListenerKeys, Optional, Reader, Text};
+use crate::config::{Configured, Cover, File, Flag, List, ListenerKeys, Optional, Reader, Text};
 use crate::database::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, Settings,
@@ -26,7 +28,7 @@ use crate::gate::Gate;
 use crate::keeper::Flight;
 use crate::proof::{Case, Finding};
 use crate::section;
-use crate::upstream::{Guide, Search};
+use crate::upstream::{Conn, Guide, Search};
 use crate::wire::postgres::PostgresConversation;
 
 /// A session with a PostgreSQL server.
@@ -44,7 +46,7 @@ section! {
     pub struct PostgresKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The server.
-        upstream: PostgresServerKeys,
+        upstream: PostgresUpstreamKeys,
         /// The rules, in order. The first rule that matches a login takes the session.
         rules: List<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
         /// For TLS on both sides with different certificates. The server then refuses clients that prefer
@@ -73,6 +75,7 @@ pub struct PostgresServer {
     keys: ServerKeys,
     username: Option<String>,
     password: Option<Secret>,
+    proof_covers: Vec<String>,
 }
 
 impl PostgresServerKeys {
@@ -81,6 +84,7 @@ impl PostgresServerKeys {
             password: self.server.own_password(reader, self.password_file.as_deref()),
             keys: self.server,
             username: self.username,
+            proof_covers: Vec::new(),
         })
     }
 }
@@ -122,12 +126,32 @@ impl Dialect for Postgres {
         options.upstream.username.is_some()
     }
 
+    fn proof_covers(options: &PostgresKeys) -> &[String] {
+        &options.upstream.proof_covers
+    }
+
+    async fn remote_parts(
+        &self,
+        server: &mut Conn,
+        answer_len: usize,
+        conversation: &PostgresConversation,
+    ) -> Result<Vec<String>, End> {
+        let mut line = Borrowed::after_cancel(server, answer_len, conversation.status());
+        database::proof::parts_after_cancel::<Self>(&mut line).await
+    }
+
     async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
         let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
         let user = keys.username.as_deref().unwrap_or_default();
         let login = role::login(upstream, user, keys.password.as_ref());
-        let open = |server: &_| role::open(upstream.at(server), login.clone());
-        database::proof::prove::<Self, _, _>(upstream, cases, open).await
+        let open = |server: &_, database: Option<&str>| {
+            let mut login = login.clone();
+            if let Some(database) = database {
+                login.dbname(database);
+            }
+            role::open(upstream.at(server), login)
+        };
+        database::proof::prove::<Self, _, _>(upstream, cases, &Cover::new(&keys.proof_covers), open).await
     }
 
     async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {

@@ -18,22 +18,32 @@ use crate::upstream::Conn;
 use crate::wire::postgres::{is_news, message};
 
 impl Witness for Postgres {
+    /// All wrappers that have a server, except the one that only reads files, and the extensions that are known to
+    /// wait for another process.
+    const REMOTE_PARTS: &'static str = "SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w, \
+        pg_catalog.pg_foreign_server WHERE srvfdw OPERATOR(pg_catalog.=) w.oid AND fdwname OPERATOR(pg_catalog.<>) 'file_fdw' \
+        UNION SELECT extname FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) \
+        ANY ('{dblink,citus,pg_background,plproxy,plsh,http,aws_lambda,pg_duckdb,bdr}') ORDER BY 1";
+    const HAS_PARTS_PER_DATABASE: bool = true;
+
     async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {
         let (run, start) = (
             exact("pg_catalog.pg_postmaster_start_time()"),
             exact("backend_start"),
         );
-        let sql = format!("SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}) FROM {ACTIVITY}({OWN_PID})");
+        let sql = format!(
+            "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
+        );
         let rows = line.ask(&sql).await?;
         let identity = match rows
             .first()
-            .map(|row| row.split(' ').collect::<Vec<_>>())
+            .map(|row| row.splitn(4, ' ').collect::<Vec<_>>())
             .as_deref()
         {
-            Some(&[pid, start, run]) => pid
+            Some(&[pid, start, run, database]) => pid
                 .parse()
                 .ok()
-                .map(|pid| Identity::new(run.into(), pid, start.into())),
+                .map(|pid| Identity::new(run.into(), pid, start.into()).in_database(database)),
             _ => None,
         };
         let identity = identity.ok_or_else(|| Unanswered::because(NOT_LISTED))?;
@@ -112,6 +122,8 @@ enum Place<'a> {
     Reading,
     /// The transaction has set nothing but these values. It begins again, and so loses the gate's snapshot.
     Beginning(&'a [(Vec<u8>, Vec<u8>)]),
+    /// The transaction is about to be rolled back, and may have failed. An empty one takes its place.
+    Refused,
 }
 
 impl<'a> Borrowed<'a> {
@@ -120,6 +132,19 @@ impl<'a> Borrowed<'a> {
             server,
             answer_len: 0,
             place: Some(Place::Login(pid)),
+        }
+    }
+
+    /// `status` is that of the last ReadyForQuery.
+    pub fn after_cancel(server: &'a mut Conn, answer_len: usize, status: u8) -> Self {
+        Borrowed {
+            server,
+            answer_len,
+            place: Some(if status == b'I' {
+                Place::Outside
+            } else {
+                Place::Refused
+            }),
         }
     }
 
@@ -196,6 +221,7 @@ impl Place<'_> {
                 batch(&["BEGIN ISOLATION LEVEL READ COMMITTED", OWN_ROLE, sql]),
                 batch(&["COMMIT"]),
             ],
+            Place::Refused => vec![batch(&["ROLLBACK", "BEGIN", OWN_ROLE, sql])],
             Place::Reading => vec![inside(), batch(&[back, "RELEASE fencegate_proof", FRESH])],
             Place::Beginning(values) => {
                 let set = |(name, value): &(Vec<u8>, Vec<u8>)| {
@@ -267,6 +293,7 @@ impl Drop for Exchange<'_> {
 const NAME: &str = "fencegate_proof";
 const ACTIVITY: &str = "pg_catalog.pg_stat_get_activity";
 const OWN_PID: &str = "pg_catalog.pg_backend_pid()";
+const DATABASE: &str = "pg_catalog.current_database()";
 const IS: &str = "OPERATOR(pg_catalog.=)";
 /// A transaction keeps the list of sessions that it has seen first.
 const FRESH: &str = "SELECT pg_catalog.pg_stat_clear_snapshot()";

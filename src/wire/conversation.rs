@@ -45,8 +45,26 @@ pub trait Conversation: Clone + Send + Sync {
         None
     }
 
+    /// Whether a statement has ended with an error that may have come in the middle of its work, or has another
+    /// reason to outlive its answer.
+    #[doc(hidden)]
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
+    /// Sets or clears that note.
+    #[doc(hidden)]
+    fn set_interrupted(&mut self, _is_interrupted: bool) {}
+
     /// An error message for the client. `None` if the client would read none before it has sent more.
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>>;
+}
+
+/// Whether an error with this SQLSTATE can come while the server waits for another server: after a request to cancel, a
+/// timeout or a broken connection. The listed classes are about the statement, its data or its transaction.
+pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
+    let mut verdicts = "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');
+    !verdicts.any(|start| sqlstate.starts_with(start.as_bytes()))
 }
 
 /// What to do with the client's next bytes.

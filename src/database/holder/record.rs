@@ -1,7 +1,7 @@
 //! The record of a session, which is durable before its first fenced message leaves, and its lost answers.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
@@ -10,19 +10,23 @@ use crate::base::Reason;
 use crate::config::Listener;
 use crate::database::Dialect;
 use crate::database::link::End;
-use crate::database::proof::Sight;
 use crate::keeper::{Flight, Lost, Recorded};
 use crate::proof::Session;
 
 /// A session's record, if it has one, and the listener for which it was made. Drop it after the connection is
 /// closed. Unless [`Record::ended`] was called, the session is a case from then on.
 #[derive(Debug, Default)]
-pub(in crate::database) struct Record(Option<Box<(Recorded, Arc<Listener>)>>);
+pub(in crate::database) struct Record {
+    made: Option<Box<(Recorded, Arc<Listener>)>>,
+    /// Until then, an interrupted statement may still take effect. The run after a crash needs the record to know that.
+    kept_until: Option<Instant>,
+}
 
 impl Record {
-    /// Nothing of the session can take effect any more.
+    /// The server has answered all statements of the session.
     pub fn ended(self) {
-        if let Some(record) = self.0 {
+        let is_settled = self.kept_until.is_none_or(|until| until <= Instant::now());
+        if let Some(record) = self.made.filter(|_| is_settled) {
             record.0.ended();
         }
     }
@@ -41,7 +45,7 @@ impl<D: Dialect> Holder<'_, D> {
             recorded.is_for(self.keeper) && Arc::ptr_eq(listener, &gate.listener)
         };
         let is_needed = flight.is_fenced_write() && D::records_sessions(&gate.settings.options);
-        match is_needed && !record.0.as_deref().is_some_and(is_valid) {
+        match is_needed && !record.made.as_deref().is_some_and(is_valid) {
             true => Box::pin(self.record_anew(record)).await,
             false => Ok(()),
         }
@@ -51,7 +55,7 @@ impl<D: Dialect> Holder<'_, D> {
         let listener = Arc::clone(&self.gate().listener);
         let upstream = listener.upstream.to_string();
         // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
-        if let Some((recorded, before)) = record.0.as_deref_mut()
+        if let Some((recorded, before)) = record.made.as_deref_mut()
             && recorded.is_for(self.keeper)
             && before.upstream.to_string() == upstream
             && before.upstream.settle_after == listener.upstream.settle_after
@@ -59,7 +63,7 @@ impl<D: Dialect> Holder<'_, D> {
             *before = listener;
             return Ok(());
         }
-        let identity = Sight::identity(self);
+        let identity = self.identity();
         let recording = self
             .keeper
             .record(Session { upstream, identity }, listener.upstream.settle_after);
@@ -67,20 +71,42 @@ impl<D: Dialect> Holder<'_, D> {
             let detail = "the session could not be recorded, so nothing was sent; try again";
             return Err(End::new(Reason::StoreUnavailable, detail));
         };
-        std::mem::replace(record, Record(Some(Box::new((recorded, listener))))).ended();
+        if let Some(earlier) = record.made.replace(Box::new((recorded, listener))) {
+            earlier.0.ended();
+        }
         Ok(())
     }
 
     /// The flight ends without an answer, so it is in doubt from now on. Its connection has to be reset before.
-    pub(in crate::database) fn lose(&self, flight: Flight<'_>, record: Record, reason: Reason) {
+    pub(in crate::database) fn lose(&self, flight: Flight<'_>, mut record: Record, reason: Reason) {
+        self.leave_doubt(
+            flight,
+            record.made.as_mut().map(|made| &mut made.0),
+            reason.as_str(),
+        );
+    }
+
+    /// The flight has its answers, but its work may go on elsewhere. Only time settles it.
+    pub(in crate::database) fn leave_running(&self, flight: Flight<'_>, record: &mut Record, why: &Arc<str>) {
+        let listener = &self.gate().listener;
+        let resources = self.claims.enforced().map(|claim| claim.resource);
+        self.keeper
+            .tell_interrupted(&listener.name, resources, listener.upstream.settle_after, why);
+        self.leave_doubt(flight, None, "interrupted");
+        record.kept_until = record
+            .kept_until
+            .max(Some(Instant::now() + listener.upstream.settle_after));
+    }
+
+    fn leave_doubt(&self, flight: Flight<'_>, session: Option<&mut Recorded>, reason: &'static str) {
         let lost = Lost {
-            reason: reason.as_str(),
+            reason,
             listener: &self.gate().listener.name,
             rule: self.rule().map(|rule| &*rule.name),
             resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
         };
-        match record.0 {
-            Some(mut record) => flight.lose_in(&mut record.0, &lost),
+        match session {
+            Some(session) => flight.lose_in(session, &lost),
             None => flight.lose_known(&lost),
         }
     }

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Identity, Line, Witness, look};
+use super::{Identity, Line, Witness, is_final, look};
 use crate::admission::asks_of;
+use crate::config::Cover;
 use crate::database::Dialect;
 use crate::database::holder::Holder;
 use crate::database::link::End;
@@ -33,9 +34,9 @@ pub(crate) struct Sight {
 
 impl Sight {
     /// The session's identity for its record. The first connection without one says why in the log.
-    pub(in crate::database) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<String> {
+    pub(super) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<Identity> {
         let why = match holder.sight.own.as_ref()? {
-            Ok(identity) => return serde_json::to_string(identity).ok(),
+            Ok(identity) => return Some(Identity::clone(identity)),
             Err(why) => why,
         };
         if !holder
@@ -61,7 +62,7 @@ impl Sight {
 ///
 /// # Errors
 /// The connection broke.
-pub(crate) async fn identify<D: Witness>(
+pub(super) async fn identify<D: Witness>(
     holder: &mut Holder<'_, D>,
     line: &mut impl Line,
     obstacle: Option<&str>,
@@ -165,6 +166,7 @@ struct Lookout {
     upstream: String,
     looker: Arc<Looker>,
     own: Result<Identity, Arc<str>>,
+    cover: Cover,
     resources: Vec<String>,
     patience: Duration,
     seen: u64,
@@ -181,6 +183,7 @@ impl Lookout {
             upstream: gate.listener.upstream.to_string(),
             looker: Looker::at(gate.listener.upstream.to_string()),
             own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
+            cover: holder.cover(),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
             patience: gate.settings.response_timeout,
             seen: 0,
@@ -228,9 +231,11 @@ impl Lookout {
         cases: Vec<Arc<Case>>,
         has_last_word: bool,
     ) -> Result<(), End> {
-        let looking = timeout(self.patience, look::<D>(line, &self.own, &cases));
+        let looking = timeout(self.patience, look::<D>(line, &self.own, &self.cover, &cases));
         let findings = looking.await.map_err(End::unreachable)??;
-        let counts = |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(_));
+        let counts = |finding: &Finding| {
+            has_last_word || !matches!(finding, Finding::Unprovable(why) if !is_final(why))
+        };
         let found = cases.iter().cloned().zip(findings);
         let found: Vec<_> = found
             .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))

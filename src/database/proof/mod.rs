@@ -2,20 +2,24 @@
 //!
 //! The questions go over a [`Line`]. That is a connection of `upstream.username`, or the connection of a client
 //! (`lookout.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
-//! the session is gone is proof.
+//! the session is gone is proof. `remote.rs` finds the databases where even that is none.
 
 mod lookout;
+mod remote;
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-pub(crate) use self::lookout::{Sight, admit, glance, identify};
+pub(crate) use self::lookout::{Sight, admit, glance};
+pub(super) use self::remote::Remote;
+pub(crate) use self::remote::{identify, parts_after_cancel};
 use super::Dialect;
 use super::link::End;
-use crate::config::{Upstream, Url};
+use crate::config::{Cover, Upstream, Url};
 use crate::gate::PROOF_MAX;
 use crate::proof::{Case, Finding};
 use crate::upstream::Unheard;
@@ -33,6 +37,12 @@ pub(crate) struct Identity {
     /// When the session began, if the server uses numbers again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
+    /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    database: Option<String>,
+    /// What the session's login has found: see `remote.rs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    remote_parts: Vec<String>,
 }
 
 /// A connection on which the gate can run statements of its own.
@@ -72,6 +82,12 @@ pub(crate) enum Unanswered {
 
 /// A dialect's questions about sessions.
 pub(crate) trait Witness: Dialect {
+    /// Asks for the names of the parts through which a session can give work to another process or server. Every user
+    /// may run it.
+    const REMOTE_PARTS: &'static str;
+    /// Whether its answer holds only for the line's database.
+    const HAS_PARTS_PER_DATABASE: bool;
+
     /// Asks who the line's own session is.
     fn identify(line: &mut impl Line) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
 
@@ -90,12 +106,21 @@ impl Identity {
             run,
             id,
             start,
+            database: None,
+            remote_parts: Vec::new(),
+        }
+    }
+
+    pub fn in_database(self, name: &str) -> Identity {
+        Identity {
+            database: Some(name.to_owned()),
+            ..self
         }
     }
 
     fn of(case: &Case) -> Option<Identity> {
         let identity: Identity = serde_json::from_str(case.session.identity.as_ref()?).ok()?;
-        (identity.format == FORMAT).then_some(identity)
+        matches!(identity.format, FORMAT | FORMAT_UNCOVERED).then_some(identity)
     }
 }
 
@@ -122,11 +147,13 @@ impl From<End> for Unanswered {
     }
 }
 
-/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`.
+/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
+/// database or else to the usual one.
 pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
     upstream: &Upstream,
     cases: &[Arc<Case>],
-    open: impl Fn(&Url) -> F,
+    cover: &Cover,
+    open: impl Fn(&Url, Option<&str>) -> F,
 ) -> Vec<Finding> {
     let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
     let is_at = |at: usize, server: &Url| {
@@ -142,7 +169,13 @@ pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unhe
     for server in &servers {
         let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
         let own: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
-        let looked = timeout(patience, look_alone::<D, L>(open(server), &own)).await;
+        let open = |database: Option<&str>| open(server, database);
+        let looking = async {
+            let mut found = look_alone::<D, L>(open(None), cover, &own).await?;
+            look_into_databases::<D, L, F>(open, cover, &own, &mut found).await?;
+            Ok(found)
+        };
+        let looked = timeout(patience, looking).await;
         let looked = looked.unwrap_or_else(|_| Err("it did not answer upstream.username in time".into()));
         let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why)); own.len()]);
         for (at, finding) in places.into_iter().zip(looked.into_iter().flatten()) {
@@ -154,6 +187,7 @@ pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unhe
 
 async fn look_alone<D: Witness, L: Line>(
     opening: impl Future<Output = Result<L, Unheard>>,
+    cover: &Cover,
     cases: &[Arc<Case>],
 ) -> Result<Vec<Option<Finding>>, Arc<str>> {
     let opened = opening.await;
@@ -163,15 +197,45 @@ async fn look_alone<D: Witness, L: Line>(
             Ok(own) => Ok(own),
             Err(unanswered) => Err(unanswered.into_reason()?),
         };
-        look::<D>(&mut line, &own, cases).await
+        look::<D>(&mut line, &own, cover, cases).await
     };
-    looking.await.map_err(|_| "the connection broke".into())
+    looking.await.map_err(|_| BROKE.into())
+}
+
+/// Takes proof back if a session's database has got a part since the login. If the gate's user may not log in there,
+/// the record counts.
+async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+    open: impl Fn(Option<&str>) -> F,
+    cover: &Cover,
+    cases: &[Arc<Case>],
+    findings: &mut [Option<Finding>],
+) -> Result<(), Arc<str>> {
+    let mut gone: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (at, case) in cases.iter().enumerate() {
+        let database = Identity::of(case).and_then(|identity| identity.database);
+        if let (Some(database), Some(Finding::Gone)) = (database, &findings[at]) {
+            gone.entry(database).or_default().push(at);
+        }
+    }
+    for (database, places) in gone {
+        let Ok(mut line) = open(Some(&database)).await else {
+            continue;
+        };
+        let parts = remote::parts::<D>(&mut line).await.map_err(|_| BROKE)?;
+        if let Some(why) = cover.gap(&parts) {
+            for at in places {
+                findings[at] = Some(Finding::Unprovable(Arc::clone(&why)));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// One look at each case, over a line whose own session is `own`. `None` if the line is not free for a question.
 async fn look<D: Witness>(
     line: &mut impl Line,
     own: &Result<Identity, Arc<str>>,
+    cover: &Cover,
     cases: &[Arc<Case>],
 ) -> Result<Vec<Option<Finding>>, End> {
     let here = |case: &Arc<Case>| -> Result<Identity, Arc<str>> {
@@ -179,6 +243,14 @@ async fn look<D: Witness>(
             own.as_ref().map_err(Arc::clone)?,
             Identity::of(case).ok_or(UNKNOWN)?,
         );
+        // Another line has seen a part that this one can't see.
+        if let Some(Finding::Unprovable(why)) = case.finding()
+            && Cover::is_gap(&why)
+            && other.database != own.database
+            && other.format == FORMAT
+        {
+            return Err(why);
+        }
         (other.run == own.run)
             .then_some(other)
             .ok_or_else(|| ELSEWHERE.into())
@@ -191,6 +263,8 @@ async fn look<D: Witness>(
             Ok(found) => found,
             Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?); sessions.len()],
         };
+        let database = own.as_ref().ok().and_then(|own| own.database.as_ref());
+        weigh::<D>(line, database, cover, &sessions, &mut found).await?;
         line.tidy().await?;
     }
     let mut found = found.into_iter();
@@ -201,8 +275,48 @@ async fn look<D: Witness>(
     Ok(identities.into_iter().map(finding).collect())
 }
 
+/// Takes proof back for the sessions whose work may outlive them. `database` is that of the line.
+async fn weigh<D: Witness>(
+    line: &mut impl Line,
+    database: Option<&String>,
+    cover: &Cover,
+    sessions: &[&Identity],
+    findings: &mut [Finding],
+) -> Result<(), End> {
+    let mut gap_here = None;
+    for (session, finding) in sessions.iter().zip(findings) {
+        let gap = match cover.gap(&session.remote_parts) {
+            _ if *finding != Finding::Gone => None,
+            Some(why) => Some(why),
+            None if D::HAS_PARTS_PER_DATABASE && session.database.is_none() => Some(OLD_RECORD.into()),
+            None if session.database.as_ref() != database => None,
+            None => {
+                if gap_here.is_none() {
+                    gap_here = Some(cover.gap(&remote::parts::<D>(line).await?));
+                }
+                gap_here.clone().flatten()
+            }
+        };
+        if let Some(why) = gap {
+            *finding = Finding::Unprovable(why);
+        }
+    }
+    Ok(())
+}
+
+/// Whether the reason for a missing proof is about a session that is gone, so that no other user could see more.
+fn is_final(why: &str) -> bool {
+    Cover::is_gap(why) || why == OLD_RECORD
+}
+
 /// Why a connection is not the session that its login has named.
 pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
 const UNKNOWN: &str = "the record of the old session has an unknown format or server";
 const ELSEWHERE: &str = "the old session was on another server, or the server has been restarted";
+const OLD_RECORD: &str =
+    "a gate before 0.7.0 has recorded the old session, and not whether work can outlive it";
+const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
+/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
+/// don't read this format.
+const FORMAT_UNCOVERED: u32 = 2;

@@ -11,12 +11,13 @@ use super::{Rest, Transactional, Transactions};
 use crate::admission::Refusal;
 use crate::base::Reason;
 use crate::database::cancelling::{cancel_until, lapsed, overdue};
+use crate::database::ending::UNKNOWN;
 use crate::database::holder::text_for_client;
 use crate::database::link::{End, Link};
 use crate::database::session::Session;
 use crate::gate::OUTDATED;
 use crate::keeper::Flight;
-use crate::wire::conversation::Conversation;
+use crate::wire::conversation::{Activity, Conversation};
 
 impl<C: Conversation> Transactions<C> {
     /// `is_asked` says that the refusal is about the client's next message, and doesn't come from elsewhere.
@@ -41,13 +42,30 @@ impl<C: Conversation> Transactions<C> {
             text: text_for_client(refusal).into(),
             is_told: false,
         };
-        let Some((rest, is_calm)) = come_to_rest(session, &failure).await else {
+        let cancels = session.has_fences() && session.link.conversation.activity() != Activity::Idle;
+        if cancels {
+            // A server may only warn that it has stopped waiting for another one.
+            session.link.conversation.set_interrupted(true);
+            if session.holder.gap().is_some() {
+                failure = of_unknown_effect(&failure);
+            }
+        }
+        let Some((rest, mut is_calm)) = come_to_rest(session, &failure).await else {
             return Err(end);
         };
         let patience = session.holder.gate().settings.response_timeout;
         let Link {
             server, conversation, ..
         } = &mut session.link;
+        if cancels && is_calm {
+            let line = (&mut *server, session.answer_len);
+            is_calm = session
+                .holder
+                .look_for_new_parts(&session.dialect, line, conversation)
+                .await;
+            // The session's end must not ask on a connection that has failed.
+            session.is_overdue = !is_calm;
+        }
         let lasts = conversation.in_transaction()
             || is_asked && (self.transaction.is_open || D::is_implicit(conversation));
         let at_rest = conversation.clone();
@@ -109,6 +127,16 @@ async fn come_to_rest<D: Transactional>(
             session.is_overdue = true;
             None
         }
+    }
+}
+
+/// A refusal would tell the client that its cancelled statement had no effect.
+fn of_unknown_effect(failure: &Failure) -> Failure {
+    let cause = failure.text.trim_start_matches("fencegate: ");
+    Failure {
+        reason: Reason::UpstreamFailed,
+        text: format!("fencegate: upstream-failed: {UNKNOWN}; the transaction ended with {cause}").into(),
+        is_told: false,
     }
 }
 

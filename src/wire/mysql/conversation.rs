@@ -8,7 +8,7 @@ use super::{
 };
 use crate::base::Reason;
 use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::wire::conversation::{Activity, Conversation, Upcoming, interrupts};
 
 /// The state of one session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -28,6 +28,7 @@ pub struct MysqlConversation {
     flags: u64,
     /// An error has come since these flags.
     has_failed: bool,
+    is_interrupted: bool,
     /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
     prepared: Option<(u32, u16)>,
 }
@@ -153,6 +154,8 @@ impl MysqlConversation {
         Ok(match (self.expected, start.first().copied()) {
             (_, Some(ERR)) => {
                 self.has_failed = true;
+                // The error's number and a `#` stand before its SQLSTATE.
+                self.is_interrupted |= start.get(4..).is_none_or(interrupts);
                 Expected::Command
             }
             // A row can begin with this byte too, but only if it fills its packet.
@@ -291,6 +294,15 @@ impl Conversation for MysqlConversation {
             Expected::File => Activity::Unfinished,
             _ => Activity::Working,
         }
+    }
+
+    #[inline]
+    fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    fn set_interrupted(&mut self, is_interrupted: bool) {
+        self.is_interrupted = is_interrupted;
     }
 
     fn in_transaction(&self) -> bool {

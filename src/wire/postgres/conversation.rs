@@ -11,7 +11,7 @@ use memchr::memmem;
 use super::{HEADER, fatal, header};
 use crate::base::Reason;
 use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::wire::conversation::{Activity, Conversation, Upcoming, interrupts};
 use crate::wire::sql::{Encoding, Syntax};
 
 /// The state of one session.
@@ -34,6 +34,7 @@ pub struct PostgresConversation {
     has_answered: bool,
     /// An error was among these answers.
     has_failed: bool,
+    is_interrupted: bool,
     copy: CopyIn,
     /// The status in the last ReadyForQuery, if a transaction is open.
     transaction: Option<u8>,
@@ -193,6 +194,10 @@ impl PostgresConversation {
             (b'E', _) => {
                 (self.is_closing, self.has_answered) = (ends_session(body), true);
                 (self.errors, self.has_failed) = (self.errors + 1, true);
+                let sqlstate = body
+                    .split(|byte| *byte == 0)
+                    .find_map(|field| field.strip_prefix(b"C"));
+                self.is_interrupted |= sqlstate.is_none_or(interrupts);
             }
             (b'1', _) => (self.parsed, self.has_answered) = (self.parsed + 1, true),
             _ => self.has_answered = true,
@@ -271,6 +276,15 @@ impl Conversation for PostgresConversation {
             1.. if self.copy == CopyIn::Nothing && !self.may_owe_less => Activity::Working,
             _ => Activity::Unfinished,
         }
+    }
+
+    #[inline]
+    fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    fn set_interrupted(&mut self, is_interrupted: bool) {
+        self.is_interrupted = is_interrupted;
     }
 
     fn in_transaction(&self) -> bool {

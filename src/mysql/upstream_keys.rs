@@ -1,0 +1,22 @@
+//! The keys of `upstream` that the released struct has no field for.
+
+use super::MysqlServerKeys;
+use crate::config::{List, Optional, Reader, Text};
+use crate::section;
+
+section! {
+    /// The server.
+    pub struct MysqlUpstreamKeys = "an upstream" => MysqlServerKeys {
+        ..keys: MysqlServerKeys,
+        /// Storage engines through which no holder writes to another server, as the log names them. With others that
+        /// may reach one, a new holder waits for settle_after after a cancelled or lost statement.
+        proof_covers: Optional<List<Text>> => "[my_engine]",
+    }
+}
+
+impl MysqlUpstreamKeys {
+    /// The listener's check gets `proof_covers` from the reader.
+    fn check(self, _: &mut Reader) -> Option<MysqlServerKeys> {
+        Some(self.keys)
+    }
+}
