@@ -110,6 +110,10 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/rules", get(listeners::rules))
         .route("/api/v1/explain", post(listeners::explain))
         .route("/api/v1/upstreams/check", post(listeners::check_upstreams))
+        .route(
+            "/api/v1/upstreams/forget-primary",
+            post(upstreams::forget_primary),
+        )
         .route("/api/v1/status", get(status))
         .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "not-found", "there is nothing here") })
         .method_not_allowed_fallback(|| async {

@@ -1,8 +1,14 @@
-//! What the listeners know about the roles of their servers, for the status, readiness, metrics and events.
+//! What the listeners know about the roles of their servers, for the status, readiness, metrics and events. An
+//! operator can overrule it.
 
+use axum::Json;
+use axum::extract::{Request, State};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Admin;
+use super::problem::Problem;
+use super::{Admin, blocking, body};
+use crate::base::Reason;
 use crate::observe::UpstreamChange;
 use crate::observe::events::Text;
 use crate::upstream::Finding;
@@ -54,4 +60,30 @@ pub(super) fn members(change: &UpstreamChange) -> Vec<(&'static str, Value)> {
         ("closed", json!(change.closed)),
         ("reason", json!(change.trouble.as_ref().map(Text::of))),
     ]
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+struct Order {
+    listener: String,
+}
+
+/// `POST /api/v1/upstreams/forget-primary`: all gates choose the listener's primary anew, from the servers that answer.
+pub(super) async fn forget_primary(
+    State(admin): State<Admin>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let Order { listener } = body::read(request).await?;
+    let gates = admin.gates.load_full();
+    let gate = gates.iter().find(|(one, _)| *one.name == *listener).cloned();
+    let outcome = blocking(move || gate?.1.forget_primary()).await?;
+    let unknown = || Problem::bad(format!("no listener with several servers is named {listener:?}"));
+    outcome
+        .ok_or_else(unknown)?
+        .map_err(|why| Problem::later(Reason::StoreUnavailable, why))?;
+    tracing::warn!(
+        listener,
+        "an operator has made the gates forget the newest primary"
+    );
+    Ok(Json(json!({ "listener": listener })))
 }

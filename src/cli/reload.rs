@@ -17,6 +17,10 @@ pub(super) struct Arguments {
     /// still hold a lock from before the change of the names.
     #[arg(long)]
     forget_old_names: bool,
+    /// Afterwards, let all gates forget which of this listener's servers was the newest primary. Use this to go back
+    /// to an older server on purpose: it lacks the writes that only the newer one has.
+    #[arg(long, value_name = "LISTENER")]
+    forget_primary: Option<String>,
 }
 
 /// Reloads the configuration. The gate keeps the old one if it refuses the new one.
@@ -33,6 +37,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     print(&report(&reply.error_for_status()?.value))?;
     if arguments.forget_old_names {
         print("requests are now fenced only under the present names of their resources")?;
+    }
+    if let Some(listener) = &arguments.forget_primary {
+        let order = Some(json!({ "listener": listener }));
+        client
+            .call("POST", "/api/v1/upstreams/forget-primary", order, TIME_LIMIT)?
+            .error_for_status()?;
+        print("the gates now choose the primary from the servers that answer")?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use self::plan::Plan;
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
 use crate::base::clock::wall_ms;
-use crate::ledger::{Found, Whole};
+use crate::ledger::{Found, MemoEntries, Whole};
 
 /// The arguments of `fencegate store`.
 #[derive(clap::Args)]
@@ -52,13 +52,16 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Write all marks, floors and resets to a file, as lines of JSON.
+    /// Write all marks, floors, resets and memos to a file, as lines of JSON.
     Export {
         #[command(flatten)]
         configured: Configured,
         /// A new file, or `-` for standard output.
         #[arg(value_name = "FILE", default_value = "-")]
         to: PathBuf,
+        /// Leave out the old names of a rename and the newest primaries, so that 0.6.0 and older can read the file.
+        #[arg(long)]
+        without_memos: bool,
     },
     /// Read an exported file into the store. Marks only go up.
     Import {
@@ -94,6 +97,7 @@ fn not_blank(text: &str) -> Result<String, &'static str> {
 /// What a store holds.
 struct Snapshot {
     whole: Whole,
+    memos: MemoEntries,
     /// The version of the format that the store is written in.
     format: u32,
     /// The instance that owns the store now, and can still change it.
@@ -121,7 +125,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
                 show::text(&location, &snapshot, &shown)
             })
         }
-        Verb::Export { to, .. } => export(&location, to),
+        Verb::Export {
+            to, without_memos, ..
+        } => export(&location, to, *without_memos),
         Verb::Import { from, dry_run, .. } => import(&location, from, *dry_run),
         Verb::Adopt { reason, .. } => print(&location.adopt(reason)?),
     }
@@ -143,10 +149,18 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Fail
     Location::of(&config)
 }
 
-fn export(location: &Location, to: &Path) -> Result<(), Failed> {
-    let Snapshot { whole, owner, .. } = location.read_existing()?;
+fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Failed> {
+    let Snapshot {
+        whole,
+        owner,
+        mut memos,
+        ..
+    } = location.read_existing()?;
+    // Older versions can't read an export with memos, and the next start writes the others anew.
+    memos.retain(|_, entries| !without_memos && entries.iter().any(|entry| entry["in_effect"] == true));
     let Whole { contents, floors } = whole;
-    let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &contents, &floors);
+    let write =
+        |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &contents, &floors, &memos);
     if to == Path::new("-") {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out).and_then(|()| out.flush());
@@ -221,13 +235,18 @@ fn import(location: &Location, from: &Path, dry_run: bool) -> Result<(), Failed>
         let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
         (Plan::new(&held, &offered)?, "would be imported")
     } else {
-        (location.import(&offered)?, "imported")
+        (location.import(&offered, &export.memos)?, "imported")
     };
+    let memos = export
+        .memos
+        .keys()
+        .flat_map(|memo| ["\nmemo     ", memo.as_str()]);
     print(&format!(
-        "{done} into {location}, from an export of kind {}, written at {}:\n{}",
+        "{done} into {location}, from an export of kind {}, written at {}:\n{}{}",
         plain(&export.kind),
         plain(&export.at),
-        plan.text()
+        plan.text(),
+        memos.collect::<String>()
     ))
 }
 

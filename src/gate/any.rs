@@ -18,7 +18,7 @@ use crate::config::{self, Listener};
 use crate::net::Watched;
 use crate::observe::Decisions;
 use crate::proof::{self, Case};
-use crate::rules::{Mode, Renaming, RuleTerms, Rules, take_over_all};
+use crate::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
 use crate::upstream::{Amiss, Finding};
 
 /// A listener's settings, of any protocol.
@@ -65,6 +65,22 @@ pub trait Settings: Debug + Send + Sync {
     /// Takes over the names of these earlier settings now, and not only when the gate is made.
     #[doc(hidden)]
     fn inherit(&self, _before: &[&dyn Settings]) {}
+
+    /// Takes over the names of settings that an earlier run or another gate had. The gate may exist already.
+    #[doc(hidden)]
+    fn recall(&self, _earlier: &dyn Settings) {}
+
+    /// See [`AnyGate::keeps_old_names`].
+    #[doc(hidden)]
+    fn keeps_old_names(&self) -> bool {
+        false
+    }
+
+    /// `s3.domains`, if the listener has the key `s3`.
+    #[doc(hidden)]
+    fn s3_domains(&self) -> Option<Vec<String>> {
+        None
+    }
 
     /// The description of the rules, and then those of the earlier rules whose names they keep. `describe` makes the
     /// first one, once.
@@ -124,6 +140,12 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
     #[doc(hidden)]
     fn finding(&self) -> Option<Finding> {
+        None
+    }
+    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` if the listener has a
+    /// single server.
+    #[doc(hidden)]
+    fn forget_primary(&self) -> Option<Result<(), String>> {
         None
     }
     /// See [`Protocol::prove`].
@@ -207,7 +229,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
 
     fn renaming(&self, before: &dyn Settings) -> Option<Renaming> {
         let before = before.as_any().downcast_ref::<P::Settings>()?;
-        Some(P::rules(&self.0).renaming(P::rules(before)))
+        Some(Former::renaming(&**P::rules(&self.0), P::rules(before)))
     }
 
     fn inherit(&self, before: &[&dyn Settings]) {
@@ -220,6 +242,20 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         let present = former.description.get_or_init(|| describe().into());
         let earlier = former.iter().filter_map(|rules| rules.former().description.get());
         [present].into_iter().chain(earlier).cloned().collect()
+    }
+
+    fn recall(&self, earlier: &dyn Settings) {
+        if let Some(earlier) = earlier.as_any().downcast_ref() {
+            Former::recall(&**P::rules(&self.0), P::rules(earlier));
+        }
+    }
+
+    fn keeps_old_names(&self) -> bool {
+        !P::rules(&self.0).former().is_empty()
+    }
+
+    fn s3_domains(&self) -> Option<Vec<String>> {
+        Some(P::rules(&self.0).former().s3.as_ref()?.names())
     }
 
     fn reader(&self) -> ReadSettings {
@@ -282,6 +318,11 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn finding(&self) -> Option<Finding> {
         self.following.as_ref()?.finding()
+    }
+
+    fn forget_primary(&self) -> Option<Result<(), String>> {
+        let outcome = self.following.as_ref()?.overrule()?;
+        Some(outcome.map_err(|error| error.to_string()))
     }
 
     fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {

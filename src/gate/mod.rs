@@ -256,7 +256,8 @@ impl<P: Protocol> Gate<P> {
             .filter(|before| Arc::ptr_eq(&before.phase, &context.phase));
         let following = P::FAILS_OVER.then(|| {
             let before = replaced.and_then(|before| before.following.as_ref());
-            Following::start(&listener, Some(metrics), before, |guide| {
+            let process = (metrics, context.current_keeper.memos());
+            Following::start(&listener, Some(process), before, |guide| {
                 P::search(guide, &settings)
             })
         });

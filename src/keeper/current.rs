@@ -9,11 +9,16 @@ use parking_lot::Mutex;
 
 use super::{Issuers, Keeper};
 use crate::base::per_thread::{Apart, PerThread};
+use crate::ledger::Memos;
 use crate::rules::Forgetting;
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
-pub struct CurrentKeeper(ArcSwap<PerThread<LocalKeeper>>, Mutex<Arc<Forgetting>>);
+pub struct CurrentKeeper(
+    ArcSwap<PerThread<LocalKeeper>>,
+    Mutex<Arc<Forgetting>>,
+    Arc<Memos>,
+);
 
 /// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
 pub type LocalKeeper = Arc<Apart<Arc<Keeper>>>;
@@ -22,10 +27,21 @@ impl CurrentKeeper {
     /// Starts with this keeper.
     #[must_use]
     pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
+        CurrentKeeper::with_memos(keeper, Arc::new(Memos::in_memory()))
+    }
+
+    /// The same for a store that keeps memos.
+    pub(crate) fn with_memos(keeper: Arc<Keeper>, memos: Arc<Memos>) -> Arc<CurrentKeeper> {
         Arc::new(CurrentKeeper(
             ArcSwap::new(for_each_thread(&keeper)),
             Mutex::default(),
+            memos,
         ))
+    }
+
+    /// The memos, which all keepers of the process share.
+    pub(crate) fn memos(&self) -> &Arc<Memos> {
+        &self.2
     }
 
     /// The present keeper. Its flights stay with it when another keeper replaces it.

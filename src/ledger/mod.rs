@@ -15,6 +15,7 @@ pub mod file;
 mod floor;
 mod footprint;
 pub mod memory;
+mod memos;
 pub mod vacant;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
 pub use self::footprint::Footprint;
 pub(crate) use self::footprint::{Crew, Lift, Presence, Resident, Sessions, Tidings, Told, Uses};
+pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.
 pub use crate::owner::Marker as Found;

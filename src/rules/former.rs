@@ -4,17 +4,18 @@
 //! yet, so a holder that was refused a moment ago would be let in. Therefore requests are also compared under
 //! their earlier names, until an operator ends that.
 
+use std::iter::successors;
 use std::sync::{Arc, OnceLock};
 
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
-use super::{Guards, RuleTerms, Rules, Scope};
+use super::{Domains, Guards, RuleTerms, Rules, Scope};
 
-/// The rules of earlier configurations, each with what became of its names. They are set once, before the
-/// first request.
+/// The rules of earlier configurations, each with what became of its names. More can be added, but only
+/// while no request is fenced.
 #[derive(Debug)]
 pub struct Former<R> {
-    earlier: OnceLock<Vec<(Arc<R>, Renaming)>>,
+    earlier: OnceLock<Box<Earlier<R>>>,
     /// This field and the next ones belong to the present rules. They are here because other crates build lists of
     /// rules field by field, so these types can't get another field.
     pub(super) shortcuts: Shortcuts,
@@ -22,8 +23,18 @@ pub struct Former<R> {
     scopes: Box<[Scope]>,
     /// For each rule of a database, its own statements that need no token.
     pub(crate) harmless: Box<[Vec<String>]>,
+    /// The domains of an HTTP listener with the key `s3`.
+    pub(crate) s3: Option<Domains>,
     /// The rules as other gates get them.
     pub(crate) description: OnceLock<Arc<str>>,
+}
+
+/// A link of a list that requests read without a lock.
+#[derive(Debug)]
+struct Earlier<R> {
+    rules: Arc<R>,
+    renaming: Renaming,
+    next: OnceLock<Box<Earlier<R>>>,
 }
 
 impl<R> Default for Former<R> {
@@ -41,6 +52,7 @@ impl<R> Former<R> {
             guards,
             scopes: Box::default(),
             harmless: Box::default(),
+            s3: None,
             description: OnceLock::new(),
         }
     }
@@ -53,6 +65,11 @@ impl<R> Former<R> {
         }
     }
 
+    /// For the rules of an HTTP listener.
+    pub(crate) fn with_s3(self, s3: Option<Domains>) -> Self {
+        Former { s3, ..self }
+    }
+
     /// The scope of one of the present rules.
     #[inline]
     pub(crate) fn scope(&self, rule: &RuleTerms) -> Scope {
@@ -61,8 +78,8 @@ impl<R> Former<R> {
 
     /// The earlier rules that gave requests other names. Each request has to be named by them too.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<R>> {
-        let renamed = self.all().iter().filter(|(_, names)| *names == Renaming::Renamed);
-        renamed.map(|(rules, _)| rules)
+        let renamed = self.all().filter(|earlier| earlier.renaming == Renaming::Renamed);
+        renamed.map(|earlier| &earlier.rules)
     }
 
     /// Whether no earlier rules gave requests other names.
@@ -71,8 +88,8 @@ impl<R> Former<R> {
         self.iter().next().is_none()
     }
 
-    fn all(&self) -> &[(Arc<R>, Renaming)] {
-        self.earlier.get().map_or(&[], Vec::as_slice)
+    fn all(&self) -> impl Iterator<Item = &Earlier<R>> {
+        successors(self.earlier.get(), |earlier| earlier.next.get()).map(Box::as_ref)
     }
 }
 
@@ -84,21 +101,60 @@ pub fn take_over<R: Rules>(rules: &R, before: &Arc<R>) {
 
 /// [`take_over`] for rules that replace those of several listeners.
 pub(crate) fn take_over_all<'r, R: Rules + 'r>(rules: &R, replaced: impl IntoIterator<Item = &'r Arc<R>>) {
-    let mut all: Vec<&Arc<R>> = Vec::new();
+    // A reload that asks other gates first has done this already.
+    if rules.former().earlier.get().is_some() {
+        return;
+    }
     for before in replaced {
-        for (earlier, _) in before.former().all() {
-            if !all.iter().any(|known| Arc::ptr_eq(known, earlier)) {
-                all.push(earlier);
+        for earlier in before.former().all() {
+            if !rules
+                .former()
+                .all()
+                .any(|known| Arc::ptr_eq(&known.rules, &earlier.rules))
+            {
+                append(rules, &earlier.rules);
             }
         }
-        let lacks_names = |other: &R| other.renaming(before) != Renaming::Same;
-        if lacks_names(rules) && all.iter().all(|earlier| lacks_names(earlier)) {
-            all.push(before);
+        Former::recall(rules, before);
+    }
+}
+
+impl<R: Rules> Former<R> {
+    /// [`Rules::renaming`], and the key `s3`: rules that find the bucket elsewhere see other paths.
+    pub(crate) fn renaming(rules: &R, before: &R) -> Renaming {
+        let enforces = |rules: &R| rules.terms().any(RuleTerms::enforces);
+        match !rules.former().reads_like(before.former()) && enforces(rules) && enforces(before) {
+            true => Renaming::Renamed,
+            false => rules.renaming(before),
         }
     }
-    let all = all
-        .into_iter()
-        .map(|earlier| (Arc::clone(earlier), rules.renaming(earlier)));
-    // This fails only if the same rules replace themselves. Then their earlier rules are set already.
-    let _same_rules = rules.former().earlier.set(all.collect());
+
+    /// Whether both see the same paths in each request that neither refuses.
+    pub(super) fn reads_like(&self, other: &Former<R>) -> bool {
+        match (&self.s3, &other.s3) {
+            (Some(one), Some(other)) => one.agree_with(other),
+            (one, other) => one == other,
+        }
+    }
+
+    /// Adds `before` to the earlier rules of `rules`, if it knows names that they all lack.
+    pub(crate) fn recall(rules: &R, before: &Arc<R>) {
+        let lacks_names = |other: &R| Former::renaming(other, before) != Renaming::Same;
+        if lacks_names(rules) && rules.former().all().all(|earlier| lacks_names(&earlier.rules)) {
+            append(rules, before);
+        }
+    }
+}
+
+fn append<R: Rules>(rules: &R, before: &Arc<R>) {
+    let mut link = Box::new(Earlier {
+        rules: Arc::clone(before),
+        renaming: Former::renaming(rules, before),
+        next: OnceLock::new(),
+    });
+    let mut end = &rules.former().earlier;
+    while let Err(refused) = end.set(link) {
+        link = refused;
+        end = &end.get().expect("it has refused a second link").next;
+    }
 }

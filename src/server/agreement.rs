@@ -3,21 +3,23 @@
 //! the other.
 //!
 //! Two lists of rules are compared as a reload compares them. So a reload that renames resources always keeps the
-//! earlier names with which its gate still agrees with the others.
+//! earlier names with which its gate still agrees with the others. The key `s3` counts as a part of the rules.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
 use crate::base::TokenFormat;
 use crate::gate::{Config, ReadSettings, Settings};
-use crate::rules::{Kinds, Renaming};
+use crate::rules::{Kinds, LockNames, Renaming};
 
 /// Why this gate asks. It decides what the operator has to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Occasion {
     Start,
+    /// A gate goes on with rules that have served before.
+    Resume,
     Reload,
     ForgetOldNames,
 }
@@ -54,18 +56,70 @@ impl Proposal {
         let own = &self.own.states[0];
         let check = |theirs: &Vec<Declared>| {
             comparison.check_kinds(own, theirs)?;
+            if self.occasion == Occasion::Start {
+                check_locks(own, theirs)?;
+            }
             comparison.check_names(own, theirs)
         };
         other.states.iter().try_for_each(check).err()
     }
+
+    /// The differences from that gate that don't keep this one from serving.
+    pub(super) fn warnings(&self, text: &str) -> BTreeSet<String> {
+        let Some(other) = Declaration::read(text) else {
+            return BTreeSet::new();
+        };
+        let (own, theirs) = (&self.own.states[0], &other.states[0]);
+        let warning = |mine: &Declared| {
+            let its = counterpart(mine, own, theirs)?;
+            let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
+                return Some(UNKNOWN.to_owned());
+            };
+            let others = here
+                .others
+                .iter()
+                .map(|(key, value)| (&**key, there.others.get(key) != Some(value)));
+            let keys = [
+                ("s3", here.s3.first() != there.s3.first()),
+                ("locks", here.locks != there.locks),
+            ];
+            let keys: Vec<_> = keys
+                .into_iter()
+                .chain(others)
+                .filter_map(|(key, differs)| differs.then_some(key))
+                .collect();
+            (!keys.is_empty()).then(|| format!(
+                    "listener {}: another active gate differs in {}, so a write that one of them refuses can pass at the \
+                     other; give all gates the same values",
+mine.name, keys.join(", ")))
+        };
+        own.iter().filter_map(warning).collect()
+    }
+}
+
+/// The digest of a list of rules, and the `s3.domains` of its listener.
+type Version = (String, Option<Vec<String>>);
+
+/// The present rules of a listener, and then its earlier ones. Without both listeners' `s3`, neither one's counts.
+fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
+    let reading = beside.reading.as_ref().and(listener.reading.as_ref());
+    let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
+    digests
+        .map(|(at, digest)| {
+            (
+                digest.clone(),
+                reading.and_then(|reading| reading.s3.get(at)?.clone()),
+            )
+        })
+        .collect()
 }
 
 /// The comparison with one other gate. Each `Err` is an objection.
 struct Comparison<'c> {
     proposal: &'c Proposal,
     lists: [&'c BTreeMap<String, List>; 2],
-    /// The lists that were read so far, by their digests.
-    read: RefCell<HashMap<String, Rc<dyn Settings>>>,
+    /// The lists that were read so far.
+    read: RefCell<HashMap<Version, Rc<dyn Settings>>>,
 }
 
 impl Comparison<'_> {
@@ -103,7 +157,8 @@ impl Comparison<'_> {
             let its_twin = counterpart(mine, own, theirs);
             for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
                 let are_twins = its_twin == Some(its);
-                if are_twins && self.proposal.occasion == Occasion::Start && self.lacks_names_of(mine, its) {
+                let begins = matches!(self.proposal.occasion, Occasion::Start | Occasion::Resume);
+                if are_twins && begins && self.lacks_names_of(mine, its) {
                     return Err(old_names(its));
                 }
                 if !are_twins && its.upstream != mine.upstream || self.share_names(mine, its)? {
@@ -121,47 +176,53 @@ impl Comparison<'_> {
     }
 
     /// Whether the other listener keeps earlier names that a start doesn't have. A holder from before their change is
-    /// known only under them.
+    /// known only under them. A start gets them from the memo, unless the other gate has none or they may not fit into it.
     fn lacks_names_of(&self, mine: &Declared, its: &Declared) -> bool {
-        let is_mine = |earlier: &String| self.renaming(earlier, mine) == Ok(Renaming::Same);
-        !its.earlier.is_empty() && mine.earlier.is_empty() && !its.earlier.iter().any(is_mine)
+        let are_stored =
+            its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
+        !its.earlier.is_empty() && mine.earlier.is_empty() && !are_stored && !self.keeps_names_of(its, mine)
     }
 
     /// Whether each request that both listeners fence has a name at both.
     fn share_names(&self, one: &Declared, other: &Declared) -> Result<bool, String> {
-        let keeps_names_of = |keeper: &Declared, other: &Declared| {
-            let mut earlier = keeper.earlier.iter();
-            earlier.any(|earlier| self.renaming(earlier, other) == Ok(Renaming::Same))
-        };
-        Ok(!self.differ(Some(one), other)? || keeps_names_of(one, other) || keeps_names_of(other, one))
+        Ok(!self.differ(Some(one), other)?
+            || self.keeps_names_of(one, other)
+            || self.keeps_names_of(other, one))
+    }
+
+    fn keeps_names_of(&self, keeper: &Declared, other: &Declared) -> bool {
+        (1..=keeper.earlier.len()).any(|at| self.renaming((keeper, at), other) == Ok(Renaming::Same))
     }
 
     /// Whether the present rules of two listeners may give a request different names.
     fn differ(&self, one: Option<&Declared>, other: &Declared) -> Result<bool, String> {
-        let renaming = one.map(|one| self.renaming(&one.rules, other)).transpose()?;
+        let renaming = one.map(|one| self.renaming((one, 0), other)).transpose()?;
         Ok(renaming == Some(Renaming::Renamed))
     }
 
-    /// What the rules with this digest do with the requests that the listener's present rules fence.
-    fn renaming(&self, digest: &str, listener: &Declared) -> Result<Renaming, String> {
-        if digest == listener.rules {
+    /// What one of a listener's [`versions`] does with the requests that the present rules of `other` fence.
+    fn renaming(&self, (one, at): (&Declared, usize), other: &Declared) -> Result<Renaming, String> {
+        let (after, before) = (&versions(one, other)[at], &versions(other, one)[0]);
+        if after == before {
             return Ok(Renaming::Same);
         }
-        let before = self.settings(listener, &listener.rules)?;
-        let renaming = self.settings(listener, digest)?.renaming(&*before);
+        let before = self.settings(other, before)?;
+        let renaming = self.settings(other, after)?.renaming(&*before);
         renaming.ok_or_else(|| UNREADABLE.to_owned())
     }
 
-    fn settings(&self, listener: &Declared, digest: &str) -> Result<Rc<dyn Settings>, String> {
-        if let Some(settings) = self.read.borrow().get(digest) {
+    fn settings(&self, listener: &Declared, version: &Version) -> Result<Rc<dyn Settings>, String> {
+        if let Some(settings) = self.read.borrow().get(version) {
             return Ok(Rc::clone(settings));
         }
-        let text = self.list(listener, digest)?.configuration();
+        let text = self
+            .list(listener, &version.0)?
+            .configuration(version.1.as_deref());
         let reader = self.proposal.readers.get(&*listener.protocol);
         let settings: Rc<dyn Settings> = reader.and_then(|read| read(&text)).ok_or(UNREADABLE)?.into();
         self.read
             .borrow_mut()
-            .insert(digest.to_owned(), Rc::clone(&settings));
+            .insert(version.clone(), Rc::clone(&settings));
         Ok(settings)
     }
 
@@ -175,6 +236,36 @@ impl Comparison<'_> {
                 LISTS_BYTES_MAX >> 10
             )
         })
+    }
+}
+
+/// Two gates with different locks for a resource would compare the numbers of both with one mark. No gate can serve
+/// both locks, so a reload only warns: otherwise no gate could be the first to change.
+fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
+    let entries = |listeners: &[Declared]| -> Vec<LockNames> {
+        let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
+        let locks = reading.into_iter().flat_map(|reading| &reading.locks);
+        locks
+            .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
+            .collect()
+    };
+    let are_rivals = |one: &LockNames, other: &LockNames| {
+        // The narrower template stands for the resources that both guard.
+        let mut samples = [one, other].into_iter().map(|names| names.shape.as_str());
+        one.shape.overlaps(&other.shape, false)
+            && !samples.any(|sample| one.lock_of(sample) == other.lock_of(sample))
+    };
+    let theirs = entries(theirs);
+    match entries(own)
+        .iter()
+        .find(|mine| theirs.iter().any(|its| are_rivals(mine, its)))
+    {
+        None => Ok(()),
+        Some(mine) => Err(format!(
+            "its key locks has another lock for the resource {:?}, so the gates would compare the numbers of two locks; \
+             give this gate the locks of the running gates; to change them, reload each gate",
+            mine.shape.as_str()
+        )),
     }
 }
 
@@ -199,7 +290,7 @@ fn old_names(its: &Declared) -> String {
 
 fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
     let cure = match occasion {
-        Occasion::Start => {
+        Occasion::Start | Occasion::Resume => {
             "give this gate the rules of the running gates; to rename resources, reload each gate with the new rules"
         }
         Occasion::Reload => {
@@ -209,13 +300,19 @@ fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
             "reload every gate, also this one, with the new rules before you use --forget-old-names"
         }
     };
+    let cause = match versions(mine, its)[0].1 == versions(its, mine)[0].1 {
+        true => "",
+        false => " (the key s3 differs, which counts as a part of the rules)",
+    };
     format!(
-        "its listener {:?} names some resources differently from this gate's listener {:?}, so an old holder could pass \
+        "its listener {:?} names some resources differently from this gate's listener {:?}{cause}, so an old holder could pass \
          at one of the two; {cure}",
         its.name, mine.name
     )
 }
 
+pub(super) const UNKNOWN: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
+    they can't be compared; keep them the same at all gates until it is upgraded";
 const UNREADABLE: &str = "this version of fencegate can't read its rules, so it can't tell whether both name resources \
     alike; run the same version on all gates";
 

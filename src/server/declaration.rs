@@ -1,10 +1,10 @@
 //! The *declaration* of a gate: what decides the names of its resources and the kinds of its tokens. With
 //! `store.active: all`, each gate keeps it in etcd as JSON, for the other gates to compare.
 //!
-//! It has each listener's name, port and backend, and of each rule the keys in [`RULE_KEYS`]. These hold no
+//! It has each listener's name, port, backend and [`Reading`], and of each rule the keys in [`RULE_KEYS`]. These hold no
 //! password and no file's content.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -38,14 +38,34 @@ pub(super) struct Declared {
     pub(super) rules: String,
     /// The digests of the earlier rules under whose names it fences too.
     pub(super) earlier: Vec<String>,
+    /// Versions up to 0.6.0 neither write nor read it. It is no part of a list, so all versions have the same digests.
+    pub(super) reading: Option<Reading>,
+}
+
+/// The keys outside of the rules that decide how a listener reads a request.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Reading {
+    /// `s3.domains` for the present rules, and then for each of the earlier ones.
+    pub(super) s3: Vec<Option<Vec<String>>>,
+    /// The `resource` and the `lock` of each entry of `locks`.
+    pub(super) locks: Vec<[String; 2]>,
+    /// Keys that give no request another name, but should be the same at all gates.
+    pub(super) others: BTreeMap<String, Value>,
+}
+
+/// All that is needed to name a listener's requests again.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Description {
+    pub(super) list: List,
+    pub(super) s3: Option<Vec<String>>,
 }
 
 /// The rules of one listener.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct List {
-    protocol: String,
+    pub(super) protocol: String,
     /// As a configuration has them.
-    rules: Vec<Value>,
+    pub(super) rules: Vec<Value>,
     /// For gates that have no listener of this protocol, and so can't read the rules.
     names: Vec<Names>,
 }
@@ -70,12 +90,17 @@ enum Part {
 impl Declaration {
     /// Of a configuration whose rules have taken over the earlier ones. `shown` is the configuration as JSON.
     pub(super) fn of(config: &Config, shown: &Value) -> Declaration {
-        let mut lists = BTreeMap::new();
+        let (mut lists, locks) = (BTreeMap::new(), locks_of(config, shown));
         let declare = |(index, one): (usize, &One)| {
-            let present = || json!(List::of(one, &shown["listeners"][index]["rules"])).to_string();
-            let mut digests = one.settings.descriptions(&present).into_iter().map(|text| {
-                let list = serde_json::from_str(&text).expect("this function has written it");
-                let digest = digest_of(&text);
+            let shown = &shown["listeners"][index];
+            let all = Description::all_of(one, shown);
+            let reading = Reading {
+                s3: all.iter().map(|description| description.s3.clone()).collect(),
+                locks: locks.clone(),
+                others: other_keys(one, shown),
+            };
+            let mut digests = all.into_iter().map(|Description { list, .. }| {
+                let digest = digest_of(&json!(list).to_string());
                 lists.insert(digest.clone(), list);
                 digest
             });
@@ -86,6 +111,7 @@ impl Declaration {
                 upstream: one.listener.upstream.to_string(),
                 rules: digests.next().unwrap_or_default(),
                 earlier: digests.collect(),
+                reading: Some(reading),
             }
         };
         let listeners = config.listeners.iter().enumerate().map(declare).collect();
@@ -128,6 +154,54 @@ impl Declaration {
     }
 }
 
+impl Description {
+    /// Of the listener's rules, and then of the earlier ones whose names it keeps. `shown` is the listener as JSON.
+    pub(super) fn all_of(one: &One, shown: &Value) -> Vec<Description> {
+        let present = || {
+            let (list, s3) = (List::of(one, &shown["rules"]), one.settings.s3_domains());
+            json!(Description { list, s3 }).to_string()
+        };
+        let texts = one.settings.descriptions(&present).into_iter();
+        texts
+            .map(|text| serde_json::from_str(&text).expect("it was written from this type"))
+            .collect()
+    }
+}
+
+/// The `resource` and the `lock` of each entry of `locks`, sorted. `shown` is the configuration as JSON.
+pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
+    let entries = shown["locks"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| {
+            let resource = entry["resource"].as_str()?;
+            // The template fits itself, and so gives that of its lock in the service's plain spelling.
+            Some([
+                resource.to_owned(),
+                config.listeners.first()?.settings.lock_of(resource)?,
+            ])
+        });
+    entries.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
+    let methods = shown["safe_methods"].as_array().into_iter().flatten();
+    let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect();
+    let hex = one
+        .fences
+        .iter()
+        .filter(|(_, fence)| fence.format == TokenFormat::Hex);
+    let hex: BTreeSet<_> = hex.map(|(_, fence)| fence.shape.as_str()).collect();
+    let hex = (!hex.is_empty()).then(|| digest_of(&json!(hex).to_string()));
+    let all = [
+        ("paths", shown["paths"].clone()),
+        ("safe_methods", json!(methods)),
+        ("format: hex", json!(hex)),
+    ];
+    all.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
 impl List {
     fn of(one: &One, rules: &Value) -> List {
         let fences = one.fences.iter().map(|(_, fence)| fence);
@@ -141,7 +215,7 @@ impl List {
     }
 
     /// The text of a configuration with one listener that has these rules. It names no file.
-    pub(super) fn configuration(&self) -> String {
+    pub(super) fn configuration(&self, s3: Option<&[String]>) -> String {
         let named = |(index, rule): (usize, &Value)| {
             let mut rule = rule.as_object().cloned().unwrap_or_default();
             rule.insert("name".into(), format!("rule-{index}").into());
@@ -153,6 +227,9 @@ impl List {
             "bind": "127.0.0.1:1",
             "upstream": { "url": "unix:/declared" },
         });
+        if let Some(domains) = s3 {
+            listener["s3"] = json!({ "domains": domains });
+        }
         if !self.rules.is_empty() {
             listener["rules"] = self.rules.iter().enumerate().map(named).collect();
         }

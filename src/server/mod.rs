@@ -17,6 +17,8 @@ mod core;
 mod declaration;
 mod files;
 mod listeners;
+mod names;
+mod naming;
 mod note;
 mod overtime;
 mod probe;
@@ -69,7 +71,7 @@ pub enum Failure {
     /// The store in etcd can't be read, or what is configured for it can't be used.
     #[error(transparent)]
     OpenEtcd(#[from] etcd::OpenError),
-    /// The store has marks that can't be compared with the tokens of the rules.
+    /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read.
     #[error("{0}")]
     OtherKinds(String),
     /// An address can't be listened on.

@@ -75,8 +75,8 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         let mut earlier = heir.predecessors.into_iter();
         if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(
-                "listener {}: some resources get other names. After a reload, requests are fenced under the earlier names too, until \
-                 `fencegate reload --forget-old-names`. After a restart they are not, and an old holder's token could come in",
+                "listener {}: some resources get other names. After a reload or a restart, requests are fenced under the earlier names too, until \
+                 `fencegate reload --forget-old-names`",
                 one.listener.name
             ));
         }
@@ -216,9 +216,14 @@ pub fn log(reloaded: &Reloaded) {
     for warning in &reloaded.warnings {
         tracing::warn!("{warning}");
     }
-    if !reloaded.old_names.is_empty() {
+    warn_of_old_names(&reloaded.old_names);
+}
+
+/// Logs which listeners fence under earlier names too.
+pub fn warn_of_old_names(listeners: &[String]) {
+    if !listeners.is_empty() {
         tracing::warn!(
-            listeners = reloaded.old_names.join(", "),
+            listeners = listeners.join(", "),
             "some resources have new names; requests are fenced under the earlier names too, until you run `fencegate reload --forget-old-names`"
         );
     }

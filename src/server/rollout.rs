@@ -4,18 +4,18 @@
 //! fails if another gate doesn't agree with the new ones. Afterwards it declares the new rules alone. So other gates
 //! always agree with the rules that this gate really runs, also if one of the two transactions gets no answer.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::agreement::{Occasion, Proposal};
+use super::agreement::{Occasion, Proposal, UNKNOWN};
 use super::declaration::{Declaration, digest_of};
 use super::succession::inherit;
 use crate::admin::NotReloaded;
 use crate::gate::Config;
-use crate::ledger::etcd::{Agent, Objection};
+use crate::ledger::etcd::{Agent, MemberState, Objection};
 
 /// What this gate has declared.
 pub(super) struct Rollout {
@@ -23,6 +23,8 @@ pub(super) struct Rollout {
     running: Declaration,
     /// False if etcd may have more than `running`.
     is_declared: bool,
+    /// The active gates that publish only their rules.
+    older: BTreeSet<String>,
 }
 
 /// A reload that the other gates agree with.
@@ -30,20 +32,42 @@ pub(super) struct Agreed {
     next: Declaration,
     /// `None` if there is nothing new to declare.
     objection: Option<Objection>,
+    warnings: BTreeSet<String>,
 }
 
+/// Collects the warnings of comparisons for the answer to a reload. With `None`, they go to the log.
+type Warnings = Arc<Mutex<Option<BTreeSet<String>>>>;
+
 impl Rollout {
-    /// Declares the rules of the start. The gate stands by while another gate doesn't agree with them. `shown` is the
-    /// configuration as JSON.
-    pub(super) fn start(agent: Arc<Agent>, config: &Config, shown: &Value) -> Rollout {
-        let running = Declaration::of(config, shown);
-        let objection = objection(running.clone(), config, Occasion::Start);
-        let is_declared = agent.declare(running.text(), objection).is_ok();
+    /// The gate stands by until the first declaration. `shown` is the configuration as JSON.
+    pub(super) fn new(agent: Arc<Agent>, config: &Config, shown: &Value) -> Rollout {
         Rollout {
             agent,
-            running,
-            is_declared,
+            running: Declaration::of(config, shown),
+            is_declared: false,
+            older: BTreeSet::new(),
         }
+    }
+
+    /// Declares the rules that the gate has. It can't enter while another gate doesn't agree with them.
+    pub(super) fn declare(&mut self, config: &Config, shown: &Value, occasion: Occasion) {
+        self.running = Declaration::of(config, shown);
+        let objection = objection(self.running.clone(), config, occasion, Warnings::default());
+        self.is_declared = self.agent.declare(self.running.text(), objection).is_ok();
+    }
+
+    /// Names each such gate once. One that starts after this gate is seen by no comparison here.
+    pub(super) fn warn_of_older_gates(&mut self) {
+        let members = self.agent.members().into_iter().flatten();
+        let older = members.filter(|gate| {
+            gate.state == MemberState::Active
+                && ["0.5.", "0.6."].iter().any(|old| gate.version.starts_with(old))
+        });
+        let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
+        for gate in older.difference(&self.older) {
+            tracing::warn!(gate, "{UNKNOWN}");
+        }
+        self.older = older;
     }
 
     /// The first step of a reload. It waits for etcd, unless the names and the kinds of tokens stay as they are.
@@ -62,31 +86,46 @@ impl Rollout {
         };
         let next = Declaration::of(after, shown);
         if self.is_declared && next.states == self.running.states {
-            let objection = None;
-            return Ok(Agreed { next, objection });
+            return Ok(Agreed {
+                next,
+                objection: None,
+                warnings: BTreeSet::new(),
+            });
         }
         let both = next.after(&self.running);
-        let (text, objection) = (both.text(), objection(both, after, occasion));
+        let warnings = Arc::new(Mutex::new(Some(BTreeSet::new())));
+        let (text, objection) = (
+            both.text(),
+            objection(both, after, occasion, Arc::clone(&warnings)),
+        );
         self.is_declared = false;
         let declared = self.agent.declare(text, Arc::clone(&objection));
         declared.map_err(NotReloaded)?;
-        let objection = Some(objection);
-        Ok(Agreed { next, objection })
+        let warnings = warnings.lock().take().unwrap_or_default();
+        Ok(Agreed {
+            next,
+            objection: Some(objection),
+            warnings,
+        })
     }
 
-    /// The last step, when no new request falls under the old rules any more. It returns a warning if it fails.
-    pub(super) fn conclude(&mut self, agreed: Agreed) -> Option<String> {
+    /// The last step, when no new request falls under the old rules any more. It gives warnings.
+    pub(super) fn conclude(&mut self, agreed: Agreed) -> Vec<String> {
         self.running = agreed.next;
-        let declared = self.agent.declare(self.running.text(), agreed.objection?);
+        let Some(objection) = agreed.objection else {
+            return Vec::new();
+        };
+        let declared = self.agent.declare(self.running.text(), objection);
         self.is_declared = declared.is_ok();
-        declared.err().map(|why| {
+        let failure = declared.err().map(|why| {
             format!("the other gates still count with this gate's earlier rules too: {why}; reload again")
-        })
+        });
+        agreed.warnings.into_iter().chain(failure).collect()
     }
 }
 
 /// Most gates have the same text, and a comparison of many rules takes long. So the answers are kept.
-fn objection(own: Declaration, config: &Config, occasion: Occasion) -> Objection {
+fn objection(own: Declaration, config: &Config, occasion: Occasion, warnings: Warnings) -> Objection {
     const ANSWERS_MAX: usize = 64;
     let proposal = Proposal::new(own, config, occasion);
     let answers = Mutex::new(HashMap::<String, Option<String>>::new());
@@ -95,9 +134,20 @@ fn objection(own: Declaration, config: &Config, occasion: Occasion) -> Objection
         if answers.len() >= ANSWERS_MAX {
             answers.clear();
         }
-        let answer = answers
-            .entry(digest_of(text))
-            .or_insert_with(|| proposal.objection(text));
+        let answer = answers.entry(digest_of(text)).or_insert_with(|| {
+            let objection = proposal.objection(text);
+            for warning in proposal
+                .warnings(text)
+                .into_iter()
+                .filter(|_| objection.is_none())
+            {
+                match &mut *warnings.lock() {
+                    Some(collected) => collected.extend([warning]),
+                    None => tracing::warn!("{warning}"),
+                }
+            }
+            objection
+        });
         answer.clone()
     })
 }

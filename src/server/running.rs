@@ -14,14 +14,14 @@ use super::certificates::Certificates;
 use super::core::{Cores, Message};
 use super::files::{self, Shares};
 use super::listeners::Listeners;
+use super::naming::Naming;
 use super::note::Note;
 use super::overtime::{LONG, Overtime};
 use super::probe;
 use super::proof::Proof;
 use super::reload::{self, Watch};
-use super::rollout::Rollout;
 use super::signals::{Intent, Signals};
-use super::store::{Closer, Opened};
+use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, Source, end_hold};
@@ -49,16 +49,13 @@ pub struct Running {
     listeners: Listeners,
     proof: Arc<Proof>,
     watcher: Watcher,
-    config: Config,
+    config: Arc<Config>,
     source: Source,
     settle_after: SettleAfter,
     effective: Arc<ArcSwap<Effective>>,
     gates: Arc<ArcSwap<Gates>>,
     reloads: mpsc::Receiver<Reload>,
-    /// See [`Tenures::reloading`].
-    reloading: Arc<Mutex<()>>,
-    /// With `store.active: all`.
-    rollout: Option<Rollout>,
+    naming: Arc<Mutex<Naming>>,
     ready: Arc<AtomicBool>,
     /// Ends with the process.
     tenures: Option<JoinHandle<Failure>>,
@@ -125,9 +122,14 @@ impl Running {
         current_keeper.forget_by(Forgetting::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
-        let rollout = agent.clone().filter(|_| config.are_all_active());
-        let rollout = rollout.map(|agent| Rollout::start(agent, &config, &effective.load().json));
-        let reloading = Arc::<Mutex<()>>::default();
+        let config = Arc::new(config);
+        let naming = Naming::start(
+            (&config, effective.load_full()),
+            &current_keeper,
+            &proof,
+            agent.as_ref(),
+        );
+        let naming = naming.map_err(|error| without_memos(&error))?;
         let tenures = shared.map(|(_, events)| {
             let tenures = Tenures {
                 current_keeper: Arc::clone(&current_keeper),
@@ -136,7 +138,7 @@ impl Running {
                 metrics: Arc::clone(&metrics),
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
-                reloading: Arc::clone(&reloading),
+                naming: Arc::clone(&naming),
                 hold: None,
             };
             tokio::spawn(tenures.follow(events))
@@ -165,6 +167,7 @@ impl Running {
         let mut tasks = JoinSet::new();
         tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
         tasks.spawn(Arc::clone(&proof).pursue());
+        tasks.spawn(Naming::maintain(Arc::clone(&naming)));
         tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
@@ -188,8 +191,7 @@ impl Running {
             effective,
             gates,
             reloads,
-            reloading,
-            rollout,
+            naming,
             ready,
             tenures,
             tasks,
@@ -272,7 +274,7 @@ impl Running {
         reload::check_fixed(&changed)?;
         let effective = Effective::of(&config);
         reload::check_kinds(&self.config, &effective.kinds)?;
-        let no_new_tenure = Arc::clone(&self.reloading).blocking_lock_owned();
+        let mut naming = Arc::clone(&self.naming).blocking_lock_owned();
         if reload::has_new_fences(&self.config, &config) {
             reload::check_marks(&self.current_keeper.get(), &effective.kinds)?;
         }
@@ -292,10 +294,7 @@ impl Running {
         let fresh = self.listeners.listen_anew(&config.listeners);
         let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
         // The last step that can fail, because from now on other gates count with the new rules.
-        let propose = |rollout: &mut Rollout| {
-            rollout.propose((&self.config, &config), &effective.json, forget_old_names)
-        };
-        let agreed = self.rollout.as_mut().map(propose).transpose()?;
+        let agreed = naming.propose(&config, &effective, forget_old_names)?;
         let old_names = self.listeners.replace(
             &config.listeners,
             fresh,
@@ -318,15 +317,17 @@ impl Running {
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.
-        let _before = std::mem::replace(&mut self.config, config);
+        let _before = std::mem::replace(&mut self.config, Arc::new(config));
         runtime.block_on(async {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         });
-        drop(no_new_tenure);
         warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
-        let rollout = self.rollout.as_mut().zip(agreed);
-        warnings.extend(rollout.and_then(|(rollout, agreed)| rollout.conclude(agreed)));
+        warnings.extend(naming.conclude(
+            (&self.config, self.effective.load_full()),
+            agreed,
+            forget_old_names,
+        ));
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,

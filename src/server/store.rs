@@ -14,7 +14,7 @@ use crate::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::ledger::etcd::{Agent, Event, Login, Settings, Tls};
 use crate::ledger::file::FileLedger;
 use crate::ledger::memory::MemoryLedger;
-use crate::ledger::{Found, Ledger, SettleAfter};
+use crate::ledger::{Found, Ledger, MemoError, Memos, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Progress, instance, record};
 use crate::owner::{Marker, take_over};
@@ -118,6 +118,15 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
             (Marks::default(), ledger, Found { clean, settle_after })
         }
     };
+    let memos = match &config.store {
+        Store::File { path } => Memos::in_folder(path),
+        Store::Etcd(_) | Store::Memory => Memos::in_memory(),
+    };
+    if let Err(error) = memos.all() {
+        // This run has sent nothing, so the store keeps the note of the earlier run.
+        ledger.close(found.clean)?;
+        return Err(without_memos(&error));
+    }
     let hold = hold_of(found, settle_after);
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
     if !hold.is_zero() {
@@ -133,9 +142,14 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
         .events
         .ownership(Role::Active, "the store belongs to this instance alone");
     Ok(Opened {
-        current_keeper: CurrentKeeper::new(keeper),
+        current_keeper: CurrentKeeper::with_memos(keeper, Arc::new(memos)),
         shared: None,
     })
+}
+
+/// A gate that can't read its memos doesn't serve (S14).
+pub(super) fn without_memos(error: &MemoError) -> Failure {
+    Failure::OtherKinds(error.to_string())
 }
 
 fn open_file(
@@ -189,7 +203,7 @@ fn share(
         tell,
     )?;
     Ok(Opened {
-        current_keeper: CurrentKeeper::new(Keeper::vacant(Arc::clone(metrics))),
+        current_keeper: CurrentKeeper::with_memos(Keeper::vacant(Arc::clone(metrics)), agent.memos()),
         shared: Some((Arc::new(agent), events)),
     })
 }

@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 
 use super::core::{Cores, Message};
+use super::naming::{Naming, RETRY_PAUSE, aside};
 use super::proof::Proof;
+use super::store::without_memos;
 use super::{Failure, end_hold, hold_of};
 use crate::admin::Effective;
 use crate::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::ledger::etcd::{EtcdLedger, Event, OpenError};
-use crate::ledger::{Found, Ledger, Mark, SettleAfter};
+use crate::ledger::{Found, Ledger, Mark, MemoError, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Turn, record};
 use crate::rules::Misfits;
@@ -31,9 +33,7 @@ pub struct Tenures {
     pub effective: Arc<ArcSwap<Effective>>,
     /// What a crash has to be waited out for.
     pub settle_after: SettleAfter,
-    /// Locked while a reload changes the rules. A tenure that began meanwhile could serve under rules that were
-    /// compared neither with the marks nor with the other gates.
-    pub reloading: Arc<Mutex<()>>,
+    pub naming: Arc<Mutex<Naming>>,
     /// Waits for the end of the wait after a crash.
     pub hold: Option<JoinHandle<()>>,
 }
@@ -49,7 +49,15 @@ impl Tenures {
                     found,
                     answered_at,
                 } => {
-                    let _no_reload = Arc::clone(&self.reloading).lock_owned().await;
+                    let _no_reload = match self.recall_names(&ledger).await {
+                        Ok(Some(naming)) => naming,
+                        Ok(None) => continue,
+                        Err(error) => {
+                            // This tenure has sent nothing, so the store keeps the note of the owner before.
+                            let _only_a_longer_wait = ledger.close(found.clean);
+                            return without_memos(&error);
+                        }
+                    };
                     if let Err(failure) = self.begin(ledger, marks, found, answered_at) {
                         return failure;
                     }
@@ -72,6 +80,21 @@ impl Tenures {
         Failure::OpenEtcd(OpenError::Failed(
             "the thread of the store in etcd has ended by itself; this is a bug".to_owned(),
         ))
+    }
+
+    /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
+    async fn recall_names(&self, ledger: &EtcdLedger) -> Result<Option<OwnedMutexGuard<Naming>>, MemoError> {
+        while ledger.over().is_none() {
+            match aside(Arc::clone(&self.naming).lock_owned().await, Naming::recall).await {
+                (naming, Ok(())) => return Ok(Some(naming)),
+                (_, Err(MemoError::Unavailable(why))) => {
+                    tracing::debug!(why, "the earlier names can't be read yet")
+                }
+                (_, Err(unreadable)) => return Err(unreadable),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Ok(None)
     }
 
     fn begin(

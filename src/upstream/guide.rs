@@ -1,6 +1,9 @@
 //! Keeps a listener on its primary. A protocol's search asks the servers, and tells its [`Guide`] what it has
 //! found. The guide moves the route, and reports each change to health, the log, the events and the metrics.
 
+mod known;
+mod shared;
+
 use std::any::Any;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,9 +13,13 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
+use self::known::Subject;
+pub(super) use self::known::{Known, Server};
+use self::shared::Shared;
 use super::probe::Amiss;
 use super::route::Route;
 use crate::config::{Listener, Upstream, Url};
+use crate::ledger::{MemoError, Memos};
 use crate::observe::{Metrics, UpstreamChange, UpstreamState};
 
 /// Asks the servers of a listener for ever.
@@ -43,8 +50,10 @@ pub struct Guide {
 struct Kept {
     /// The latest finding, and the last server that was used.
     latest: Mutex<(Finding, Option<Url>)>,
-    /// What the search has learned about older and newer primaries.
-    memory: Mutex<Option<Box<dyn Any + Send>>>,
+    /// What the search has learned about older and newer primaries, and [`Known::overruled`] when it began.
+    memory: Mutex<Option<(Box<dyn Any + Send>, u64)>>,
+    /// Only a running gate's listener with several servers has it.
+    shared: Option<Arc<Shared>>,
 }
 
 /// A listener's route, and the task that searches its primary. The task ends when this is dropped.
@@ -58,17 +67,18 @@ impl Following {
     /// Starts the search, if there is one. It takes the place of `before`, that of the listener's last gate.
     pub(crate) fn start(
         listener: &Arc<Listener>,
-        metrics: Option<&Arc<Metrics>>,
+        process: Option<(&Arc<Metrics>, &Arc<Memos>)>,
         before: Option<&Following>,
         search: impl FnOnce(Guide) -> Option<Search>,
     ) -> Following {
+        let (metrics, memos) = process.unzip();
         before.inspect(|before| before.stop());
         let (url, before) = (&listener.upstream.url, before.map(|before| &before.guide));
         let (route, kept) = match before.filter(|before| before.listener.upstream.url == *url) {
             Some(same) => (Arc::clone(&same.route), Arc::clone(&same.kept)),
             None => (
                 Route::new(url, before.map(|before| &before.route)),
-                Kept::new(url),
+                Kept::new(listener, memos),
             ),
         };
         let guide = Guide {
@@ -78,7 +88,13 @@ impl Following {
             metrics: metrics.cloned(),
         };
         let search = search(guide.clone()).zip(Handle::try_current().ok());
-        let task = search.map(|(search, runtime)| runtime.spawn(search).abort_handle());
+        let exchange = guide.kept.shared.clone().map(Shared::keep_exchanging);
+        let task = search.map(|(search, runtime)| match exchange {
+            Some(exchange) => runtime
+                .spawn(async { tokio::join!(exchange, search) })
+                .abort_handle(),
+            None => runtime.spawn(search).abort_handle(),
+        });
         Following { guide, task }
     }
 
@@ -115,6 +131,11 @@ impl Following {
         }
     }
 
+    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` for a single server.
+    pub(crate) fn overrule(&self) -> Option<Result<(), MemoError>> {
+        Some(self.guide.kept.shared.as_ref()?.overrule())
+    }
+
     fn stop(&self) {
         self.task.iter().for_each(AbortHandle::abort);
     }
@@ -127,7 +148,8 @@ impl Drop for Following {
 }
 
 impl Kept {
-    fn new(url: &Url) -> Arc<Kept> {
+    fn new(listener: &Listener, memos: Option<&Arc<Memos>>) -> Arc<Kept> {
+        let (url, subject) = (&listener.upstream.url, Subject::of(listener));
         let first = match url.names_several() {
             true => Finding::of(UpstreamState::Searching, None, []),
             false => Finding::of(UpstreamState::Unknown, Some(url), []),
@@ -135,6 +157,9 @@ impl Kept {
         Arc::new(Kept {
             latest: Mutex::new((first, None)),
             memory: Mutex::default(),
+            shared: memos
+                .zip(subject)
+                .map(|(memos, subject)| Shared::new(Arc::clone(memos), subject)),
         })
     }
 }
@@ -160,11 +185,30 @@ impl Finding {
 }
 
 impl Guide {
-    /// Lets `think` use what this search, and those before a reload, have learned.
-    pub(crate) fn with_memory<M: Any + Default + Send, T>(&self, think: impl FnOnce(&mut M) -> T) -> T {
-        let mut memory = self.kept.memory.lock();
-        let memory = memory.get_or_insert_with(|| Box::new(M::default()));
-        think(memory.downcast_mut().expect("a listener keeps its protocol"))
+    /// Lets `think` use what this search has learned, also before a reload, and what all gates know. Only answers to
+    /// questions after the given moment are surely newer than that. `None` until the memo has been read.
+    pub(crate) fn with_memory<M: Any + Default + Send, T>(
+        &self,
+        think: impl FnOnce(&mut M, &mut Known, Instant) -> T,
+    ) -> Option<T> {
+        let think = |known: &mut Known, since| {
+            let mut memory = self.kept.memory.lock();
+            memory.take_if(|(_, overruled)| *overruled != known.overruled);
+            let (memory, _) = memory.get_or_insert_with(|| (Box::new(M::default()), known.overruled));
+            think(
+                memory.downcast_mut().expect("a listener keeps its protocol"),
+                known,
+                since,
+            )
+        };
+        let Some(shared) = &self.kept.shared else {
+            return Some(think(&mut Known::default(), Instant::now()));
+        };
+        let thought = shared.with(think);
+        if thought.is_none() && shared.trouble().is_some() {
+            self.tell(Finding::none([]));
+        }
+        thought
     }
 
     /// The server in use, or else the one that was left last.
@@ -174,6 +218,12 @@ impl Guide {
 
     /// Acts on a finding, if it is new.
     pub(crate) fn tell(&self, finding: Finding) {
+        let of_memo = self.kept.shared.as_ref().and_then(|shared| shared.trouble());
+        let finding = Finding::of(
+            finding.state,
+            finding.server.as_ref(),
+            finding.trouble.into_iter().chain(of_memo),
+        );
         let (latest, last_used) = &mut *self.kept.latest.lock();
         if *latest == finding {
             return;

@@ -6,6 +6,7 @@ use std::process::Command;
 use crate::client::{Login, Protocol};
 use crate::database::Database as Shared;
 use crate::harness::backends::free_port;
+use crate::harness::etcd::Etcd;
 use crate::harness::failover::{Holders, assert_has_primary, assert_in_order, wait_for_upstream};
 use crate::harness::gate::{Gate, Pki, Setup, program, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
@@ -38,6 +39,85 @@ fn promoted_standby_replaces_a_primary_that_still_runs() {
         login(old, gate.port).token(1_000_000).try_open().map(drop),
         "upstream-unreachable",
     );
+}
+
+#[test]
+fn no_start_goes_back_to_an_old_primary_until_an_operator_says_so() {
+    let (pair, etcd) = (Pair::start(Kind::Postgres), Etcd::one());
+    let in_etcd = |active: &str| {
+        let mut setup = pair.setup();
+        let endpoints = etcd.endpoints();
+        setup.store =
+            format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /{active}/, active: {active} }}");
+        setup
+    };
+    let mut gates = [pair.setup(), in_etcd("one"), in_etcd("all")].map(|setup| setup.start(0));
+    // This gate never reaches the new primary.
+    let cut_off = in_etcd("all")
+        .url(&format!(
+            "postgres://127.0.0.1:{},{}",
+            free_port(),
+            pair.old.address()
+        ))
+        .start(0);
+    wait_for_upstream(&cut_off, "primary", Some(pair.old.port()), "");
+    pair.new.promote();
+    for gate in &gates {
+        wait_for_upstream(gate, "primary", Some(pair.new.port()), "timeline 1");
+    }
+    pair.new.kill();
+    for gate in &mut gates {
+        wait_for_upstream(gate, "no-primary", None, "timeline 1");
+        gate.stop();
+        gate.start();
+        wait_for_upstream(gate, "no-primary", None, "timeline 1");
+    }
+    wait_for_upstream(&cut_off, "no-primary", None, "--forget-primary");
+
+    // Other addresses of the same servers change nothing.
+    let [with_folder, ..] = &mut gates;
+    with_folder.setup.url = with_folder.setup.url.replace("127.0.0.1", "localhost");
+    with_folder.reload();
+    wait_for_upstream(with_folder, "no-primary", None, "timeline 1");
+    with_folder.setup.url = pair.setup().url;
+    assert!(
+        !with_folder
+            .try_reload(&["--forget-primary", "other"])
+            .status
+            .success()
+    );
+
+    for gate in &mut gates {
+        assert!(gate.try_reload(&["--forget-primary", "store"]).status.success());
+        wait_for_upstream(gate, "primary", Some(pair.old.port()), "");
+        gate.stop();
+        gate.start();
+        wait_for_upstream(gate, "primary", Some(pair.old.port()), "");
+    }
+    wait_for_upstream(&cut_off, "primary", Some(pair.old.port()), "");
+    login(&pair.old, cut_off.port)
+        .token(5)
+        .open()
+        .run("INSERT INTO writes (n) VALUES (5)");
+}
+
+#[test]
+fn replaced_mariadb_is_not_used_after_a_restart_before_it_was_read_only() {
+    let pair = Pair::start(Kind::Mysql);
+    let (old, mut gate) = (&pair.old, pair.gate());
+    old.service.signal(libc::SIGSTOP);
+    wait_for_upstream(&gate, "unconfirmed", Some(old.port()), "");
+    pair.new.promote();
+    wait_for_upstream(&gate, "primary", Some(pair.new.port()), "");
+    gate.stop();
+    pair.new.kill();
+    old.service.signal(libc::SIGCONT);
+    gate.start();
+    wait_for_upstream(&gate, "no-primary", None, "has been the primary after it");
+    old.sql("SET GLOBAL read_only = ON");
+    wait_for_upstream(&gate, "no-primary", None, "read_only is on");
+    old.sql("SET GLOBAL read_only = OFF");
+    wait_for_upstream(&gate, "primary", Some(old.port()), "");
 }
 
 #[test]
@@ -199,9 +279,13 @@ impl Pair {
         Pair { old, new, secrets }
     }
 
-    fn gate(&self) -> Gate {
+    fn setup(&self) -> Setup {
         let hosts = format!("{},{}", self.new.address(), self.old.address());
-        let gate = setup(&self.old, &hosts, &self.secrets).start(0);
+        setup(&self.old, &hosts, &self.secrets)
+    }
+
+    fn gate(&self) -> Gate {
+        let gate = self.setup().start(0);
         wait_for_upstream(&gate, "primary", Some(self.old.port()), "");
         gate
     }

@@ -29,3 +29,12 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     let entries = folder.read_dir().unwrap();
     entries.map(|entry| entry.unwrap().path()).collect()
 }
+
+/// The program of 0.6.0, if `FENCEGATE_OLD` names it. Otherwise the test is skipped.
+pub fn older_program() -> Option<std::path::PathBuf> {
+    let program = std::env::var_os("FENCEGATE_OLD");
+    if program.is_none() {
+        super::skip("FENCEGATE_OLD doesn't name the program of 0.6.0");
+    }
+    program.map(Into::into)
+}

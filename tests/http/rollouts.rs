@@ -1,6 +1,9 @@
 //! What operators do with `store.active: all`, with a real etcd: they look at the gates, change the rules, and restart
 //! one gate after the other.
 
+mod memory;
+mod other_keys;
+
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -84,9 +87,10 @@ fn renamed() -> String {
 // ---- rules
 
 #[test]
-fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_only_them() {
+fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_them_too() {
     let stage = Stage::new();
     let mut old = stage.ready(RULE);
+    old.send(put("/orders/1", 5)).is_ok();
     let new = stage.start("all", &renamed());
     wait_for_standby(&new, &[&name(&old), "listener \"store\"", "reload"]);
     new.send(put("/orders/1", 1)).is(503, "not-owner");
@@ -97,9 +101,8 @@ fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_only_
     );
     old.setup.rules = renamed();
     old.reload();
-    wait_for_standby(&new, &["still fences under earlier names"]);
-    says(&old.try_reload(&["--forget-old-names"]), 0, &[]);
     wait_active(&new);
+    new.send(put("/orders/1", 4)).is(412, "stale-token");
 }
 
 #[test]

@@ -118,6 +118,38 @@ fn killed_primary_is_replaced_and_a_lone_sentinel_does_not_lead_back() {
 }
 
 #[test]
+fn a_restarted_gate_knows_the_highest_epoch() {
+    let (old, new, folder) = (Server::start(), Server::start(), tempfile::tempdir().unwrap());
+    let program = folder.path().join("redis-sentinel");
+    std::os::unix::fs::symlink(RedisMember::debian(), &program).unwrap();
+    let naming = |server: &Server, epoch: u64| {
+        [format!(
+            "sentinel monitor main 127.0.0.1 {} 1\nsentinel config-epoch main {epoch}",
+            server.port
+        )]
+    };
+    let (mut informed, mut behind) = (
+        RedisMember::new(&program, &naming(&new, 5)),
+        RedisMember::new(&program, &naming(&old, 4)),
+    );
+    let url = format!(
+        "redis+sentinel://{},{}/main",
+        informed.address(),
+        behind.address()
+    );
+    behind.freeze();
+    let mut gate = setup(RULES).url(&url).start(0);
+    wait_for_upstream(&gate, "primary", Some(new.port), "");
+    gate.stop();
+    informed.kill();
+    behind.revive(&[]);
+    gate.start();
+    gate.wait_for_log("an older epoch");
+    assert!(gate.try_reload(&["--forget-primary", "store"]).status.success());
+    wait_for_upstream(&gate, "primary", Some(old.port), "");
+}
+
+#[test]
 fn sentinels_have_their_own_login_and_tls_and_the_role_is_verified() {
     let (pki, secrets, server) = (Pki::new(), Secrets::folder(), Server::start());
     let folder = tempfile::tempdir().unwrap();

@@ -57,7 +57,7 @@ admin:
 # Before a rollback, a pod checks that it doesn't both restart the gates and rename resources.
 checkBeforeUpgrade: true
 
-# While no gate is ready, lets one upgrade both restart the gates and rename resources. Old tokens pass under the new names.
+# While no gate is ready, lets one upgrade both restart the gates and rename resources. If they ran 0.6.0 or older, old tokens then pass.
 renameWhileDown: false
 
 # If left out, drain_delay and shutdown_timeout together, and 5 more.

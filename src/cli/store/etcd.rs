@@ -14,7 +14,7 @@ use crate::ledger::etcd::{
     Settings, View,
 };
 use crate::ledger::{
-    Change, Contents, FloorChange, Ledger, SettleAfter, StoreError, Whole, change_floors_now,
+    Change, Contents, FloorChange, Ledger, MemoEntries, SettleAfter, StoreError, Whole, change_floors_now,
 };
 use crate::observe::Progress;
 
@@ -56,6 +56,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
             (false, false) => FORMAT_FLOORS,
         },
         whole: Whole { contents, floors },
+        memos: reader.memos()?,
         owner,
         details,
     }))
@@ -63,7 +64,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
 
 /// Becomes the owner of the prefix like an instance, so that no gate runs meanwhile, and gives the ownership
 /// up at the end. That turns a prefix with `store.active: all` back; the next gate turns it again.
-pub(super) fn import(settings: &Settings, offered: &Whole) -> Result<Plan, Failed> {
+pub(super) fn import(settings: &Settings, offered: &Whole, memos: &MemoEntries) -> Result<Plan, Failed> {
     check_names(&offered.contents)?;
     let snapshot = read(settings)?;
     if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
@@ -87,7 +88,13 @@ pub(super) fn import(settings: &Settings, offered: &Whole) -> Result<Plan, Faile
         true => Ok(()),
         false => change_floors_now(&*ledger, FloorChange::raising(plan.floors.clone())),
     });
-    if let Err(error) = written {
+    let add_memos = |()| {
+        agent
+            .memos()
+            .add(memos)
+            .map_err(|error| StoreError::Failed(error.to_string()))
+    };
+    if let Err(error) = written.and_then(add_memos) {
         let _unclean_anyway = ledger.close(false);
         return Err(Failed::now(format!(
             "not everything was imported: {error}; start no gate before a new import has succeeded"

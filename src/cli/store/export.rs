@@ -17,7 +17,7 @@ use serde_json::Value;
 use self::lines::Lines;
 use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
-use crate::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark};
+use crate::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries};
 use crate::observe::Progress;
 use crate::rules::NamePattern;
 
@@ -30,6 +30,7 @@ pub(super) struct Export {
     pub(super) at: String,
     pub(super) contents: Contents,
     pub(super) floors: Floors,
+    pub(super) memos: MemoEntries,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -37,6 +38,7 @@ pub(super) struct Export {
 enum Line {
     Export(First),
     Floor(FloorLine),
+    Memo(MemoLine),
     Mark(MarkLine),
     Reset(ResetLine),
     End(Last),
@@ -60,6 +62,13 @@ struct FloorLine {
     token: String,
     format: String,
     raised_at_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MemoLine {
+    name: Memo,
+    entry: Value,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,7 +98,7 @@ struct ResetLine {
 struct Last {
     marks: usize,
     resets: usize,
-    /// Only format 2 has it.
+    /// Only an export with floors has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floors: Option<usize>,
     sha256: String,
@@ -102,10 +111,15 @@ pub(super) fn write(
     at_ms: u64,
     contents: &Contents,
     floors: &Floors,
+    memos: &MemoEntries,
 ) -> io::Result<()> {
     let Contents { marks, resets, found } = contents;
     let first = Line::Export(First {
-        format: if floors.is_empty() { FORMAT } else { FORMAT_FLOORS },
+        format: match (memos.is_empty(), floors.is_empty()) {
+            (true, true) => FORMAT,
+            (true, false) => FORMAT_FLOORS,
+            (false, _) => FORMAT_MEMOS,
+        },
         version: env!("CARGO_PKG_VERSION").into(),
         kind: kind.into(),
         clean: found.clean,
@@ -116,7 +130,16 @@ pub(super) fn write(
     let mut sum = Context::new(&SHA256);
     let progress = Progress::start("writing the export", Some(marks.len() + resets.len()));
     let head = std::iter::once(first).chain(floors.all().iter().map(Line::floor));
-    for line in head.chain(marks_and_resets.inspect(|_| progress.advance())) {
+    let memos = memos.iter().flat_map(|(&name, entries)| {
+        entries
+            .iter()
+            .cloned()
+            .map(move |entry| Line::Memo(MemoLine { name, entry }))
+    });
+    for line in head
+        .chain(memos)
+        .chain(marks_and_resets.inspect(|_| progress.advance()))
+    {
         let text = line.text()?;
         sum.update(&text);
         out.write_all(&text)?;
@@ -191,8 +214,12 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
     loop {
         progress.advance();
         match parse(lines.next()?)? {
-            Line::Floor(line) if format == FORMAT_FLOORS => add_floor(&mut export.floors, &line)?,
+            Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(&mut export.floors, &line)?,
             Line::Floor(_) => return Err("an export of format 1 has no floors".into()),
+            Line::Memo(line) if format == FORMAT_MEMOS => {
+                export.memos.entry(line.name).or_default().push(line.entry)
+            }
+            Line::Memo(_) => return Err(format!("an export of format {format} has no memos")),
             Line::Mark(line) => add_mark(contents, line)?,
             Line::Reset(line) => add_reset(contents, line)?,
             Line::Export(_) => {
@@ -217,10 +244,10 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
     // Another version may have other members, so the version is compared before they are read.
     let value: Value = parse(text)?;
     if let Some(format) = value["format"].as_u64()
-        && ![FORMAT, FORMAT_FLOORS].contains(&format)
+        && !(FORMAT..=FORMAT_MEMOS).contains(&format)
     {
         return Err(format!(
-            "the export has format {format}, and this version of fencegate reads {FORMAT} and {FORMAT_FLOORS}; use the version that wrote it"
+            "the export has format {format}, and this version of fencegate reads {FORMAT} to {FORMAT_MEMOS}; use the version that wrote it"
         ));
     }
     let Line::Export(first) = parse(text)? else {
@@ -232,6 +259,7 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
     };
     let export = Export {
         floors: Floors::default(),
+        memos: MemoEntries::new(),
         kind: first.kind,
         at: first.at,
         contents: Contents {
@@ -322,6 +350,8 @@ fn hex(sum: Context) -> String {
 const FORMAT: u64 = 1;
 /// The format of an export with floors.
 const FORMAT_FLOORS: u64 = 2;
+/// The format of an export with memos.
+const FORMAT_MEMOS: u64 = 3;
 
 #[cfg(test)]
 mod tests;

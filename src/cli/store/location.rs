@@ -11,7 +11,7 @@ use crate::config::Store;
 use crate::gate::Config;
 use crate::ledger::etcd::Settings;
 use crate::ledger::file::{Offline, OpenError};
-use crate::ledger::{SettleAfter, Whole};
+use crate::ledger::{MemoEntries, MemoError, Memos, SettleAfter, Whole};
 use crate::server;
 
 /// Where the marks are.
@@ -64,6 +64,7 @@ impl Location {
             Err(error) => Err(error.into()),
             Ok((whole, format)) => Ok(Some(Snapshot {
                 whole,
+                memos: Memos::in_folder(path).all()?,
                 format,
                 owner: None,
                 details: Vec::new(),
@@ -80,14 +81,15 @@ impl Location {
         })
     }
 
-    /// Imports the marks, floors and resets, while no gate can use the store.
-    pub(super) fn import(&self, offered: &Whole) -> Result<Plan, Failed> {
+    /// Imports the marks, floors, resets and memos, while no gate can use the store.
+    pub(super) fn import(&self, offered: &Whole, memos: &MemoEntries) -> Result<Plan, Failed> {
         let path = match self {
             Location::File(path) => path,
-            Location::Etcd(settings) => return etcd::import(settings, offered),
+            Location::Etcd(settings) => return etcd::import(settings, offered, memos),
         };
         let (store, held) = Offline::open_all(path)?;
         let plan = Plan::new(&held, offered)?;
+        Memos::in_folder(path).add(memos)?;
         store
             .change_all(&plan.changes, &plan.floors, plan.marker)
             .map_err(|error| {
@@ -113,6 +115,12 @@ impl Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind(), plain(&self.place()))
+    }
+}
+
+impl From<MemoError> for Failed {
+    fn from(error: MemoError) -> Failed {
+        Failed::now(error.to_string())
     }
 }
 

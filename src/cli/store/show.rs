@@ -27,6 +27,7 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
         "marks": marks,
         "more": matching.next().is_some(),
         "resets": resets,
+        "memos": snapshot.memos,
         "floors": snapshot.whole.floors.all().iter().map(floor).collect::<Value>(),
     });
     for (name, text) in &snapshot.details {
@@ -87,6 +88,16 @@ pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> S
         contents.marks.len(),
         contents.resets.len()
     );
+    for (memo, entries) in &snapshot.memos {
+        for entry in entries.iter().filter(|entry| entry["in_effect"] == true) {
+            let listener = plain(entry["listener"].as_str().unwrap_or_default());
+            let _to_a_string = writeln!(
+                text,
+                "memo     earlier {} of the listener {listener}",
+                memo.as_str()
+            );
+        }
+    }
     let tables: [(&str, &[&str]); 3] = [
         ("floors", &["pattern", "token", "format", "raised_at"]),
         ("marks", &["resource", "token", "format", "raised_at"]),

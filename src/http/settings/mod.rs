@@ -42,13 +42,17 @@ impl Settings {
         keys: Option<&[String]>,
         scratch: &mut Scratch,
     ) -> Judged<'_, 'a> {
-        match &self.keys.s3 {
+        let judged = match &self.keys.s3 {
             Some(domains) => self.rules.extract_s3(domains, request, keys, scratch),
             None => Judged {
                 rule: self.rules.extract(request, scratch),
                 ..Judged::default()
             },
+        };
+        if !self.rules.former.is_empty() && !judged.needs_keys {
+            self.rules.add_names_of_other_s3(judged.rule, request, scratch);
         }
+        judged
     }
 
     /// Whether a redirect of this request has to lead back to the gate.
@@ -231,7 +235,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
                     safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards()),
+                    former: Former::under(reader.guards()).with_s3(keys.s3.clone()),
                 }
                 .with_shortcuts(),
             ),

@@ -9,9 +9,9 @@ use super::pages::{Unread, audit_trail, next_audit, scan};
 use super::settings::Settings;
 use super::standby::{Seen, look_once, unchanged};
 use super::values::{self, IdentityValue, MarkerValue, shown_cluster};
-use super::{OpenError, all, new_runtime};
+use super::{OpenError, all, memos, new_runtime};
 use crate::base::clock::wall_ms;
-use crate::ledger::{AuditEntry, Floors, Found, NamedMarks};
+use crate::ledger::{AuditEntry, Floors, Found, MemoEntries, NamedMarks};
 use crate::owner::settled_in;
 
 /// A prefix at one revision, read without owning it.
@@ -94,6 +94,12 @@ impl Reader {
         self.runtime
             .block_on(scan(&self.cluster, (prefix, after), limit, revision))
             .map_err(OpenError::from)
+    }
+
+    /// The memos.
+    pub(crate) fn memos(&self) -> Result<MemoEntries, OpenError> {
+        self.runtime
+            .block_on(memos::all(&self.cluster, self.view.revision))
     }
 
     /// The floors.

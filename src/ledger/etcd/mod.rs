@@ -17,6 +17,7 @@ mod history;
 mod leases;
 mod life;
 mod marker;
+mod memos;
 mod pages;
 mod pause;
 mod sessions;
@@ -53,8 +54,8 @@ pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use self::writer::Job;
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, NamedMarks, Presence, Sessions,
-    StoreError,
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Memos, NamedMarks, Presence,
+    Sessions, StoreError,
 };
 
 /// A change of the ownership. Events come in the order in which they happen.
@@ -166,6 +167,7 @@ pub struct Agent {
     /// Only if all instances are active.
     board: Option<Arc<Board>>,
     barred: Arc<Mutex<Option<String>>>,
+    memos: Arc<Memos>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -210,12 +212,17 @@ impl Agent {
             could_read: Cell::new(false),
             too_slow: Cell::new(false),
         };
-        let thread = spawn(|| life.run())?;
+        let (memos, serve_memos) = memos::open(Arc::clone(&cluster));
+        let thread = spawn(|| async move {
+            serve_memos();
+            Box::pin(life.run()).await;
+        })?;
         Ok(Agent {
             cluster,
             status,
             board,
             barred,
+            memos: Arc::new(memos),
             stop,
             thread: Mutex::new(Some(thread)),
         })
@@ -228,6 +235,11 @@ impl Agent {
             unreachable: self.cluster.trouble(),
             ..self.status.lock().clone()
         }
+    }
+
+    /// The memos of the prefix.
+    pub(crate) fn memos(&self) -> Arc<Memos> {
+        Arc::clone(&self.memos)
     }
 
     /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.

@@ -1,7 +1,7 @@
 //! Which server the Sentinels mean. Pure.
 //!
 //! Each failover has a higher epoch, so one Sentinel is enough to lead the gate forward. Every other choice needs
-//! a majority: the first one, and one against the highest epoch that the gate has seen.
+//! a majority: the first one, and one against the highest epoch that any gate has seen.
 
 use std::time::{Duration, Instant};
 
@@ -40,8 +40,15 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// `views` are the latest answers of those that answer, among the `listed` Sentinels of the URL.
-    pub(super) fn choose(&mut self, mut views: Vec<&View>, listed: usize, now: Instant) -> Choice {
+    /// `views` are the latest answers of those that answer, among the `listed` Sentinels of the URL. `known` is
+    /// the epoch of the last choice of any gate.
+    pub(super) fn choose(
+        &mut self,
+        mut views: Vec<&View>,
+        listed: usize,
+        known: &mut u64,
+        now: Instant,
+    ) -> Choice {
         let answers = views.len();
         views.sort_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
         views.dedup_by_key(|view| &view.id);
@@ -72,23 +79,26 @@ impl Memory {
             None => named.find(|primary| 2 * naming(primary).len() > voters),
         };
         let highest = self.chosen.as_ref().map(|(_, epoch)| *epoch);
-        let is_lower = highest.is_some_and(|highest| epoch < highest);
+        let is_lower = epoch < *known || highest.is_some_and(|highest| epoch < highest);
         self.outvoted_since = (is_lower && backed.is_some()).then(|| self.outvoted_since.unwrap_or(now));
         let choice = match highest {
-            None => backed.or(undisputed.filter(|_| has_quorum)),
-            Some(highest) if epoch > highest => backed.or(undisputed),
-            Some(_) if is_lower => backed.filter(|_| {
+            _ if is_lower => backed.filter(|_| {
                 self.outvoted_since
                     .is_some_and(|since| now - since >= OUTVOTED_MAX)
             }),
+            None => backed.or(undisputed.filter(|_| has_quorum)),
+            Some(highest) if epoch > highest => backed.or(undisputed),
             Some(_) => backed,
         };
         if let Some(primary) = choice {
             self.chosen = Some((primary.clone(), epoch));
+            *known = epoch;
         }
         match self.chosen.clone() {
             _ if !is_lower && views.iter().any(|view| view.is_promoting) => Choice::Nobody(PROMOTING),
             None if !has_quorum => Choice::Nobody(TOO_FEW),
+            None if is_lower => Choice::Nobody(OLDER),
+            Some((_, chosen)) if chosen < *known && is_lower => Choice::Nobody(OLDER),
             Some((primary, chosen)) if chosen >= epoch => {
                 match (
                     has_quorum,
@@ -106,7 +116,7 @@ impl Memory {
 
 const PROMOTING: &str = "a Sentinel is promoting a replica";
 pub(super) const TOO_FEW: &str = "too few Sentinels answer, and these may have missed a failover; a majority must run, and be named in upstream.url";
-const OLDER: &str = "the Sentinels that answer have an older epoch than the gate has seen";
+const OLDER: &str = "the Sentinels that answer have an older epoch than a gate has seen";
 const DISPUTED: &str = "the Sentinels name different primaries in one epoch; let all of them monitor the same address under this name";
 /// Sentinels tell each other their epochs every two seconds. A majority that keeps a lower one was set up anew.
 const OUTVOTED_MAX: Duration = Duration::from_secs(10);
@@ -132,7 +142,7 @@ mod tests {
         let step = |words: &&str| {
             let views: Vec<View> = words.split_whitespace().enumerate().map(view).collect();
             now += Duration::from_secs(6);
-            match memory.choose(views.iter().collect(), listed, now) {
+            match memory.choose(views.iter().collect(), listed, &mut 0, now) {
                 Choice::Named(primary) => primary.host().unwrap().to_owned(),
                 Choice::Kept(primary, _) => primary.host().unwrap().to_uppercase(),
                 Choice::Nobody(_) => "-".to_owned(),

@@ -83,8 +83,10 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
             }
         }
         let answered = views.iter().flatten().flatten().collect();
-        let choice =
-            guide.with_memory(|memory: &mut Memory| memory.choose(answered, views.len(), Instant::now()));
+        let choice = guide.with_memory(|memory: &mut Memory, known, _| {
+            memory.choose(answered, views.len(), &mut known.epoch, Instant::now())
+        });
+        let Some(choice) = choice else { continue };
         if let Choice::Named(url) | Choice::Kept(url, _) = &choice
             && candidate.as_ref().is_none_or(|candidate| candidate.url != *url)
         {

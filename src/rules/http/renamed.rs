@@ -1,12 +1,13 @@
 //! Finds the names that an HTTP request had under earlier rules. `former.rs` says why.
 //!
 //! The earlier rules only give names. The present rules decide everything else: which clients may write, which
-//! methods are writes, and how paths are read.
+//! methods are writes, and which paths are accepted.
 
 use super::claims::deny;
-use super::path::Segments;
-use super::request::Asked;
-use super::{Rule, RuleSet};
+use super::path::{self, Segments};
+use super::request::{Asked, Request};
+use super::special_fields::SpecialFields;
+use super::{Paths, Rule, RuleSet};
 use crate::base::{Reason, Token};
 use crate::rules::Scratch;
 use crate::rules::verdict::{FormerClaim, Objection};
@@ -41,6 +42,48 @@ impl RuleSet {
                 .add_former(rule, asked.write, &asked.request.from, &then);
         }
         Ok(())
+    }
+
+    /// Adds the names from earlier rules with another `s3`, which saw another path in the request. The scratch has all
+    /// other claims, and `rule` is the one that the verdict belongs to.
+    #[cold]
+    pub(crate) fn add_names_of_other_s3(
+        &self,
+        rule: Option<&Rule>,
+        request: &Request<'_>,
+        scratch: &mut Scratch,
+    ) {
+        let mut segments = Segments::default();
+        for earlier in self
+            .former
+            .iter()
+            .filter(|earlier| !earlier.former.reads_like(&self.former))
+        {
+            let (path, mut asked) = self.ask(request, &SpecialFields::of(request.fields));
+            let located = match &earlier.former.s3 {
+                Some(domains) => domains.locate(request.host, path, &mut segments),
+                None => path::read(path, Paths::Lenient, &mut segments)
+                    .ok()
+                    .map(|()| (request.host, false)),
+            };
+            // The earlier rules have refused such a request.
+            let Some((host, is_bucket)) = located else {
+                continue;
+            };
+            asked.request.host = host;
+            let mut then = Vec::new();
+            if earlier.name_path(&asked, &segments, None, &mut then).is_err() {
+                continue;
+            }
+            let has_unread_keys = is_bucket && request.method == "POST" && self.former.s3.is_none();
+            let loses_its_fence =
+                asked.write && rule.is_none() && !then.is_empty() && earlier.former.s3.is_some();
+            if has_unread_keys || loses_its_fence {
+                scratch.claims.object(deny(Reason::AmbiguousPath, OTHER_S3, None));
+            } else if let Some(rule) = rule.filter(|rule| scratch.claims.wants_former_names(rule)) {
+                scratch.claims.add_former(rule, asked.write, &request.from, &then);
+            }
+        }
     }
 
     /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
@@ -101,3 +144,5 @@ struct Ambiguous;
 
 const AMBIGUOUS: &str = "the rules from before the reload can read this request in two ways; it is refused until \
     `fencegate reload --forget-old-names`";
+const OTHER_S3: &str = "only the earlier key s3 finds the objects of this write; it is refused until `fencegate reload \
+    --forget-old-names`";

@@ -162,7 +162,9 @@ fn a_gate_with_both_names_agrees_with_either_but_not_with_a_third() {
     }
     let text = declared(&both).text();
     assert!(objection(&old, &text).is_none(), "a start with the old names");
-    assert!(objection(&new, &text).unwrap().contains("earlier names"));
+    assert!(objection(&new, &text).is_none(), "the memo has the old names");
+    let of_older_gate = text.replace("\"reading\"", "\"unknown\"");
+    assert!(objection(&new, &of_older_gate).unwrap().contains("earlier names"));
     assert!(!agree(&both, &gate(&rules("third"))));
     assert!(!agree(&both, &reloaded(&old, &rules("third"))));
 }
@@ -245,6 +247,9 @@ fn the_text_has_no_default_and_nothing_that_names_do_not_depend_on() {
         "format": 1,
         "states": [[{
             "name": "main", "protocol": "http", "port": 80, "upstream": "http://store:9000", "rules": digest, "earlier": [],
+            "reading": { "s3": [null], "locks": [], "others": {
+                "paths": "strict", "format: hex": null, "safe_methods": ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPORT", "SEARCH"],
+            } },
         }]],
         "lists": { digest: {
             "protocol": "http",
@@ -302,7 +307,7 @@ listeners:
     for config in configs {
         let declaration = declared(&config);
         for (one, listener) in config.listeners.iter().zip(&declaration.states[0]) {
-            let text = declaration.lists[&listener.rules].configuration();
+            let text = declaration.lists[&listener.rules].configuration(None);
             let read = parse(&text)
                 .unwrap_or_else(|problems| panic!("{problems}\n{text}"))
                 .0;

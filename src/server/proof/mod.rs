@@ -94,6 +94,25 @@ impl Proof {
         self.changed.notify_one();
     }
 
+    /// Records more patterns for each of the present listeners, before it fences under them. It may wait for the store.
+    pub fn add_names(&self, added: Vec<Vec<String>>) -> Result<(), StoreError> {
+        if added.iter().all(Vec::is_empty) {
+            return Ok(());
+        }
+        let mut state = self.state.lock();
+        let State {
+            reaches, listeners, ..
+        } = &mut *state;
+        for ((listener, _, patterns), added) in listeners.iter_mut().zip(added) {
+            patterns.extend(added);
+            let (known, _) = reaches.entry(listener.upstream.to_string()).or_default();
+            known.extend(patterns.iter().cloned());
+        }
+        let (reaches, keeper) = (state.reaches(), self.current_keeper.get());
+        drop(state);
+        keeper.describe(&reaches)
+    }
+
     /// Lets a new keeper admit, once it knows the backends.
     pub fn replace_keeper(&self, keeper: Arc<Keeper>) -> Result<(), Failure> {
         let state = self.state.lock();

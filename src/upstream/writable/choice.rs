@@ -1,7 +1,7 @@
 //! Which of a database's hosts is the primary. Pure.
 //!
 //! It is the only one that takes writes. Two things show that a host which takes writes is an old primary:
-//! another has a higher timeline, or the gate has gone from it to another and has not seen it read-only since.
+//! another has a higher timeline, or a gate has gone from it to another and none has seen it read-only since.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::config::Url;
 use crate::observe::UpstreamState;
 use crate::upstream::asking::{Heard, Unheard};
-use crate::upstream::guide::Finding;
+use crate::upstream::guide::{Finding, Known, Server};
 
 /// What a server says about itself.
 #[derive(Clone, Default, Debug)]
@@ -46,6 +46,8 @@ pub(super) struct Memory {
     timelines: HashMap<String, u64>,
     /// The hosts that took writes when they last answered, by their places in the URL.
     writers: HashMap<usize, Writer>,
+    /// The places of the hosts that [`Known::replaced`] has.
+    replaced: Vec<usize>,
 }
 
 struct Writer {
@@ -80,14 +82,98 @@ impl Host {
         self.heard = Some(heard);
     }
 
+    fn was_asked_after(&self, moment: Instant) -> bool {
+        self.heard.as_ref().is_some_and(|heard| heard.asked_at >= moment)
+    }
+
+    fn server(&self, standing: &Standing) -> Server {
+        Server {
+            url: self.url.to_string(),
+            identity: standing.identity.clone(),
+            timeline: standing.timeline.as_ref().map(|timeline| timeline.number),
+        }
+    }
+
     fn answer(&self) -> Option<&Result<Standing, Unheard>> {
         self.heard.as_ref().map(|heard| &heard.answer)
     }
 }
 
 impl Memory {
+    /// [`Memory::choose`] with what all gates know, to which it adds. An answer from before `since` may be older than
+    /// what another gate has seen, so it only adds a timeline.
+    pub(super) fn choose_with(
+        &mut self,
+        hosts: &[Host],
+        present: Option<&Url>,
+        known: &mut Known,
+        since: Instant,
+    ) -> Option<Finding> {
+        self.exchange(hosts, known, since);
+        // The other gate may only be cut off from this one's primary. If both hosts take writes here, neither is used.
+        let answers = |last: &Server| {
+            hosts
+                .iter()
+                .any(|host| host.writable_since.is_some() && host.url.to_string() == last.url)
+        };
+        if known.primary.as_ref().is_some_and(answers) {
+            self.replaced.retain(|at| {
+                hosts[*at].writable_since.is_none()
+                    || Some(&hosts[*at].url) != present && self.writers[at].past != Past::Rival
+            });
+        }
+        let finding = self.choose(hosts, present)?;
+        let chosen = hosts
+            .iter()
+            .position(|host| Some(&host.url) == finding.server.as_ref());
+        if let Some(at) = chosen.filter(|_| finding.state == UpstreamState::Primary) {
+            let server = hosts[at].server(&self.writers[&at].standing);
+            let is_recorded = known
+                .primary
+                .as_ref()
+                .is_some_and(|last| last.is(&server) && last.timeline == server.timeline);
+            // The last primary must not count as replaced because of an answer from before its promotion.
+            let is_outdated = |host: &Host| {
+                matches!(host.answer(), Some(Ok(_) | Err(Unheard::Down))) && !host.was_asked_after(since)
+            };
+            if !is_recorded && (known.primary.is_none() || !hosts.iter().any(is_outdated)) {
+                known.replaced.extend(known.primary.take());
+                known.replaced.retain(|old| !old.is(&server));
+                known.primary = Some(server);
+            }
+        }
+        Some(finding)
+    }
+
+    fn exchange(&mut self, hosts: &[Host], known: &mut Known, since: Instant) {
+        self.replaced.clear();
+        for (at, host) in hosts.iter().enumerate() {
+            self.learn(at, host);
+            if let Some(writer) = self.writers.get(&at) {
+                let server = host.server(&writer.standing);
+                let is_old = |old: &Server| {
+                    old.is(&server)
+                        && old
+                            .timeline
+                            .zip(server.timeline)
+                            .is_none_or(|(then, now)| now <= then)
+                };
+                self.replaced
+                    .extend(known.replaced.iter().any(is_old).then_some(at));
+            } else if let Some(Ok(standing)) = host.answer().filter(|_| host.was_asked_after(since)) {
+                let replica = host.server(standing);
+                known.replaced.retain(|old| !old.is(&replica));
+                known.primary.take_if(|last| last.is(&replica));
+            }
+        }
+        for (system, number) in &self.timelines {
+            known.note_timeline(system, *number);
+        }
+        self.timelines.extend(known.timelines.clone());
+    }
+
     /// `present` is the server in use. `None` means that answers are still missing, and nothing changes.
-    pub(super) fn choose(&mut self, hosts: &[Host], present: Option<&Url>) -> Option<Finding> {
+    fn choose(&mut self, hosts: &[Host], present: Option<&Url>) -> Option<Finding> {
         hosts
             .iter()
             .enumerate()
@@ -165,12 +251,10 @@ impl Memory {
         let numbers = timeline.map(|timeline| (timeline.number, self.timelines[&timeline.system]));
         match numbers.filter(|(own, highest)| own < highest) {
             Some((own, highest)) => Some(format!(
-                "it has timeline {own}, and another host has had {highest}; make it a standby, or restart fencegate \
-                 if it is meant to be the primary"
+                "it has timeline {own}, and another host has had {highest}; make it a standby. {OVERRULE}"
             )),
-            None => (*past == Past::Replaced).then(|| {
-                "another host has been the primary after it; make it read-only. After that it can become the primary again"
-                    .to_owned()
+            None => (*past == Past::Replaced || self.replaced.contains(&at)).then(|| {
+                format!("another host has been the primary after it; make it read-only. {OVERRULE}")
             }),
         }
     }
@@ -246,15 +330,23 @@ impl Memory {
     }
 }
 
+const OVERRULE: &str = "If it is meant to be the primary, run `fencegate reload --forget-primary LISTENER`";
+
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Heard, Host, Memory, Standing, Timeline, Unheard, Url};
+    use super::{Heard, Host, Known, Memory, Standing, Timeline, Unheard, Url};
 
     /// Each word is an answer of host `a`, `b` or `c`: `w` writable, `r` replica, `s` silent, `d` down or `x` refuses.
     /// A digit is its timeline, and `=` means that it is the same server as `a`. Gives the host in use after each.
     fn used(answers: &str) -> String {
+        used_with(&mut Known::default(), Duration::ZERO, answers)
+    }
+
+    /// The same for a gate that has read `known` so long after its start. Its answers come every two seconds.
+    fn used_with(known: &mut Known, read_after: Duration, answers: &str) -> String {
+        let since = Instant::now() + read_after;
         let url = |name| Url::of_address(&format!("{name}:1")).unwrap();
         let count = if answers.contains('c') { 3 } else { 2 };
         let mut hosts: Vec<Host> = "abc".chars().take(count).map(url).map(Host::new).collect();
@@ -279,7 +371,7 @@ mod tests {
             let asked_at = now + Duration::from_secs(1);
             now += Duration::from_secs(2);
             hosts[usize::from(word.as_bytes()[0] - b'a')].hear(Heard { answer, asked_at }, now);
-            if let Some(finding) = memory.choose(&hosts, present.as_ref()) {
+            if let Some(finding) = memory.choose_with(&hosts, present.as_ref(), known, since) {
                 present = finding.server;
             }
             present.as_ref().and_then(Url::host).unwrap_or("-").to_owned()
@@ -315,6 +407,28 @@ mod tests {
     fn silence_does_not_decide_between_two_primaries() {
         assert_eq!(used("aw br bw aw bw as aw bs bw ad"), "-a-------b");
         assert_eq!(used("aw br bw ar"), "-a-b");
+    }
+
+    #[test]
+    fn next_gate_knows_the_old_primary() {
+        for (first, next, wanted) in [
+            ("aw br ad bw", "aw bd ar aw", "---a"),
+            ("ad bw2", "aw1 bs aw3", "--a"),
+            ("aw br ar bw", "aw bd", "-a"),
+        ] {
+            let mut known = Known::default();
+            used_with(&mut known, Duration::ZERO, first);
+            assert_eq!(used_with(&mut known, Duration::ZERO, next), wanted, "{first}");
+        }
+    }
+
+    #[test]
+    fn answers_from_before_another_gates_choice_do_not_undo_it() {
+        let mut known = Known::default();
+        used_with(&mut known, Duration::ZERO, "ar bw");
+        let before = known.clone();
+        used_with(&mut known, Duration::from_secs(60), "aw br");
+        assert_eq!(known, before);
     }
 
     #[test]

@@ -45,9 +45,10 @@ async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, memb
     while let Some((at, heard)) = answers.recv().await {
         hosts[at].hear(heard, Instant::now());
         let present = guide.route.server();
-        if let Some(finding) =
-            guide.with_memory(|memory: &mut Memory| memory.choose(&hosts, present.as_ref()))
-        {
+        let finding = guide.with_memory(|memory: &mut Memory, known, since| {
+            memory.choose_with(&hosts, present.as_ref(), known, since)
+        });
+        if let Some(finding) = finding.flatten() {
             guide.tell(finding);
         }
     }

@@ -30,6 +30,8 @@ pub fn rule_with(rule: &str, line: &str) -> String {
 /// The options of a gate.
 #[derive(Clone, Debug)]
 pub struct Setup {
+    /// What runs `serve`.
+    pub program: PathBuf,
     pub rules: String,
     pub settle_after: String,
     /// The URL of the backend. `{host}` and `{port}` are replaced.
@@ -55,6 +57,7 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Setup {
         Setup {
+            program: program(),
             rules: RULE.into(),
             settle_after: "2s".into(),
             url: "http://{host}:{port}".into(),
@@ -233,7 +236,7 @@ impl Gate {
     fn launch(&mut self) -> bool {
         let config = self.folder.path().join("fencegate.yaml");
         std::fs::write(&config, self.setup.text(self)).unwrap();
-        let mut command = Command::new(program());
+        let mut command = Command::new(&self.setup.program);
         command
             .args(["serve", "-c"])
             .arg(&config)

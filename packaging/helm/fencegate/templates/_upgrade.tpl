@@ -47,7 +47,7 @@ Refuses an upgrade after which an old holder's token could pass. Takes the plan,
       {{- $kept = or $kept (hasPrefix (include "fencegate.naming" $old) (include "fencegate.naming" .)) -}}
     {{- end -}}
     {{- if not $kept -}}
-      {{- fail (printf "this upgrade restarts the gates, and may give the resources of the listener %s other names. Only a reload goes on fencing under the earlier names. Make two upgrades: first all other changes, then the rules alone, as \"Renaming resources\" in docs/kubernetes.md says. If no gate is ready and no token from before can come again, add --set renameWhileDown=true" $old.name) -}}
+      {{- fail (printf "this upgrade restarts the gates, and may give the resources of the listener %s other names. Running gates take other names only by a reload. Make two upgrades: first all other changes, then the rules alone, as \"Renaming resources\" in docs/kubernetes.md says. If no gate is ready and no token from before can come again, add --set renameWhileDown=true" $old.name) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

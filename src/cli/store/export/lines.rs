@@ -117,5 +117,5 @@ fn unreadable(error: io::Error) -> String {
     format!("can't be read: {error}")
 }
 
-/// Names and reasons are much shorter. Without this limit, a wrong file could fill the memory.
-const LINE_BYTES_MAX: u64 = 1 << 20;
+/// Only a memo with thousands of rules comes near it. Without this limit, a wrong file could fill the memory.
+const LINE_BYTES_MAX: u64 = 16 << 20;

@@ -42,7 +42,15 @@ fn contents() -> Contents {
 
 fn written(contents: &Contents) -> Vec<u8> {
     let mut out = Vec::new();
-    write(&mut out, "file", 1_700_000_000_000, contents, &Floors::default()).unwrap();
+    write(
+        &mut out,
+        "file",
+        1_700_000_000_000,
+        contents,
+        &Floors::default(),
+        &[].into(),
+    )
+    .unwrap();
     out
 }
 
@@ -127,9 +135,9 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
     let cases = [
         (of(&[A]), 1, "first line of the export is missing"),
         (
-            of(&[&FIRST.replace("\"format\":1", "\"format\":3")]),
+            of(&[&FIRST.replace("\"format\":1", "\"format\":4")]),
             1,
-            "has format 3",
+            "has format 4",
         ),
         (second(FLOOR), 2, "format 1 has no floors"),
         (of(&[&with_floors, FLOOR, FLOOR]), 3, "appears twice"),

@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use crate::rules::http::Paths;
 use crate::rules::http::host::Host;
+use crate::rules::http::path::Segments;
 
 /// The names below which a store takes buckets in the host name. They are in small letters, and the longest
 /// comes first.
@@ -40,6 +42,36 @@ impl Domains {
             )),
             None => Err("this is not a host name, as s3.example.com".into()),
         }
+    }
+
+    /// The names in the order of the alphabet.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let mut names: Vec<_> = self.0.iter().map(ToString::to_string).collect();
+        names.sort();
+        names
+    }
+
+    /// Whether both find the same bucket in each host that neither refuses.
+    pub(crate) fn agree_with(&self, other: &Domains) -> bool {
+        self.0
+            .iter()
+            .chain(&other.0)
+            .all(|name| match (self.read(name), other.read(name)) {
+                (Ok(one), Ok(other)) => one == other,
+                _ => true,
+            })
+    }
+
+    /// Reads the object that a host and a path name. Gives the host in path style, and whether it names only a bucket.
+    pub(in crate::rules::http) fn locate<'h>(
+        &self,
+        host: &'h str,
+        path: &str,
+        into: &mut Segments,
+    ) -> Option<(&'h str, bool)> {
+        let address = self.read(host).ok()?;
+        into.read_target(address.bucket, path, Paths::Lenient).ok()?;
+        Some((address.host, into.is_bucket()))
     }
 
     /// Two domains of which the first is below the second.

@@ -1,0 +1,150 @@
+//! The entries of the memo `names`: the rules under whose names gates have fenced. A gate that begins to serve takes
+//! them over as a reload does, so that neither a restart nor a take-over gives an old holder a resource without a mark.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::declaration::{Description, locks_of};
+use super::succession::One;
+use crate::gate::{Config, Settings};
+use crate::rules::{NamePattern, Renaming};
+
+/// The rules that a listener has, or has had.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    listener: String,
+    port: u16,
+    upstream: String,
+    #[serde(flatten)]
+    description: Description,
+    /// The resources and the locks of the configuration.
+    locks: Vec<[String; 2]>,
+    /// Whether a gate has other names now, and fences under these too.
+    in_effect: bool,
+}
+
+/// A configuration with the entries of its listeners.
+pub(super) struct Names<'c> {
+    listeners: &'c [One],
+    /// For each listener, its present rules and then the earlier ones.
+    own: Vec<Vec<Entry>>,
+}
+
+impl<'c> Names<'c> {
+    /// `shown` is the configuration as JSON.
+    pub(super) fn of(config: &'c Config, shown: &serde_json::Value) -> Names<'c> {
+        let locks = locks_of(config, shown);
+        let entries = |(index, one): (usize, &One)| {
+            let descriptions = Description::all_of(one, &shown["listeners"][index]);
+            let entries = descriptions
+                .into_iter()
+                .enumerate()
+                .map(|(at, description)| Entry {
+                    listener: one.listener.name.to_string(),
+                    port: one.listener.bind.port(),
+                    upstream: one.listener.upstream.to_string(),
+                    description,
+                    locks: locks.clone(),
+                    in_effect: at > 0,
+                });
+            entries.collect()
+        };
+        Names {
+            listeners: &config.listeners,
+            own: config.listeners.iter().enumerate().map(entries).collect(),
+        }
+    }
+
+    pub(super) fn entries(&self) -> Vec<Entry> {
+        self.own.concat()
+    }
+
+    /// Whether a gate has served with the present rules of each listener.
+    pub(super) fn have_served(&self, stored: &[Entry]) -> bool {
+        self.own.iter().enumerate().all(|(at, own)| {
+            let mut stored = stored.iter().filter(|entry| self.is_heir(at, entry));
+            stored.any(|entry| (&entry.description, &entry.locks) == (&own[0].description, &own[0].locks))
+        })
+    }
+
+    /// Lets the listeners fence under the stored names too. Gives for each one the patterns of its added names.
+    pub(super) fn take_over(&self, stored: &[Entry]) -> Vec<Vec<String>> {
+        let take = |(at, one): (usize, &One)| {
+            let mut patterns = Vec::new();
+            for entry in stored
+                .iter()
+                .filter(|entry| self.is_heir(at, entry) && !self.has(at, entry))
+            {
+                let Some(earlier) = entry.settings(one) else {
+                    tracing::error!(listener = &*one.listener.name, "{UNREADABLE}");
+                    continue;
+                };
+                one.settings.recall(&*earlier);
+                let fences = entry.description.list.fences("");
+                patterns.extend(fences.map(|fence| NamePattern::of_fence(&fence).to_string()));
+            }
+            patterns
+        };
+        self.listeners.iter().enumerate().map(take).collect()
+    }
+
+    /// Adds the own entries, and removes those that they make needless. `forget` removes all others of these listeners.
+    pub(super) fn record(&self, stored: &mut Vec<Entry>, forget: bool) {
+        let own = self.entries();
+        stored.retain(|entry| {
+            let mut heirs = (0..self.own.len())
+                .filter(|at| self.is_heir(*at, entry))
+                .peekable();
+            !own.contains(entry)
+                && (heirs.peek().is_none() || !forget && heirs.any(|at| !self.has_names_of(at, entry)))
+        });
+        // The rest is about requests that this gate doesn't fence. The oldest entries go first.
+        let mut room = SPARE_BYTES_MAX;
+        stored.reverse();
+        stored.retain(|entry| {
+            room = room.saturating_sub(json!(entry).to_string().len());
+            room > 0 || entry.in_effect
+        });
+        stored.reverse();
+        stored.extend(own);
+    }
+
+    /// Whether this listener may get the clients of the entry's listener, as in [`super::succession::heirs`].
+    fn is_heir(&self, at: usize, entry: &Entry) -> bool {
+        let is_alike = |own: &&Entry| own.description.list.protocol == entry.description.list.protocol;
+        let mut present = self.own.iter().map(|own| &own[0]).filter(is_alike);
+        let namesake = present.find(|own| own.listener == entry.listener);
+        let has_lost_rules =
+            namesake.is_none_or(|own| own.description.list.rules.len() < entry.description.list.rules.len());
+        let own = &self.own[at][0];
+        is_alike(&own)
+            && (own.listener == entry.listener
+                || namesake.is_none() && own.port == entry.port
+                || has_lost_rules && own.upstream == entry.upstream)
+    }
+
+    fn has(&self, at: usize, entry: &Entry) -> bool {
+        self.own[at]
+            .iter()
+            .any(|own| own.description == entry.description)
+    }
+
+    fn has_names_of(&self, at: usize, entry: &Entry) -> bool {
+        let one = &self.listeners[at];
+        let renaming = || one.settings.renaming(&*entry.settings(one)?);
+        self.has(at, entry) || renaming() == Some(Renaming::Same)
+    }
+}
+
+impl Entry {
+    fn settings(&self, heir: &One) -> Option<Box<dyn Settings>> {
+        let Description { list, s3 } = &self.description;
+        let settings = heir.settings.reader()(&list.configuration(s3.as_deref()))?;
+        settings.descriptions(&|| json!(self.description).to_string());
+        Some(settings)
+    }
+}
+
+const SPARE_BYTES_MAX: usize = 256 << 10;
+const UNREADABLE: &str = "this version can't read earlier rules of this listener. If they gave resources other names, an \
+    old holder can pass: run the version that had them. If not, run `fencegate reload --forget-old-names`";

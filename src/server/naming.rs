@@ -1,0 +1,202 @@
+//! Keeps the names of this gate's resources in step with the memo `names` and, if all gates are active, with the other
+//! gates. The methods wait for the disk or for etcd.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::agreement::Occasion;
+use super::names::{Entry, Names};
+use super::proof::Proof;
+use super::reload::warn_of_old_names;
+use super::rollout::{Agreed, Rollout};
+use crate::admin::{Effective, NotReloaded};
+use crate::gate::Config;
+use crate::keeper::CurrentKeeper;
+use crate::ledger::etcd::Agent;
+use crate::ledger::{Memo, MemoError};
+
+/// It is locked during a reload, and while a tenure begins. A tenure that began during a reload could serve under rules
+/// that were compared neither with the marks nor with the other gates.
+pub(super) struct Naming {
+    current_keeper: Arc<CurrentKeeper>,
+    proof: Arc<Proof>,
+    config: Arc<Config>,
+    effective: Arc<Effective>,
+    /// With `store.active: all`.
+    rollout: Option<Rollout>,
+    /// What this gate has saved last.
+    saved: Vec<Entry>,
+    /// If the last try to save has failed: whether it was to forget the old names.
+    unsaved: Option<bool>,
+}
+
+impl Naming {
+    /// Must come before the first connection is accepted. A gate with its own marks takes the stored names over now.
+    pub(super) fn start(
+        (config, effective): (&Arc<Config>, Arc<Effective>),
+        current_keeper: &Arc<CurrentKeeper>,
+        proof: &Arc<Proof>,
+        agent: Option<&Arc<Agent>>,
+    ) -> Result<Arc<Mutex<Naming>>, MemoError> {
+        let of_several = agent.filter(|_| config.are_all_active());
+        let mut naming = Naming {
+            rollout: of_several.map(|agent| Rollout::new(Arc::clone(agent), config, &effective.json)),
+            current_keeper: Arc::clone(current_keeper),
+            proof: Arc::clone(proof),
+            config: Arc::clone(config),
+            effective,
+            saved: Vec::new(),
+            unsaved: None,
+        };
+        // A reload needs the descriptions of the rules that it replaces.
+        naming.names();
+        if agent.is_none() {
+            naming.recall()?;
+        }
+        Ok(Arc::new(Mutex::new(naming)))
+    }
+
+    /// Takes over the stored names, and saves the own ones. The gate must not serve before this has succeeded.
+    pub(super) fn recall(&mut self) -> Result<(), MemoError> {
+        self.take_over(&self.current_keeper.memos().read(Memo::Names)?)?;
+        self.declare(Occasion::Resume);
+        if let Some(warning) = self.save(false) {
+            tracing::warn!("{warning}");
+        }
+        let listeners = self.config.listeners.iter();
+        let renamed = listeners.filter(|one| one.settings.keeps_old_names());
+        warn_of_old_names(
+            &renamed
+                .map(|one| one.listener.name.to_string())
+                .collect::<Vec<_>>(),
+        );
+        Ok(())
+    }
+
+    /// See [`Rollout::propose`].
+    pub(super) fn propose(
+        &mut self,
+        after: &Config,
+        effective: &Effective,
+        forget_old_names: bool,
+    ) -> Result<Option<Agreed>, NotReloaded> {
+        let rollout = self.rollout.as_mut();
+        let agreed =
+            rollout.map(|rollout| rollout.propose((&self.config, after), &effective.json, forget_old_names));
+        agreed.transpose()
+    }
+
+    /// The last step of a reload. It gives warnings.
+    pub(super) fn conclude(
+        &mut self,
+        (config, effective): (&Arc<Config>, Arc<Effective>),
+        agreed: Option<Agreed>,
+        forget_old_names: bool,
+    ) -> Vec<String> {
+        (self.config, self.effective) = (Arc::clone(config), effective);
+        let rollout = self.rollout.as_mut().zip(agreed);
+        let mut warnings = rollout.map_or_else(Vec::new, |(rollout, agreed)| rollout.conclude(agreed));
+        if self.names().entries() != self.saved || forget_old_names {
+            match self.current_keeper.get().is_owner() {
+                true => warnings.extend(self.save(forget_old_names)),
+                // The memo is about the gates that serve.
+                false => self.unsaved = Some(false),
+            }
+        }
+        warnings
+    }
+
+    /// Lets this gate join the other active ones, and repeats a save that has failed, until the task is aborted.
+    pub(super) async fn maintain(naming: Arc<Mutex<Naming>>) {
+        while !aside(Arc::clone(&naming).lock_owned().await, Naming::introduce)
+            .await
+            .1
+        {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let mut pause = PERIOD;
+        loop {
+            tokio::time::sleep(pause).await;
+            let mut naming = Arc::clone(&naming).lock_owned().await;
+            naming.rollout.iter_mut().for_each(Rollout::warn_of_older_gates);
+            let Some(forget) = naming.unsaved.filter(|_| naming.current_keeper.get().is_owner()) else {
+                continue;
+            };
+            let (_, failure) = aside(naming, move |naming| naming.save(forget)).await;
+            if failure.is_some() {
+                pause = PAUSE_MAX.min(2 * pause);
+            } else {
+                pause = PERIOD;
+                tracing::info!("the names of the resources are saved now");
+            }
+        }
+    }
+
+    /// Makes the first declaration. Rules that have served go on with their rename. Other rules may be a mistake, so they
+    /// must agree with the running gates by themselves. False if etcd doesn't answer.
+    fn introduce(&mut self) -> bool {
+        if self.rollout.is_none() {
+            return true;
+        }
+        let occasion = match self.current_keeper.memos().read(Memo::Names) {
+            Err(MemoError::Unavailable(_)) => return false,
+            Ok(stored) if self.names().have_served(&stored) && self.take_over(&stored).is_ok() => {
+                Occasion::Resume
+            }
+            // An unreadable memo ends the process when its tenure begins.
+            Ok(_) | Err(MemoError::Unreadable { .. }) => Occasion::Start,
+        };
+        self.declare(occasion);
+        true
+    }
+
+    fn declare(&mut self, occasion: Occasion) {
+        if let Some(rollout) = &mut self.rollout {
+            rollout.declare(&self.config, &self.effective.json, occasion);
+        }
+    }
+
+    fn take_over(&self, stored: &[Entry]) -> Result<(), MemoError> {
+        let described = self.proof.add_names(self.names().take_over(stored));
+        described
+            .map_err(|error| MemoError::Unavailable(format!("the earlier names can't be recorded: {error}")))
+    }
+
+    /// Gives a warning if it fails.
+    fn save(&mut self, forget_old_names: bool) -> Option<String> {
+        let (names, memos) = (self.names(), self.current_keeper.memos());
+        let saved = memos.change(Memo::Names, |stored| names.record(stored, forget_old_names));
+        self.saved = saved.as_ref().map(|_| names.entries()).unwrap_or_default();
+        self.unsaved = saved.is_err().then_some(forget_old_names);
+        saved.err().map(|error| {
+            format!(
+                "the names of the resources are not saved yet: {error}. The gate tries again; until then, don't \
+                 restart a gate during a rename"
+            )
+        })
+    }
+
+    fn names(&self) -> Names<'_> {
+        Names::of(&self.config, &self.effective.json)
+    }
+}
+
+/// Does the work on another thread, because this one accepts the clients' connections.
+pub(super) async fn aside<T: Send + 'static>(
+    mut naming: OwnedMutexGuard<Naming>,
+    work: impl FnOnce(&mut Naming) -> T + Send + 'static,
+) -> (OwnedMutexGuard<Naming>, T) {
+    let working = tokio::task::spawn_blocking(move || {
+        let outcome = work(&mut naming);
+        (naming, outcome)
+    });
+    working
+        .await
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const PERIOD: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(30);

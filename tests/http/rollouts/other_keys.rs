@@ -1,0 +1,172 @@
+//! Active gates also compare the keys outside of their rules.
+
+use serde_json::Value;
+
+use super::{Stage, name, renamed, says, wait_for_standby};
+use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, put, start_with, wait_until};
+use crate::harness::released::older_program;
+use crate::standby::wait_active;
+
+const S3: &str = "s3: { domains: [store.test] }";
+
+fn put_in_host(gate: &Gate, token: u64) -> Reply {
+    let head = "PUT /raw/k HTTP/1.1\r\nHost: lake.store.test\r\nContent-Length: 0";
+    Conn::open(gate.port)
+        .send(format!("{head}\r\nFencing-Token: {token}\r\n\r\n"))
+        .reply()
+}
+
+fn start(stage: &Stage, line: &str) -> Gate {
+    stage.setup("all", RULE).listener(line).start(stage.stub.port)
+}
+
+#[test]
+fn a_gate_that_finds_the_bucket_elsewhere_stands_by() {
+    let stage = Stage::new();
+    let first = start(&stage, S3);
+    wait_active(&first);
+    for other in [
+        "",
+        "s3: { domains: [lake.store.test] }",
+        "s3: { domains: [test] }",
+    ] {
+        wait_for_standby(&start(&stage, other), &[&name(&first), "s3 differs"]);
+    }
+    // This one refuses what it would read in another way.
+    let fewer = start(&stage, "s3: {}\n    paths: strict\n    safe_methods: [GET]");
+    wait_active(&fewer);
+    fewer.wait_for_log("differs in s3, paths, safe_methods");
+    put_in_host(&fewer, 33).is(400, "bad-request");
+}
+
+#[test]
+fn s3_is_added_and_removed_at_one_gate_after_the_other() {
+    let stage = Stage::new();
+    let (mut a, mut b) = (stage.ready(RULE), stage.ready(RULE));
+    for (line, token) in [(S3, 34), ("", 44)] {
+        a.setup.listener = vec![line.into()];
+        let reloaded = a.try_reload(&[]);
+        put_in_host(&a, token).is_ok();
+        put_in_host(&b, token - 1).is(412, "stale-token");
+        says(&reloaded, 0, &["differs in s3"]);
+        says(&a.try_reload(&["--forget-old-names"]), 2, &["s3 differs"]);
+        a.stop();
+        a.start();
+        wait_active(&a);
+        put_in_host(&b, token + 1).is_ok();
+        put_in_host(&a, token).is(412, "stale-token");
+        b.setup.listener = vec![line.into()];
+        b.reload();
+        for gate in [&a, &b] {
+            says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
+        }
+    }
+}
+
+#[test]
+fn writes_that_only_the_earlier_s3_could_fence_are_refused() {
+    let rule = RULE.replace("/{bucket}/{*key}", "/lake/{bucket}/{*key}");
+    let (_stub, mut gate) = start_with(
+        Setup::rules(&rule)
+            .listener("unmatched: { writes: pass }")
+            .listener(S3),
+    );
+    put_in_host(&gate, 34).is_ok();
+    gate.setup.listener.pop();
+    gate.reload();
+    put_in_host(&gate, 33).is(400, "ambiguous-path");
+    gate.send(ask("POST", "/lake?delete").token(33))
+        .is(400, "ambiguous-path");
+    gate.send(put("/lake/raw/k", 34)).is_ok();
+}
+
+#[test]
+fn another_lock_for_a_resource_comes_only_by_reloads() {
+    let stage = Stage::new();
+    let locks =
+        |lock: &str| format!("locks: [{{ name: l, resource: 'bucket/{{b}}', lock: '{lock}/{{b}}' }}]");
+    let start = |line: String| stage.setup("all", RULE).top(&line).start(stage.stub.port);
+    let (mut a, mut b) = (start(locks("old")), start(locks("old").replace("{b}", "{other}")));
+    [&a, &b].into_iter().for_each(wait_active);
+    wait_for_standby(&start(locks("new")), &["another lock", "bucket/{b}"]);
+    a.setup.top = vec![locks("new")];
+    says(&a.try_reload(&[]), 0, &["differs in locks"]);
+    for gate in [&mut a, &mut b] {
+        gate.setup.top = vec![locks("new")];
+        gate.stop();
+        gate.start();
+        wait_active(gate);
+    }
+}
+
+#[test]
+fn the_query_field_of_a_second_path_is_compared_and_kept() {
+    let rules = r#"
+      - name: both
+        match: { path: "/{bucket}/{*key}" }
+        fences:
+          - { resource: "old/{bucket}", token: { header: Fencing-Token } }
+          - { resource: "old/{bucket}", token: { header: Fencing-Token }, path_from: { query: to } }
+"#;
+    let stage = Stage::new();
+    let mut gate = stage.ready(rules);
+    wait_for_standby(
+        &stage.start("all", &rules.replace("query: to", "query: into")),
+        &["names some resources"],
+    );
+    gate.send(put("/b/k?to=/b/j", 34)).is_ok();
+    gate.stop();
+    gate.setup.rules = rules.replace("old/", "new/");
+    gate.start();
+    wait_active(&gate);
+    gate.send(put("/a/k?to=/b/k", 33)).is(412, "stale-token");
+}
+
+#[test]
+fn a_declaration_in_the_form_of_0_6_0_gives_a_warning() {
+    let stage = Stage::new();
+    let (first, control) = (stage.ready(RULE), stage.etcd.control());
+    let id = || super::get(&first, "/api/v1/gates")["gates"][0]["id"].clone();
+    wait_until("the list of gates", || id().is_string());
+    let key = format!("/test/about:{}", id().as_str().unwrap());
+    first.send(put("/a/k", 34)).is_ok();
+    let mut about: Value = serde_json::from_str(&control.get(&key).unwrap()).unwrap();
+    let mut rules: Value = serde_json::from_str(about["rules"].as_str().unwrap()).unwrap();
+    rules["states"][0][0].as_object_mut().unwrap().remove("reading");
+    about["rules"] = rules.to_string().into();
+    control.put(&key, &about.to_string());
+    let second = start(&stage, S3);
+    wait_active(&second);
+    second.wait_for_log("doesn't publish its s3");
+}
+
+#[test]
+fn a_rename_goes_through_gates_of_this_and_the_last_release() {
+    let Some(program) = older_program() else { return };
+    let stage = Stage::new();
+    let mut new = start(&stage, S3);
+    wait_active(&new);
+    let mut old = Setup {
+        program,
+        ..new.setup.clone()
+    }
+    .start(stage.stub.port);
+    wait_active(&old);
+    new.wait_for_log("doesn't publish its s3");
+    put_in_host(&old, 34).is_ok();
+    new.setup.rules = renamed();
+    new.reload();
+    for gate in [&mut new, &mut old] {
+        gate.stop();
+        gate.start();
+        wait_active(gate);
+        put_in_host(gate, 33).is(412, "stale-token");
+    }
+    old.setup.rules = renamed();
+    old.reload();
+    put_in_host(&new, 35).is_ok();
+    for gate in [&old, &new] {
+        says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
+        put_in_host(gate, 34).is(412, "stale-token");
+    }
+}
