@@ -58,6 +58,8 @@ static char read_fault(void) {
 static struct durable *find_file(int fd, size_t *len) {
     struct stat st;
     if (fstat(fd, &st) || !S_ISREG(st.st_mode)) return 0;
+    /* Such a file can't be copied. Its fsync can fail, but it loses nothing. */
+    if ((fcntl(fd, F_GETFL) & O_ACCMODE) == O_WRONLY) return 0;
     *len = st.st_size;
     for (int i = 0; i < 64; i++) {
         if (!files[i].inode) files[i].inode = st.st_ino;
