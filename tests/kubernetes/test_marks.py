@@ -87,16 +87,14 @@ def resources_get_other_names_only_by_a_reload(namespace):
 
     namespace.helm("upgrade", given=renamed)
     until("the reloads", lambda: all("new names" in pod.log() for pod in old))
-    assert [namespace.put(33), namespace.put(34)] == [412, 204]
+    assert namespace.put(33) == 412
 
     namespace.helm("upgrade", "--set", "image.tag=2", given=renamed)
-    new = until("a new pod", lambda: namespace.pods()[2:])[0]
-    until("its refusal", lambda: "forget-old-names" in new.log())
-    assert not new.is_ready and not any(pod.is_deleted() for pod in old)
-    for pod in old:
+    new = namespace.gates(2, after=old)
+    assert [namespace.put(33), namespace.put(34)] == [412, 204]
+    for pod in new:
         done = pod.execute("fencegate", "reload", "--forget-old-names", "-c", CONFIG)
         assert done.returncode == 0, done.stderr
-    new = namespace.gates(2, after=old)
     assert namespace.put(33) == 412
 
     namespace.refusal("rollback", "1")
