@@ -34,6 +34,11 @@ impl LostValue {
     }
 }
 
+/// As [`Membership::is_held`], but lost sessions count too.
+pub(super) fn is_held(member: &Membership, name: &str, bearable: Wait) -> bool {
+    member.is_held(Some(name), bearable) || wait_for(member, name).is_some_and(|(wait, _)| wait > bearable)
+}
+
 /// The longest wait for a lost session that may write this resource, and its reason for people. The session's gate
 /// may have left the resource.
 pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)> {

@@ -8,7 +8,6 @@ use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
 use super::link::Board;
-use super::lost;
 use super::roster::{Gate, Roster};
 use super::values::{LostValue, State};
 use crate::crew::GateId;
@@ -96,15 +95,12 @@ impl Membership {
         }
     }
 
-    /// Whether something without a recorded use may still write this resource: a lost session, or an owner that was
-    /// active alone. A wait up to `bearable` counts as over.
+    /// Whether an owner that was active alone, and so has no recorded uses, may still write this resource.
+    /// A wait up to `bearable` counts as over.
     pub(super) fn is_held(&self, name: Option<&str>, bearable: Wait) -> bool {
         let roster = self.roster.borrow();
         let mut owners = roster.gates.values().filter(|gate| gate.value.uses_all);
         roster.listed_at == 0
-            || name
-                .and_then(|name| lost::wait_for(self, name))
-                .is_some_and(|(wait, _)| wait > bearable)
             || owners.any(|gate| self.wait_for(gate, name).is_none_or(|wait| wait > bearable))
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_client::{Txn, TxnOp};
 
 use super::acts::Subject;
+use super::lost;
 use super::membership::Membership;
 use super::values::{EMPTY, FLOORS, GATE, GateValue, State, TURN, read, revision_is};
 use crate::crew::{Act, Level, Test, Want};
@@ -74,7 +75,7 @@ pub(super) async fn lift(
         let level = lifted.map_or(highest, |(_, level)| level);
         let unchanged = vec![Test::MarkIs(mark_at), Test::WantIs(want_at)];
         subject.lost_at = member.roster.borrow().lost_at;
-        let is_free = view.others.is_empty() && !member.is_held(Some(name), Wait::Over);
+        let is_free = view.others.is_empty() && !lost::is_held(member, name, Wait::Over);
         acts = vec![match (is_free, lifted.is_some()) {
             (true, is_lifted) if is_lifted || is_wanted => Act::If(
                 [unchanged, vec![Test::NoOthers]].concat(),

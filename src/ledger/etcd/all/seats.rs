@@ -331,7 +331,7 @@ impl Seats {
         let around = Around {
             me: member.id,
             floor: self.floors.over(name, place.format).map(|floor| floor.mark.token),
-            is_held: member.is_held(Some(name), Wait::Over) && member.is_held(Some(name), bearable()),
+            is_held: lost::is_held(member, name, Wait::Over) && lost::is_held(member, name, bearable()),
             is_retired: &|id| member.roster.borrow().has_ended(id),
             is_settled: &is_settled,
         };
