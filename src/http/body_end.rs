@@ -3,6 +3,7 @@
 //! That can be less than HTTP's framing says. A backend may stop reading at the end of a JSON document, or not
 //! read a body at all. So only the upload of a plain file counts as incomplete until its last byte.
 
+use crate::base::field::is_named;
 use crate::wire::http1::RequestHead;
 
 /// Where a body ends for the backend.
@@ -41,16 +42,15 @@ impl BodyEnd {
         }
         let (mut object_length, mut payload_hash, mut is_parsed) = (None, None, false);
         for field in head.fields {
-            let is = |name: &str| field.name.eq_ignore_ascii_case(name);
-            if field.name.len() < 9 || is("content-length") {
+            if field.name.len() < 9 || is_named(field.name, b"content-length") {
                 continue;
-            } else if is("content-type") {
+            } else if is_named(field.name, b"content-type") {
                 is_parsed |= !begins_with_any(field.value, PLAIN_TYPES);
-            } else if is("content-encoding") {
+            } else if is_named(field.name, b"content-encoding") {
                 is_parsed = true;
-            } else if is("x-amz-content-sha256") {
+            } else if is_named(field.name, b"x-amz-content-sha256") {
                 payload_hash = Some(field.value);
-            } else if is("x-amz-decoded-content-length") && object_length.is_none() {
+            } else if is_named(field.name, b"x-amz-decoded-content-length") && object_length.is_none() {
                 object_length = Some(field.value);
             } else if is_unusual(field.name) {
                 return BodyEnd::Unknown;
@@ -79,8 +79,8 @@ impl BodyEnd {
 }
 
 fn has_plain_query(target: &str) -> bool {
-    target.split_once('?').is_none_or(|(_, query)| {
-        let mut fields = query.split('&');
+    memchr::memchr(b'?', target.as_bytes()).is_none_or(|at| {
+        let mut fields = target[at + 1..].split('&');
         fields.all(|field| begins_with_any(field.as_bytes(), PLAIN_QUERIES))
     })
 }
@@ -93,6 +93,11 @@ fn begins_with_any(text: &[u8], beginnings: &[&str]) -> bool {
 }
 
 fn is_unusual(name: &str) -> bool {
+    // The last letter rules out most fields.
+    let last_letter = name.bytes().last().map(|byte| byte.to_ascii_lowercase());
+    if !UNUSUAL_FIELDS.iter().any(|end| end.bytes().last() == last_letter) {
+        return false;
+    }
     let last_word = &name[name.bytes().rposition(|byte| byte == b'-').unwrap_or(0)..];
     UNUSUAL_FIELDS
         .iter()

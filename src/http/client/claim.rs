@@ -14,11 +14,14 @@ use crate::wire::http1::RequestHead;
 
 /// The method that a request claims a resource for; `None` if the request is no claim.
 pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, &'static str> {
+    if head.method != "HEAD" {
+        return Ok(None);
+    }
     let mut claims = head
         .fields
         .iter()
         .filter(|field| field.name.eq_ignore_ascii_case(FIELD));
-    let Some(claim) = claims.next().filter(|_| head.method == "HEAD") else {
+    let Some(claim) = claims.next() else {
         return Ok(None);
     };
     let method = std::str::from_utf8(claim.value.trim_ascii()).unwrap_or_default();

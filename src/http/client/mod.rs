@@ -240,7 +240,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
             (facts.claims, facts.write) = (true, !settings.rules.is_safe(method));
         }
         // Never the query: it can hold a token or a signature.
-        let asked_path = head.target.split('?').next().unwrap_or_default();
+        let asked_path =
+            memchr::memchr(b'?', head.target.as_bytes()).map_or(head.target, |at| &head.target[..at]);
         line.note(head.method, asked_path);
         line.note_statement(&head);
         if facts.write {

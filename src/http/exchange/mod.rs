@@ -219,14 +219,14 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     pub async fn run(&mut self) -> Result<Answered, Failure<'k>> {
         let mut busy_turns = 0;
         loop {
-            let request_moved = self.pull_request()? | self.push_request()?;
+            let request_moved = !self.is_sent && (self.pull_request()? | self.push_request()?);
             let answer_moved = self.pull_answer()? | self.push_answer()?;
             match self.answer {
                 Progress::Switched => return Box::pin(self.tunnel()).await,
                 Progress::Done if self.side.is_empty() || self.client_gone => return self.answered(),
                 _ => {}
             }
-            if !request_moved && !answer_moved {
+            if (self.is_sent || !request_moved) && !answer_moved {
                 busy_turns = 0;
                 self.wait().await?;
                 continue;
