@@ -76,6 +76,20 @@ fn http_reports_a_misspelt_path_another_method_and_a_token_in_another_place() {
 }
 
 #[test]
+fn http_notices_the_usual_name_in_places_that_no_rule_reads() {
+    let (_stub, gate) = start_with(Setup::rules(HTTP).listener(PASS));
+    for request in [
+        ask("PUT", "/orders/1").field("User-Agent", "aws-cli/2 app/fencing-token.33"),
+        ask("PUT", "/orders/1").field("Cookie", "a=b; Fencing_Token=33"),
+        ask("PUT", "/orders/1?fencing-token=33"),
+        ask("PUT", "/orders/fencing-token.1?name=fencing-token.txt"),
+    ] {
+        gate.send(request).is_ok();
+    }
+    assert_eq!(counted(&gate), 3.0);
+}
+
+#[test]
 fn s3_reports_the_key_of_a_delete_objects_only_if_the_request_passes() {
     let rule = "\n      - { name: raw, match: { path: '/lake/raw/{*key}' }, resource: raw, token: { header: Fencing-Token } }";
     let (_stub, gate) = start_with(

@@ -10,7 +10,7 @@ use crate::rules::Scratch;
 use crate::rules::miss::{Miss, distance, nearest};
 
 impl RuleSet {
-    /// Whether the request has a token under the usual name, or where any rule would read one.
+    /// Whether the request has a token under a usual name, or where any rule would read one.
     pub(crate) fn carries_token(&self, request: &Request<'_>) -> bool {
         let is_usual = |name| {
             ["fencing-token", "x-fencing-token", TOKENS]
@@ -18,7 +18,17 @@ impl RuleSet {
                 .any(|usual| same_variable(name, usual))
         };
         let mut fences = self.samples().flat_map(|rule| &rule.fences);
+        let mut lists = request.fields.iter().filter(|field| {
+            ["user-agent", "cookie"]
+                .iter()
+                .any(|list| field.name.eq_ignore_ascii_case(list))
+        });
         request.fields.iter().any(|field| is_usual(field.name))
+            || lists.any(|field| names_token(field.value))
+            || request
+                .target
+                .split_once('?')
+                .is_some_and(|(_, query)| names_token(query.as_bytes()))
             || fences.any(|fence| fence.token.look(request).is_some_token())
     }
 
@@ -63,4 +73,12 @@ impl RuleSet {
             None => Miss::without_rule(subject),
         }
     }
+}
+
+/// Whether the text has `fencing-token=N` or `fencing-token.N`.
+fn names_token(text: &[u8]) -> bool {
+    text.windows("fencing-token=1".len()).any(|window| {
+        matches!(window, [name @ .., b'=' | b'.', b'0'..=b'9']
+            if str::from_utf8(name).is_ok_and(|name| same_variable(name, "fencing-token")))
+    })
 }
