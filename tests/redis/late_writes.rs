@@ -311,12 +311,14 @@ fn a_half_sent_value_neither_blocks_the_new_holder_nor_takes_effect() {
 fn large_values_pass_through_and_leave_no_trace_in_memory() {
     let (_server, gate) = start();
     let mut client = Client::holder(&gate, 1);
+    assert_eq!(client.ask("SET orders:1 a"), "+OK");
+    let before = gate.memory_kib("VmHWM:");
     let value = vec![b'v'; 64 << 20];
     client.send_bytes(&written(&[b"SET", b"orders:1", &value]));
     assert_eq!(client.reply(), "+OK");
     assert_eq!(client.ask("STRLEN orders:1"), format!(":{}", 64 << 20));
-    let peak = gate.memory_kib("VmHWM:");
-    assert!(peak < 60_000, "{peak} KiB");
+    let growth = gate.growth_kib("VmHWM:", before);
+    assert!(growth < 8_000, "{growth} KiB");
     // The gate must read past a large value to find the next key.
     let value = vec![b'v'; 200_000];
     client.send_bytes(&written(&[b"MSET", b"orders:1", &value, b"x", &value]));
