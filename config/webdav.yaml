@@ -11,6 +11,7 @@ listeners:
       url: "${DAV_URL:-http://127.0.0.1:9000}"
       response_timeout: 60s
       settle_after: 60s
+      # commit_point: first_byte        # set this if the server keeps half an upload, as `rclone serve webdav` does
 
     rules:
       # A MOVE writes at two places, and its token must be good for both. The Destination must be on the same host and

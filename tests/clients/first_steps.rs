@@ -42,6 +42,17 @@ fn the_readmes_steps_protect_a_folder_and_run_a_job_under_a_lock() {
     assert_eq!(stored(&folder, "reports/today"), "the report");
 }
 
+#[test]
+fn with_the_readmes_gate_a_new_holder_waits_for_half_an_upload_that_rclone_may_still_write() {
+    let mut steps = Steps::new(&[section(&page("README.md"), "## Protect your own store")]);
+    steps.script += "kill -STOP %rclone
+curl -m 1 -X PUT -d half -H 'Content-Length: 9' -H 'Fencing-Token: 34' $URL # fails
+curl -m 1 -fI -H 'Fencegate-Claim: PUT' -H 'Fencing-Token: 35' $URL # fails
+kill -KILL %rclone %fencegate
+";
+    steps.with("127.0.0.1:9000", free_port()).run();
+}
+
 /// The content of a file in the store that the README starts.
 fn stored(folder: &TempDir, path: &str) -> String {
     fs::read_to_string(folder.path().join("files").join(path)).unwrap()
