@@ -73,6 +73,8 @@ struct State {
     finding: Option<Finding>,
     /// Raises wait for one more look.
     is_demanded: bool,
+    /// See [`Case::is_passed_first`].
+    was_passed: bool,
     /// The end of the wait without proof.
     until: Instant,
 }
@@ -94,6 +96,12 @@ impl Case {
             state.until = state.until.max(now + self.settle_after);
         }
         std::mem::take(&mut state.is_demanded) | (state.finding.replace(finding.clone()) != Some(finding))
+    }
+
+    /// True only once, if the time is over and the case has no finding. Nothing has told the operator of it then.
+    pub(crate) fn is_passed_first(&self, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.was_passed, true)
     }
 
     pub(crate) fn wait(&self, docket: &Docket, now: Instant) -> Wait {
@@ -157,6 +165,7 @@ impl Docket {
             state: Mutex::new(State {
                 finding,
                 is_demanded: false,
+                was_passed: false,
                 until,
             }),
         });

@@ -297,7 +297,8 @@ fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
             "first bring all gates to the same rules, then reload each of them with the new ones"
         }
         Occasion::ForgetOldNames => {
-            "reload every gate, also this one, with the new rules before you use --forget-old-names"
+            "reload every gate, also this one, with the new rules before you use --forget-old-names; a gate that was \
+             killed counts until its owner_ttl is over"
         }
     };
     let cause = match versions(mine, its)[0].1 == versions(its, mine)[0].1 {

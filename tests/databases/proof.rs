@@ -20,6 +20,7 @@ for_both!(
     statement_of_a_killed_gate_is_ended_and_no_other_session,
     answer_that_is_lost_while_the_new_holder_waits_needs_no_time,
     user_without_rights_waits_until_the_session_has_gone,
+    late_holder_without_rights_passes_with_a_warning,
     session_that_is_seen_alive_outlasts_settle_after,
     new_session_shows_no_trace_of_the_gates_questions,
     session_that_was_never_seen_to_end_outlasts_a_clean_stop,
@@ -146,6 +147,15 @@ fn user_without_rights_waits_until_the_session_has_gone(db: &Database) {
     drop(lock);
     wait_until("the new holder", || blind.clone().token(34).try_open().is_ok());
     db.wait_for_sessions(db.pick("usename = 'job'", "user = 'job'"), "0");
+}
+
+fn late_holder_without_rights_passes_with_a_warning(db: &Database) {
+    let (relay, blind) = (db.relay(), add_user(db, "blind", ""));
+    let gate = db.setup("").settle_after("100ms").start(relay.port);
+    let _lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
+    db.login(gate.port).user(blind).token(34).open();
+    gate.wait_for_log("the old session belongs to another user");
 }
 
 fn session_that_is_seen_alive_outlasts_settle_after(db: &Database) {

@@ -236,6 +236,19 @@ impl Lookout {
         let counts = |finding: &Finding| {
             has_last_word || !matches!(finding, Finding::Unprovable(why) if !is_final(why))
         };
+        for (case, finding) in cases.iter().zip(&findings) {
+            if let Some(finding @ Finding::Unprovable(why)) = finding
+                && !counts(finding)
+                && case.is_passed_first(Instant::now())
+            {
+                paced!(
+                    warn,
+                    backend = &*self.upstream,
+                    why = &**why,
+                    "there is no proof that old sessions are gone: settle_after is over, so new holders pass"
+                );
+            }
+        }
         let found = cases.iter().cloned().zip(findings);
         let found: Vec<_> = found
             .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
