@@ -112,7 +112,7 @@ fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_la
 /// The gate can't reset such an upload, and ends it in order.
 #[test]
 fn half_a_document_is_not_stored_and_leaves_no_doubt() {
-    let (Some(apache), nginx) = (apache(), Nginx::start()) else {
+    let (Some(apache), nginx) = (apache(), Nginx::with("create_full_put_path on;")) else {
         return;
     };
     let chunked = [("Transfer-Encoding", "chunked")];

@@ -217,6 +217,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     /// Reads the head and judges it by the rules. Leaves in the outbox what has come of the request for the
     /// backend.
+    #[expect(clippy::result_large_err, reason = "its caller takes it apart at once")]
     fn read(&mut self) -> Result<Plan<'a>, RefusedRequest<'a>> {
         let gate: &'a Arc<Gate> = self.gate;
         let settings: &'a Settings = &gate.settings;
