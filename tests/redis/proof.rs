@@ -375,5 +375,9 @@ fn after_kill_9_a_former_name_waits_for_the_upstream_that_has_served_it_last() {
     gate.setup.rules = RULES.into();
     gate.start();
     gate.wait_for_log("+info +client|kill");
-    assert_waits(&gate, Client::holder(&gate, 2));
+    let mut new = Client::holder(&gate, 2);
+    new.send("SET orders:1 new");
+    // The restart keeps both names, and the write waits under each.
+    until(|| waiting(&gate) == 2);
+    assert_eq!(findings(&gate, "gone"), 0.0);
 }
