@@ -150,10 +150,12 @@ fn user_without_rights_waits_until_the_session_has_gone(db: &Database) {
 }
 
 fn late_holder_without_rights_passes_with_a_warning(db: &Database) {
-    let (relay, blind) = (db.relay(), add_user(db, "blind", ""));
-    let gate = db.setup("").settle_after("100ms").start(relay.port);
-    let _lock = lose_answer(db, &relay, db.holder(&gate, 33));
-    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
+    let blind = add_user(db, "late_and_blind", "");
+    let mut gate = db.setup("").settle_after("100ms").start(db.port);
+    let _lock = db.block(&mut db.holder(&gate, 33));
+    gate.kill();
+    gate.start();
+    std::thread::sleep(std::time::Duration::from_millis(300)); // longer than `settle_after`
     db.login(gate.port).user(blind).token(34).open();
     gate.wait_for_log("the old session belongs to another user");
 }
