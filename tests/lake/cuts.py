@@ -62,6 +62,9 @@ def cut_at_each_byte(upload, gate, bucket):
         status, body = answer_of(whole)
     assert status < 300 and bucket.send("GET", KEY)[1] == upload.content, f"the whole upload got {status}: {body}"
     cuts = FEW_CUTS if IS_SHORT or len(upload.content) > 1 << 20 else range(1, min(len(upload.body), 110) + 1)
+    if not upload.content:
+        # The gate has no byte to hold back, and MinIO never finishes with a body that ends inside its checksum.
+        cuts = [*range(1, 11), len(upload.body)]
     results = [cut(upload, gate, bucket, missing) for missing in cuts]
     outcomes = collections.Counter(outcome for outcome, _ in results)
     print(dict(outcomes), f"longest wait {max(wait for _, wait in results):.2f} s", flush=True)
