@@ -158,6 +158,8 @@ class Tour:
         self.api("GET /api/v1/fences", case="of another site", fields={"Host": "other.test"})
         self.api("GET /typo", case="unknown")
         self.api("DELETE /api/v1/fences")
+        # These come with the first question for the role of Redis, some seconds after the start.
+        until("the upstream's metrics", lambda: "upstream_primary{" in ask(self.gate.admin, "GET", "/metrics").text)
         self.facts.update(facts.metrics(self.api("GET /metrics").text))
         self.api("GET /metrics", case="as OpenMetrics", fields={"Accept": "application/openmetrics-text"})
         self.facts.update(facts.values("config", json.loads(ask(self.gate.admin, "GET", "/api/v1/config").text)))
