@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use fencegate::base::{Token, TokenFormat};
-use fencegate::fence::{Claim, Key, Table, TableBuilder};
-use fencegate::keeper::{Ask, CurrentKeeper, Keeper, Marks};
-use fencegate::ledger::memory::MemoryLedger;
+use fencegate::decide::fence::{Claim, Key, Table, TableBuilder};
+use fencegate::decide::rules::Missing;
+use fencegate::marks::keeper::{Ask, CurrentKeeper, Keeper, Marks};
+use fencegate::marks::ledger::memory::MemoryLedger;
 use fencegate::observe::Metrics;
-use fencegate::rules::Missing;
 
 const TOKEN: Token = Token(34);
 

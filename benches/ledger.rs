@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use fencegate::base::{Token, TokenFormat};
-use fencegate::ledger::file::FileLedger;
-use fencegate::ledger::{Change, Ledger, Mark};
+use fencegate::marks::ledger::file::FileLedger;
+use fencegate::marks::ledger::{Change, Ledger, Mark};
 use tempfile::TempDir;
 
 /// Raises that are submitted together share a commit.

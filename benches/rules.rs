@@ -4,9 +4,9 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use fencegate::http::Settings;
+use fencegate::decide::rules::{Judgement, Request, Scratch, Sender};
 use fencegate::protocols;
-use fencegate::rules::{Judgement, Request, Scratch, Sender};
+use fencegate::protocols::http::Settings;
 use httparse::Header;
 
 const CONFIG: &str = r#"

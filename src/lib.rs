@@ -1,34 +1,41 @@
 //! fencegate is a reverse proxy that checks a fencing token before a write reaches an unmodified store.
 //!
-//! The modules stand on floors. A module imports only from lower floors (`tests/architecture/` checks it).
+//! The modules form layers. A module imports only from lower layers (`tests/architecture/` checks it). The files
+//! directly in a folder are one module here, and each folder in it that has a line of its own is another.
 //!
 //! ```text
-//! 12 main.rs           the program: it only calls cli/
-//! 11 cli/              the commands: serve, check, explain, hold, fences, health, store, schema, demo
-//! 10 server/           start, reload and stop of the gates
-//!   hold/              runs a job under a lock, and adds the lock's number to its writes
-//!   protocols.rs       the table of protocols, a line for each
-//! 9 http/ tcp/ redis/  a gate for each protocol. These folders never import each other
-//!   postgres/ mysql/
-//!   admin/             the address for operators
-//! 8 database/          what the gates for PostgreSQL and MySQL share: the session after the login
-//! 7 admission/         how a verdict becomes a flight: the comparison, the wait, the connection, the texts of refusals
-//!   gate/              what all gates have in common, and how a new configuration replaces one
-//! 6 upstream/          connections to the backend. Sending needs a `&Flight`
-//!   watcher/           follows and asks the lock services of the configuration
-//! 5 keeper/            the async shell around the fences. Nothing else changes a fence or writes to the ledger
-//! 4 ledger/            where marks are durable: in a file, in etcd or in memory
-//! 3 config/ observe/   from the text of a configuration to checked settings; logs, metrics and events
-//! 2 locks/             lock services: take a lock, keep it, give it back, and read its number
-//!   proof/             old sessions at a store, and which raises wait for them
-//!   crew/              pure: how several active gates share the fences
-//! 1 fence/             pure: the state of one resource, and how it changes. The caller passes the time
-//!   rules/             pure: from a request to its claims, and from the claims to one verdict
-//!   owner/             pure: which instance may admit writes where several share a store
-//!   wire/              pure: how the protocols are read and written
-//!   net/               sockets, TLS and pipes behind one type; the files of TLS
-//! 0 base/              tokens, reasons, the clock, and atomics that a model checker can replace
-//!   mistakes.rs        deliberate mistakes for `.ci/chaos`. No normal build has them
+//! 14 main.rs                   the program: it only calls cli/
+//!    released/                 paths and functions that only older callers use
+//! 13 cli/                      the commands
+//! 12 server/                   start, reload and stop of the gates
+//!    protocols/                the table of protocols, a line for each
+//! 11 server/admin/             the address for operators
+//!    protocols/http/           a gate for each protocol. These folders never import each other
+//!    protocols/redis/
+//!    protocols/tcp/
+//!    protocols/sql/postgres/
+//!    protocols/sql/mysql/
+//! 10 protocols/sql/            what PostgreSQL and MySQL share: the session after the login
+//!  9 gate/                     what all gates have in common, and how a new configuration replaces one
+//!    gate/admission/           how a verdict becomes a flight: the comparison, the wait, the texts of refusals
+//!  8 gate/upstream/            connections to the store. Sending needs a `&Flight`
+//!  7 marks/                    the marks of a running gate
+//!    marks/watcher/            follows and asks the lock services of the configuration
+//!  6 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
+//!  5 marks/ledger/             where marks are durable: in a file, in etcd or in memory
+//!  4 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
+//!  3 hold/                     runs a job under a lock, and adds the lock's number to its writes
+//!  2 locks/                    lock services: take a lock, keep it, give it back, and read its number
+//!    decide/                   decisions without input or output
+//!    decide/proof/             old sessions at a store, and which raises wait for them
+//!    decide/crew/              pure: how several active gates share the fences
+//!  1 decide/owner/             pure: which instance may admit writes where several share the marks
+//!    decide/rules/             pure: from a request to its claims, and from the claims to one verdict
+//!    decide/fence/             pure: the state of one resource, and how it changes
+//!    wire/                     pure: how the protocols are read and written
+//!    net/                      sockets, TLS and pipes behind one type; the files of TLS
+//!  0 base/                     tokens, reasons, the clock, and atomics that a model checker can replace
+//!    mistakes.rs               deliberate mistakes for `.ci/chaos`. No normal build has them
 //! ```
 //!
 //! These words have one meaning each:
@@ -49,33 +56,22 @@
 //! - *join*: a gate records durably that it uses a resource. Until then, and after it *leaves*, the fence is *away*.
 //! - *proof*: the store confirms that a session is gone, so that its writes have settled.
 
-pub mod admin;
-pub mod admission;
 pub mod base;
 pub mod cli;
 pub mod config;
-pub mod crew;
-pub mod database;
-pub mod fence;
+pub mod decide;
 pub mod gate;
 pub mod hold;
-pub mod http;
-pub mod keeper;
-pub mod ledger;
 pub mod locks;
+pub mod marks;
 #[cfg(fence_mistakes)]
 pub mod mistakes;
-pub mod mysql;
 pub mod net;
 pub mod observe;
-pub mod owner;
-pub mod postgres;
-pub mod proof;
 pub mod protocols;
-pub mod redis;
-pub mod rules;
+mod released;
 pub mod server;
-pub mod tcp;
-pub mod upstream;
-pub mod watcher;
 pub mod wire;
+
+#[doc(hidden)]
+pub use self::released::*;

@@ -8,7 +8,7 @@ use super::failed::{Failed, print};
 use crate::base::percent;
 use crate::config;
 use crate::gate::{Asked, Config, Lines, Protocol, Settings};
-use crate::http::Http;
+use crate::protocols::http::Http;
 
 /// The arguments of `fencegate explain`.
 #[derive(clap::Args)]

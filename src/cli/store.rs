@@ -17,7 +17,7 @@ use self::plan::Plan;
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
 use crate::base::clock::wall_ms;
-use crate::ledger::{Found, MemoEntries, Whole};
+use crate::marks::ledger::{Found, MemoEntries, Whole};
 
 /// The arguments of `fencegate store`.
 #[derive(clap::Args)]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::problem::At;
 use super::reader::Reader;
-use crate::rules::{Fenced, NamePattern, Namesakes};
+use crate::decide::rules::{Fenced, NamePattern, Namesakes};
 
 /// A fence, and its place in the configuration.
 #[derive(Clone, Copy, Debug)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::listener::ListenerKeys;
 use super::reader::{Places, Reader};
 use crate::base::Secret;
+use crate::decide::rules::{Allow, Sender};
 use crate::net::{Contents, FromFiles, Unfit, Watched};
-use crate::rules::{Allow, Sender};
 
 /// The gate's credentials for one backend. `L` is what a protocol needs for a login.
 #[derive(Clone)]

@@ -5,7 +5,7 @@ use super::reader::{Item, Places, Reader};
 use super::rule::ReadRule;
 use super::shape::Shape;
 use super::tree::Value;
-use crate::rules::{AnyRule, Shadow, rivals};
+use crate::decide::rules::{AnyRule, Shadow, rivals};
 
 /// A single value that can deserve a warning.
 pub trait Doubtful: Scalar {

@@ -7,7 +7,7 @@ use regex_automata::nfa::thompson::NFA;
 use regex_automata::util::syntax;
 
 use super::findings::Mistakes;
-use crate::rules::TokenPattern;
+use crate::decide::rules::TokenPattern;
 
 /// The expressions that were read so far.
 #[derive(Debug, Default)]

@@ -16,8 +16,8 @@ use super::tls::{self, Alpn, ClientTlsKeys, ServerTlsKeys};
 use super::tree::Value;
 use super::url::{Target, Url};
 use super::values::{Bind, Count, Name, Positive, show_duration};
+use crate::decide::rules::Fenced;
 use crate::net::{ClientTls, ServerTls};
-use crate::rules::Fenced;
 use crate::section;
 
 /// What the configuration needs to know of a protocol. `S` is the type of its settings.

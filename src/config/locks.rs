@@ -8,8 +8,8 @@ use super::secret::read_password;
 use super::shape::Form;
 use super::values::{File, Flag, Name, Text};
 use crate::base::TokenFormat;
+use crate::decide::rules::{Fenced, Guards, LockNames};
 use crate::locks::ServiceUrl;
-use crate::rules::{Fenced, Guards, LockNames};
 use crate::{scalars, section};
 
 /// A lock service, and the resources that its locks guard.

@@ -78,7 +78,7 @@ pub(crate) use self::units::means_the_same;
 
 use self::hint::Protocols;
 use self::process::ProcessKeys;
-use crate::rules::Fenced;
+use crate::decide::rules::Fenced;
 
 /// A whole configuration, checked. `S` is what a protocol makes of a listener's own keys.
 #[derive(Debug)]

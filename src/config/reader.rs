@@ -14,7 +14,7 @@ use super::hint::{self, Protocols};
 use super::problem::At;
 use super::shape::Key;
 use super::tree::{Entry, Node, Value};
-use crate::rules::Guards;
+use crate::decide::rules::Guards;
 
 /// What stands behind a key, or one entry of a list.
 #[derive(Clone, Debug)]

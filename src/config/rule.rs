@@ -13,7 +13,7 @@ use super::reader::{Places, Reader};
 use super::shape::Form;
 use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
-use crate::rules::{
+use crate::decide::rules::{
     Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
     TokenPattern, Unmatched, covered, doubt_of_glob,
 };

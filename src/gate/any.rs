@@ -15,11 +15,11 @@ use super::sessions::Rival;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
+use crate::decide::proof::{self, Case};
+use crate::decide::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
+use crate::gate::upstream::{Amiss, Finding};
 use crate::net::Watched;
 use crate::observe::Decisions;
-use crate::proof::{self, Case};
-use crate::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
-use crate::upstream::{Amiss, Finding};
 
 /// A listener's settings, of any protocol.
 pub trait Settings: Debug + Send + Sync {

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use crate::base::{Labels, Reason};
 use crate::config::{EXCLUDED_CLIENT, Listener, LockService};
-use crate::rules::verdict::{Claims, Objection, Verdict};
-use crate::rules::{Allow, Missing, Mode, RuleTerms, Scratch, Unfit};
+use crate::decide::rules::verdict::{Claims, Objection, Verdict};
+use crate::decide::rules::{Allow, Missing, Mode, RuleTerms, Scratch, Unfit};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
 #[derive(Clone, Debug)]

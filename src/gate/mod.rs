@@ -1,5 +1,5 @@
 //! The interface between a protocol and the rest of the program. Each protocol implements [`Protocol`] in its
-//! own folder and gets a line in the table of `protocols.rs`. No other module knows which protocols there
+//! own folder and gets a line in the table of `protocols/mod.rs`. No other module knows which protocols there
 //! are.
 //!
 //! A gate belongs to one listener of one configuration. When the configuration is replaced, the listener gets
@@ -8,12 +8,14 @@
 //! old one, unless it could write past the new rules (`sessions.rs`).
 
 mod accept;
+pub mod admission;
 mod any;
 mod explain;
 mod origin;
 mod phase;
 mod sessions;
 mod siblings;
+pub mod upstream;
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -37,14 +39,14 @@ pub use self::phase::Phase;
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
 pub(crate) use self::siblings::Siblings;
+use self::upstream::{Amiss, Following, Guide, Pool, Route, Search, Slots};
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
-use crate::keeper::{CurrentKeeper, WaitLimit};
+use crate::decide::proof::{Case, Finding};
+use crate::decide::rules::{Mode, Rules, take_over_all};
+use crate::marks::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
 use crate::observe::{Decisions, Metrics};
-use crate::proof::{Case, Finding};
-use crate::rules::{Mode, Rules, take_over_all};
-use crate::upstream::{self, Amiss, Following, Guide, Pool, Route, Search, Slots};
 
 /// A configuration from whose listeners gates can be made.
 pub type Config = config::Config<Box<dyn Settings>>;

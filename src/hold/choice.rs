@@ -5,8 +5,8 @@ use std::collections::HashSet;
 
 use super::Options;
 use super::presented::encoded;
+use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 use crate::locks::{self, Election, Identity, Lock, Rank};
-use crate::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -40,8 +40,8 @@ use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
 use self::via::Via;
 use crate::base::url::Doubtful;
+use crate::decide::rules::is_field_name;
 use crate::locks::{self, Lease};
-use crate::rules::is_field_name;
 
 /// What the user asks for. `cli/hold.rs` describes each option.
 pub(crate) struct Options {

@@ -8,8 +8,8 @@ use std::path::Path;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::Options;
+use crate::decide::rules::BY_LOCK;
 use crate::locks::Number;
-use crate::rules::BY_LOCK;
 
 /// The locks that `hold` has, and who has them.
 #[derive(Debug)]

@@ -47,7 +47,7 @@ pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use self::upstreams::UpstreamMetrics;
 pub(crate) use self::warnings::{Uncompared, Warnings};
 use crate::base::Reason;
-use crate::proof::Finding;
+use crate::decide::proof::Finding;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

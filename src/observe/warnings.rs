@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::counter::RequestCounter;
 use super::events::Text;
-use crate::rules::Miss;
+use crate::decide::rules::Miss;
 
 /// The warnings of one listener.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use std::rc::Rc;
 
 use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
 use crate::base::TokenFormat;
+use crate::decide::rules::{Kinds, LockNames, Renaming};
 use crate::gate::{Config, ReadSettings, Settings};
-use crate::rules::{Kinds, LockNames, Renaming};
 
 /// Why this gate asks. It decides what the operator has to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

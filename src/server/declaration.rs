@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use super::succession::One;
 use crate::base::TokenFormat;
+use crate::decide::rules::{Fenced, Mode, Shape, ShapePart};
 use crate::gate::Config;
-use crate::rules::{Fenced, Mode, Shape, ShapePart};
 
 /// What one gate declares.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -13,10 +13,10 @@ use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
 use super::succession::{One, heirs, may_share_data};
 use crate::config::Listener;
+use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, Siblings};
-use crate::keeper::CurrentKeeper;
+use crate::marks::keeper::CurrentKeeper;
 use crate::observe::Metrics;
-use crate::rules::Fenced;
 
 /// All listeners of the process.
 #[derive(Debug)]

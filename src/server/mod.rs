@@ -11,6 +11,7 @@
 //! right after `drain_delay`, because the other gates serve.
 
 mod accept;
+pub mod admin;
 mod agreement;
 mod certificates;
 mod core;
@@ -46,10 +47,10 @@ use self::store::hold_of;
 pub use self::store::settings;
 use self::systemd::Systemd;
 use crate::gate::{Config, Loaded};
-use crate::keeper::Keeper;
-use crate::ledger::etcd;
-use crate::ledger::file;
-use crate::ledger::{SettleAfter, StoreError};
+use crate::marks::keeper::Keeper;
+use crate::marks::ledger::etcd;
+use crate::marks::ledger::file;
+use crate::marks::ledger::{SettleAfter, StoreError};
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
 

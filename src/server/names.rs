@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::declaration::{Description, locks_of};
 use super::succession::One;
+use crate::decide::rules::{NamePattern, Renaming};
 use crate::gate::{Config, Settings};
-use crate::rules::{NamePattern, Renaming};
 
 /// The rules that a listener has, or has had.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -11,11 +11,11 @@ use super::names::{Entry, Names};
 use super::proof::Proof;
 use super::reload::warn_of_old_names;
 use super::rollout::{Agreed, Rollout};
-use crate::admin::{Effective, NotReloaded};
 use crate::gate::Config;
-use crate::keeper::CurrentKeeper;
-use crate::ledger::etcd::Agent;
-use crate::ledger::{Memo, MemoError};
+use crate::marks::keeper::CurrentKeeper;
+use crate::marks::ledger::etcd::Agent;
+use crate::marks::ledger::{Memo, MemoError};
+use crate::server::admin::{Effective, NotReloaded};
 
 /// It is locked during a reload, and while a tenure begins. A tenure that began during a reload could serve under rules
 /// that were compared neither with the marks nor with the other gates.

@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use crate::gate::{Config, Phase};
-use crate::keeper::{Keeper, Work};
+use crate::marks::keeper::{Keeper, Work};
 
 /// Decides when the listeners close.
 #[derive(Debug)]

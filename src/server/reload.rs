@@ -9,13 +9,13 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::succession::{heirs, replaced_by};
-use crate::admin::{NotReloaded, Reloaded};
 use crate::config::means_the_same;
+use crate::decide::rules::{Fenced, Kinds, Misfits, Mode, Namesakes};
 use crate::gate::Config;
-use crate::keeper::Keeper;
-use crate::ledger::{SettleAfter, StoreError};
+use crate::marks::keeper::Keeper;
+use crate::marks::ledger::{SettleAfter, StoreError};
 use crate::observe::record;
-use crate::rules::{Fenced, Kinds, Misfits, Mode, Namesakes};
+use crate::server::admin::{NotReloaded, Reloaded};
 
 /// Keys that can't change while the process runs.
 const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];

@@ -13,9 +13,9 @@ use serde_json::Value;
 use super::agreement::{Occasion, Proposal, UNKNOWN};
 use super::declaration::{Declaration, digest_of};
 use super::succession::inherit;
-use crate::admin::NotReloaded;
 use crate::gate::Config;
-use crate::ledger::etcd::{Agent, MemberState, Objection};
+use crate::marks::ledger::etcd::{Agent, MemberState, Objection};
+use crate::server::admin::NotReloaded;
 
 /// What this gate has declared.
 pub(super) struct Rollout {

@@ -25,16 +25,16 @@ use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, Source, end_hold};
-use crate::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
+use crate::decide::rules::Forgetting;
+use crate::gate::upstream::limit_connections;
 use crate::gate::{Config, Phase};
-use crate::keeper::CurrentKeeper;
-use crate::ledger::SettleAfter;
+use crate::marks::keeper::CurrentKeeper;
+use crate::marks::ledger::SettleAfter;
+use crate::marks::watcher::Watcher;
 use crate::net::limit_splice_pipes;
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
-use crate::rules::Forgetting;
-use crate::upstream::limit_connections;
-use crate::watcher::Watcher;
+use crate::server::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
 
 /// How many files may be open, if the system doesn't tell its limit.
 const FILES_MIN: u64 = 1024;

@@ -9,16 +9,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::Failure;
 use crate::config::{EtcdStore, Store};
+use crate::decide::owner::{Marker, take_over};
+use crate::decide::rules::{Kinds, Misfits};
 use crate::gate::Config;
-use crate::keeper::{CurrentKeeper, Keeper, Marks};
-use crate::ledger::etcd::{Agent, Event, Login, Settings, Tls};
-use crate::ledger::file::FileLedger;
-use crate::ledger::memory::MemoryLedger;
-use crate::ledger::{Found, Ledger, MemoError, Memos, SettleAfter};
+use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
+use crate::marks::ledger::etcd::{Agent, Event, Login, Settings, Tls};
+use crate::marks::ledger::file::FileLedger;
+use crate::marks::ledger::memory::MemoryLedger;
+use crate::marks::ledger::{Found, Ledger, MemoError, Memos, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Progress, instance, record};
-use crate::owner::{Marker, take_over};
-use crate::rules::{Kinds, Misfits};
 
 /// A store that is open.
 pub struct Opened {

@@ -3,8 +3,8 @@
 use std::cell::LazyCell;
 
 use crate::config::{Configured, Listener, Target};
+use crate::decide::rules::{Fenced, Namesakes};
 use crate::gate::Settings;
-use crate::rules::{Fenced, Namesakes};
 
 /// A listener of a configuration.
 pub type One = Configured<Box<dyn Settings>>;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::core::Cores;
-use crate::keeper::{CurrentKeeper, Keeper};
+use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::observe::paced;
 
 /// The way to the service manager, if there is one.

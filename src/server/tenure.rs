@@ -15,13 +15,13 @@ use super::naming::{Naming, RETRY_PAUSE, aside};
 use super::proof::Proof;
 use super::store::without_memos;
 use super::{Failure, end_hold, hold_of};
-use crate::admin::Effective;
-use crate::keeper::{CurrentKeeper, Keeper, Marks};
-use crate::ledger::etcd::{EtcdLedger, Event, OpenError};
-use crate::ledger::{Found, Ledger, Mark, MemoError, SettleAfter};
+use crate::decide::rules::Misfits;
+use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
+use crate::marks::ledger::etcd::{EtcdLedger, Event, OpenError};
+use crate::marks::ledger::{Found, Ledger, Mark, MemoError, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Turn, record};
-use crate::rules::Misfits;
+use crate::server::admin::Effective;
 
 /// What a tenure needs, and what it changes.
 pub struct Tenures {

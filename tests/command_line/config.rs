@@ -5,10 +5,10 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use fencegate::config::{LogFormat, Problem, Store};
+use fencegate::decide::rules::{Action, Carrier, Missing, Mode, Paths, Policy, Reads};
 use fencegate::gate::Config;
-use fencegate::http::{CommitPoint, Settings};
 use fencegate::protocols;
-use fencegate::rules::{Action, Carrier, Missing, Mode, Paths, Policy, Reads};
+use fencegate::protocols::http::{CommitPoint, Settings};
 use tracing::level_filters::LevelFilter;
 
 const SMALL: &str = r#"version: 1

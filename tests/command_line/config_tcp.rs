@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use fencegate::admin::Effective;
 use fencegate::config::Problem;
+use fencegate::decide::rules::{Missing, Mode, TcpResource, TcpToken};
 use fencegate::gate::Config;
 use fencegate::protocols;
-use fencegate::rules::{Missing, Mode, TcpResource, TcpToken};
-use fencegate::tcp::{ProxyProtocol, Settings};
+use fencegate::protocols::tcp::{ProxyProtocol, Settings};
+use fencegate::server::admin::Effective;
 
 const SMALL: &str = r#"version: 1
 store: { kind: memory }

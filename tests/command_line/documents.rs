@@ -6,8 +6,8 @@ use std::fs;
 use fencegate::base::Reason;
 use fencegate::config;
 use fencegate::gate::Config;
-use fencegate::http::Answer;
 use fencegate::protocols;
+use fencegate::protocols::http::Answer;
 use regex::Regex;
 use serde_json::Value;
 

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use fencegate::decide::rules::{Judgement, Mode, Request, Scratch, Sender};
 use fencegate::gate::Config;
-use fencegate::http::Settings;
 use fencegate::protocols;
-use fencegate::rules::{Judgement, Mode, Request, Scratch, Sender};
+use fencegate::protocols::http::Settings;
 use httparse::Header;
 
 /// The settings of the first listener, which must be an HTTP listener.
@@ -45,7 +45,8 @@ fn ask(config: &Config, line: &str) -> String {
     };
     let rules = &http(config).rules;
     let mut scratch = Scratch::default();
-    let named = |rule: Option<&fencegate::rules::Rule>| rule.map_or("-".to_string(), |r| r.name.to_string());
+    let named =
+        |rule: Option<&fencegate::decide::rules::Rule>| rule.map_or("-".to_string(), |r| r.name.to_string());
     match rules.judge(&request, &mut scratch) {
         Judgement::Pass { rule, .. } => format!("{} passes", named(rule)),
         Judgement::Refused(refusal) => format!("{} {}", named(refusal.rule), refusal.reason.as_str()),
@@ -222,11 +223,11 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
 
 #[test]
 fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
-    use fencegate::rules::redis::{Act, Carrier, Identity, Key, Notes, Verdict};
+    use fencegate::decide::rules::redis::{Act, Carrier, Identity, Key, Notes, Verdict};
 
     let config = example("redis.yaml");
     let settings = config.listeners[0].settings.as_any().downcast_ref();
-    let listener: &fencegate::redis::Settings = settings.unwrap();
+    let listener: &fencegate::protocols::redis::Settings = settings.unwrap();
     let mut holder = Identity::default();
     let name = b"shard-7/leader-3,fencing-token=34";
     holder.apply(&listener.rules.read_token(Carrier::Name, name).unwrap());

@@ -11,7 +11,7 @@
 //! last tests weaken one step in a copy of the door, and loom must find each fault.
 
 use fencegate_loom::base::{Moment, Token};
-use fencegate_loom::fence::{Claim, Core, Door, Effects, Generation, Step};
+use fencegate_loom::decide::fence::{Claim, Core, Door, Effects, Generation, Step};
 use fencegate_loom::touch;
 use loom::cell::UnsafeCell;
 use loom::sync::atomic::{AtomicU64, Ordering};

@@ -2,9 +2,9 @@
 //! checks the door of an entry that leaves the table.
 
 #[allow(dead_code)]
-#[path = "../../src/fence/door.rs"]
+#[path = "../../src/decide/fence/door.rs"]
 mod door;
-#[path = "../../src/fence/table/index.rs"]
+#[path = "../../src/decide/fence/table/index.rs"]
 mod index;
 
 use fencegate_loom::base;

@@ -3,10 +3,12 @@
 
 #[path = "../../src/base/mod.rs"]
 pub mod base;
-#[path = "../../src/fence/mod.rs"]
-pub mod fence;
+#[path = "../../src/decide"]
+pub mod decide {
+    pub mod fence;
+}
 
 /// Notes a use of the door. The method itself is private to its crate.
-pub fn touch(door: &fence::Door) {
+pub fn touch(door: &decide::fence::Door) {
     door.touch();
 }

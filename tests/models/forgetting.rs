@@ -1,10 +1,10 @@
 //! A model of forgetting: requests, the sweeper, the ledger and a crash take turns at one resource.
 //!
-//! The fence is the real [`Core`] and [`Door`]. The steps around it are those of `src/keeper/floors.rs` and
-//! `src/ledger/etcd/floors.rs`. Each mutant breaks one of their orders, and the checker must find that.
+//! The fence is the real [`Core`] and [`Door`]. The steps around it are those of `src/marks/keeper/floors.rs` and
+//! `src/marks/ledger/etcd/floors.rs`. Each mutant breaks one of their orders, and the checker must find that.
 
 use fencegate::base::{Moment, Token};
-use fencegate::fence::{Claim, Comparison, Core, Door};
+use fencegate::decide::fence::{Claim, Comparison, Core, Door};
 use stateright::{Checker, Model, Property};
 
 const NOW: Moment = Moment(0);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use crate::configured_store::{ConfiguredStore, SETTLE};
 use crate::harness::etcd::{Etcd, Instance, raise, reset, settings, wait_for};
-use fencegate::ledger::Ledger;
-use fencegate::ledger::SettleAfter;
-use fencegate::ledger::etcd::Settings;
+use fencegate::marks::ledger::Ledger;
+use fencegate::marks::ledger::SettleAfter;
+use fencegate::marks::ledger::etcd::Settings;
 use serde_json::Value;
 
 const PREFIX: &str = "/fencegate/moved/";

@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::ledger::file::Offline;
-use fencegate::ledger::{Change, Contents, Ledger, Mark};
+use fencegate::marks::ledger::file::Offline;
+use fencegate::marks::ledger::{Change, Contents, Ledger, Mark};
 
 use crate::ledger::{change, fast_folder, open_with, raise, reset};
 

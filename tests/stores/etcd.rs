@@ -8,8 +8,8 @@ use crate::harness::etcd::instance::{PREFIX, SETTLE, shown};
 use crate::harness::etcd::{
     Etcd, Forwarder, Instance, Mode, PATIENCE, Setup, brief, mark, raise, reset, settings, wait_for,
 };
-use fencegate::ledger::etcd::{Event, NAME_BYTES_MAX, Reader, Role, adopt};
-use fencegate::ledger::{Ledger, SettleAfter, StoreError};
+use fencegate::marks::ledger::etcd::{Event, NAME_BYTES_MAX, Reader, Role, adopt};
+use fencegate::marks::ledger::{Ledger, SettleAfter, StoreError};
 
 #[test]
 fn a_new_prefix_counts_as_clean_and_is_marked_dirty_while_it_is_owned() {
@@ -397,7 +397,7 @@ fn a_reader_sees_one_revision_and_owns_nothing() {
 #[test]
 fn settings_that_can_not_be_used_are_refused_by_name() {
     let mut bad = settings(vec![]);
-    let refused = |settings| match fencegate::ledger::etcd::Agent::start(
+    let refused = |settings| match fencegate::marks::ledger::etcd::Agent::start(
         settings,
         std::sync::Arc::new(|_| ()),
         tokio::sync::mpsc::unbounded_channel().0,

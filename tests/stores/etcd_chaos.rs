@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{self, Etcd, Forwarder, Instance, Mode, raise, settings};
-use fencegate::ledger::Ledger;
-use fencegate::ledger::etcd::{EtcdLedger, Event};
+use fencegate::marks::ledger::Ledger;
+use fencegate::marks::ledger::etcd::{EtcdLedger, Event};
 
 /// The highest acknowledged token of each resource, and the time of its acknowledgement. Both instances share
 /// it.

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use etcd_client::PutOptions;
-use fencegate::ledger::Ledger;
-use fencegate::ledger::etcd::{Event, Settings, adopt};
+use fencegate::marks::ledger::Ledger;
+use fencegate::marks::ledger::etcd::{Event, Settings, adopt};
 
 use crate::harness::etcd::instance::{PREFIX, shown};
 use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, brief, raise, settings, wait_for};

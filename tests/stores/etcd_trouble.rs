@@ -9,8 +9,8 @@ use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, Setup, brief, raise,
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Certificate, Identity, Permission, TlsOptions};
 use fencegate::base::Secret;
 use fencegate::config::Password;
-use fencegate::ledger::etcd::{Event, Login, Reader, Role, Tls, adopt};
-use fencegate::ledger::{Ledger, StoreError};
+use fencegate::marks::ledger::etcd::{Event, Login, Reader, Role, Tls, adopt};
+use fencegate::marks::ledger::{Ledger, StoreError};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
 #[test]

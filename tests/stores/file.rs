@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::ledger::{SETTLE, all_marks, change, fast_folder, mark, open, open_with, raise, reset, submit};
-use fencegate::ledger::file::{FileLedger, OpenError};
-use fencegate::ledger::memory::MemoryLedger;
-use fencegate::ledger::{Ledger, StoreError};
+use fencegate::marks::ledger::file::{FileLedger, OpenError};
+use fencegate::marks::ledger::memory::MemoryLedger;
+use fencegate::marks::ledger::{Ledger, StoreError};
 
 #[test]
 fn a_raised_mark_is_found_after_the_next_start() {

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::ledger::{SeededRandom, all_marks, change, fast_folder, is_long_run, open, raise, reset};
-use fencegate::ledger::Ledger as _;
-use fencegate::ledger::file::OpenError;
+use fencegate::marks::ledger::Ledger as _;
+use fencegate::marks::ledger::file::OpenError;
 
 /// The files of a store, and its acknowledged marks.
 struct Sample {

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use crate::ledger::{
     SeededRandom, all_marks, change, folder_from_parent, is_long_run, open, raise, spawn_child,
 };
-use fencegate::ledger::file::OpenError;
-use fencegate::ledger::{Ledger as _, StoreError};
+use fencegate::marks::ledger::file::OpenError;
+use fencegate::marks::ledger::{Ledger as _, StoreError};
 
 /// A ledger in a child process.
 struct LedgerProcess {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::ledger::{Opened, SETTLE, all_marks, change, fast_folder, open, raise};
-use fencegate::ledger::file::OpenError;
-use fencegate::ledger::{Ledger as _, StoreError};
+use fencegate::marks::ledger::file::OpenError;
+use fencegate::marks::ledger::{Ledger as _, StoreError};
 
 /// An open ledger with the mark a=1, in the folder `store` of a new temporary folder.
 fn running() -> (tempfile::TempDir, PathBuf, Opened) {

@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::{Duration, Instant};
 
 use crate::ledger::{SeededRandom, fast_folder, folder_from_parent, is_long_run, open, raise, spawn_child};
-use fencegate::ledger::Ledger as _;
+use fencegate::marks::ledger::Ledger as _;
 
 const NAMES: u128 = 5;
 

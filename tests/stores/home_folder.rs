@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use fencegate::base::Token;
-use fencegate::ledger::Ledger as _;
-use fencegate::ledger::file::Offline;
+use fencegate::marks::ledger::Ledger as _;
+use fencegate::marks::ledger::file::Offline;
 
 use crate::harness::gate::{Gate, Setup, Stub, program, put};
 use crate::ledger::{change, fast_folder, open_with, raise};

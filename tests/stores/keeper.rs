@@ -11,11 +11,11 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::fence::Claim;
-use fencegate::keeper::{
+use fencegate::decide::fence::Claim;
+use fencegate::marks::keeper::{
     Admitted, Ask, CurrentKeeper, Cut, Flight, Keeper, Marks, Refused, SessionWatch, WaitLimit,
 };
-use fencegate::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
+use fencegate::marks::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
 use fencegate::observe::Metrics;
 use fencegate::observe::events::Actor;
 

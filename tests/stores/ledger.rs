@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::ledger::file::{FileLedger, OpenError};
-use fencegate::ledger::{Audit, Change, Found, Ledger, Mark, StoreError};
+use fencegate::marks::ledger::file::{FileLedger, OpenError};
+use fencegate::marks::ledger::{Audit, Change, Found, Ledger, Mark, StoreError};
 
 pub const SETTLE: Duration = Duration::from_secs(7);
 

@@ -6,8 +6,8 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::keeper::{FenceView, Keeper, Marks};
-use fencegate::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
+use fencegate::marks::keeper::{FenceView, Keeper, Marks};
+use fencegate::marks::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
 use fencegate::observe::Metrics;
 
 #[test]

@@ -9,11 +9,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::Snapshot;
 use super::plan::Plan;
 use crate::cli::failed::Failed;
-use crate::ledger::etcd::{
+use crate::marks::ledger::etcd::{
     self, Agent, EtcdLedger, Event, FORMAT, FORMAT_ALL, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader,
     Settings, View,
 };
-use crate::ledger::{
+use crate::marks::ledger::{
     Change, Contents, FloorChange, Ledger, MemoEntries, SettleAfter, StoreError, Whole, change_floors_now,
 };
 use crate::observe::Progress;

@@ -17,9 +17,9 @@ use serde_json::Value;
 use self::lines::Lines;
 use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
-use crate::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries};
+use crate::decide::rules::NamePattern;
+use crate::marks::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries};
 use crate::observe::Progress;
-use crate::rules::NamePattern;
 
 /// A complete export.
 #[derive(Debug)]

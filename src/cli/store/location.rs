@@ -9,9 +9,9 @@ use crate::cli::failed::Failed;
 use crate::cli::text::plain;
 use crate::config::Store;
 use crate::gate::Config;
-use crate::ledger::etcd::Settings;
-use crate::ledger::file::{Offline, OpenError};
-use crate::ledger::{MemoEntries, MemoError, Memos, SettleAfter, Whole};
+use crate::marks::ledger::etcd::Settings;
+use crate::marks::ledger::file::{Offline, OpenError};
+use crate::marks::ledger::{MemoEntries, MemoError, Memos, SettleAfter, Whole};
 use crate::server;
 
 /// Where the marks are.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::marker_text;
 use crate::cli::failed::Failed;
 use crate::cli::text::plain;
-use crate::ledger::{AuditEntry, Change, Contents, Floors, Found, Mark, Whole};
+use crate::marks::ledger::{AuditEntry, Change, Contents, Floors, Found, Mark, Whole};
 use crate::observe::Progress;
 
 /// The changes of an import, and what it leaves as it is.

@@ -8,7 +8,7 @@ use super::location::Location;
 use super::{Snapshot, marker_text};
 use crate::base::time::rfc3339;
 use crate::cli::text::{plain, table};
-use crate::ledger::{AuditEntry, Floor, Mark};
+use crate::marks::ledger::{AuditEntry, Floor, Mark};
 
 /// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
 pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit: usize) -> Value {

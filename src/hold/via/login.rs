@@ -1,8 +1,8 @@
 //! What `hold` puts into the login of PostgreSQL or MySQL: the token, its lock or a list, and the holder.
 
 use super::Port;
+use crate::decide::rules::database::Label;
 use crate::hold::presented::Presented;
-use crate::rules::database::Label;
 
 /// The changes to a login's startup options or connection attributes.
 pub(super) struct Changes {

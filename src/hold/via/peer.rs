@@ -10,10 +10,10 @@ use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
 
+use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries};
 use crate::hold::term::FOLLOWER;
-use crate::rules::BY_LOCK;
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

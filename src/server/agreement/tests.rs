@@ -2,15 +2,15 @@
 
 use super::{Occasion, Proposal};
 use crate::config;
-use crate::database::Database;
 use crate::gate::{Config, entry};
-use crate::http::Http;
-use crate::mysql::Mysql;
-use crate::postgres::Postgres;
-use crate::redis::Redis;
+use crate::protocols::http::Http;
+use crate::protocols::redis::Redis;
+use crate::protocols::sql::Database;
+use crate::protocols::sql::mysql::Mysql;
+use crate::protocols::sql::postgres::Postgres;
+use crate::protocols::tcp::Tcp;
 use crate::server::declaration::{Declaration, LISTS_BYTES_MAX};
 use crate::server::succession::inherit;
-use crate::tcp::Tcp;
 
 fn parse(text: &str) -> config::Loaded<Box<dyn crate::gate::Settings>> {
     let protocols = [

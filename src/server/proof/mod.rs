@@ -14,11 +14,11 @@ use self::pursuit::{Provers, Pursuit};
 use super::Failure;
 use super::succession::{One, heirs};
 use crate::config::Listener;
+use crate::decide::proof::{Reach, Wait};
+use crate::decide::rules::NamePattern;
 use crate::gate::AnyGate;
-use crate::keeper::{CurrentKeeper, Keeper};
-use crate::ledger::StoreError;
-use crate::proof::{Reach, Wait};
-use crate::rules::NamePattern;
+use crate::marks::keeper::{CurrentKeeper, Keeper};
+use crate::marks::ledger::StoreError;
 
 /// What the process knows about its backends.
 pub struct Proof {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{Id, JoinSet};
 
+use crate::decide::proof::{Case, Finding, Wait};
 use crate::gate::{AnyGate, PROOF_MAX};
-use crate::keeper::Keeper;
-use crate::proof::{Case, Finding, Wait};
+use crate::marks::keeper::Keeper;
 
 /// Each configured upstream, with those of its gates that can look without a client.
 pub(super) type Provers = HashMap<String, Vec<Arc<dyn AnyGate>>>;

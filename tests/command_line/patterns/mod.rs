@@ -7,11 +7,11 @@ mod warnings;
 
 use std::net::Ipv4Addr;
 
+use fencegate::decide::rules::redis::{Act, Identity, Key, Notes, RedisRules};
+use fencegate::decide::rules::{Judgement, Request, RuleSet, Scratch, Sender};
 use fencegate::gate::Config;
-use fencegate::rules::redis::{Act, Identity, Key, Notes, RedisRules};
-use fencegate::rules::{Judgement, Request, RuleSet, Scratch, Sender};
+use fencegate::protocols::{self, http, redis};
 use fencegate::wire::http1::Header;
-use fencegate::{http, protocols, redis};
 
 /// The line of the first rule in a [`file`].
 const FIRST_RULE_LINE: usize = 10;

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use fencegate::base::TokenFormat;
-use fencegate::rules::{
+use fencegate::decide::rules::{
     Conditions, FenceRule, Former, Judgement, Paths, Pattern, Policy, Request, Rule, RuleSet, RuleTerms,
     SAFE_METHODS, Scratch, Sender, Template, TokenSource, Tried, Unmatched,
 };

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::rules::{Carrier, Request, Sender, Sent, TokenPattern, TokenSource};
+use fencegate::decide::rules::{Carrier, Request, Sender, Sent, TokenPattern, TokenSource};
 use fencegate::wire::http1::Header;
 
 const FORMATS: [TokenFormat; 3] = [TokenFormat::Integer, TokenFormat::Hex, TokenFormat::Pair];

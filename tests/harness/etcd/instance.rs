@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::ledger::etcd::{Agent, EtcdLedger, Event, Settings};
-use fencegate::ledger::{Audit, Change, Found, Ledger, Mark, SettleAfter, StoreError};
+use fencegate::marks::ledger::etcd::{Agent, EtcdLedger, Event, Settings};
+use fencegate::marks::ledger::{Audit, Change, Found, Ledger, Mark, SettleAfter, StoreError};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 

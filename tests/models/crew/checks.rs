@@ -1,6 +1,6 @@
 //! The rules that must hold.
 
-use fencegate::fence::Step;
+use fencegate::decide::fence::Step;
 
 use super::world::{Phase, State};
 

@@ -1,8 +1,8 @@
 //! Cases that no rule of the search covers.
 
 use fencegate::base::Token;
-use fencegate::crew::{Act, Around, Own, Plan, Seat, View, Want};
-use fencegate::owner::Revision;
+use fencegate::decide::crew::{Act, Around, Own, Plan, Seat, View, Want};
+use fencegate::decide::owner::Revision;
 
 use super::world::{id, level};
 

@@ -1,8 +1,8 @@
-//! The keeper of one gate. It calls the real fences as `src/keeper` does, in functions of the same names.
+//! The keeper of one gate. It calls the real fences as `src/marks/keeper` does, in functions of the same names.
 
 use fencegate::base::{Moment, Token};
-use fencegate::crew::{Offer, Own, Standing, Want};
-use fencegate::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
+use fencegate::decide::crew::{Offer, Own, Standing, Want};
+use fencegate::decide::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
 
 use super::checks::Rule;
 use super::lost::Case;

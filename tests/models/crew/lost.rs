@@ -1,4 +1,4 @@
-//! Statements that outlast `settle_after` at gates without `upstream.username`, as in `src/ledger/etcd/all/lost.rs`.
+//! Statements that outlast `settle_after` at gates without `upstream.username`, as in `src/marks/ledger/etcd/all/lost.rs`.
 //!
 //! Time ends the doubt, so the gate leaves the resource while the statement can still take effect. From then on only
 //! the session's key holds a raise. The model leaves out raises that bring no login: they go by time.

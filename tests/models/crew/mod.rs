@@ -1,7 +1,7 @@
 //! Model checks of `store.active: all`: up to three gates share two resources.
 //!
-//! The model has no copy of the protocol. `shell.rs` drives the real [`fencegate::crew::Seat`], `keeper.rs` calls the
-//! real [`fencegate::fence`], and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
+//! The model has no copy of the protocol. `shell.rs` drives the real [`fencegate::decide::crew::Seat`], `keeper.rs` calls the
+//! real [`fencegate::decide::fence`], and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
 //! although they run. Answers of the backend and of the store get lost, and transactions and news come late.
 //! `checks.rs` has the rules. Each mistake in `mutants.rs` must break one of them.
 //!

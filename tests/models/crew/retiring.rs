@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencegate::base::Moment;
-use fencegate::owner::Validity;
+use fencegate::decide::owner::Validity;
 
 use super::mutants::Mutant;
 use super::world::{Flight, Gate, Phase, Session, State, World};

@@ -1,8 +1,8 @@
-//! The shell around the seats of one gate, as in `src/ledger/etcd/all`: it takes the keeper's commands, sends the
+//! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
 //! plans to the store, and passes on the answers and the news of wants.
 
-use fencegate::crew::{Around, GateId, Plan, Seat, Standing, Want};
-use fencegate::owner::Revision;
+use fencegate::decide::crew::{Around, GateId, Plan, Seat, Standing, Want};
+use fencegate::decide::owner::Revision;
 
 use super::mutants::Mutant;
 use super::world::{Answer, Callback, Command, Part, State, Transaction, World, id, index};

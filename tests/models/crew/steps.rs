@@ -3,8 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fencegate::base::Token;
-use fencegate::fence::Step;
-use fencegate::owner::Revision;
+use fencegate::decide::fence::Step;
+use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
 use super::mutants::Mutant;

@@ -1,7 +1,7 @@
 //! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
 
-use fencegate::crew::{Act, Level, Test, View};
-use fencegate::owner::Revision;
+use fencegate::decide::crew::{Act, Level, Test, View};
+use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
 use super::mutants::Mutant;

@@ -6,9 +6,9 @@
 use std::hash::{Hash, Hasher};
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::crew::{Act, GateId, Level, Offer, Own, Seat, View, Want};
-use fencegate::fence::{Claim, Core, Door};
-use fencegate::owner::Revision;
+use fencegate::decide::crew::{Act, GateId, Level, Offer, Own, Seat, View, Want};
+use fencegate::decide::fence::{Claim, Core, Door};
+use fencegate::decide::owner::Revision;
 
 use super::lost::Case;
 use super::mutants::Mutant;

@@ -1,7 +1,7 @@
 //! The worlds. Each small one has few faults, so that all its states can be explored.
 
 use fencegate::base::Token;
-use fencegate::fence::Claim;
+use fencegate::decide::fence::Claim;
 
 use super::search::Random;
 use super::world::{Faults, Request, Reset, World};

@@ -5,7 +5,7 @@
 //! itself.
 
 use fencegate::base::Token;
-use fencegate::fence::{Claim, Comparison, Core, Step};
+use fencegate::decide::fence::{Claim, Comparison, Core, Step};
 use stateright::{Model, Property};
 
 use super::world::{End, Fence, Phase, State, World};

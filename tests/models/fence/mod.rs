@@ -1,7 +1,7 @@
 //! Model checks of the fence: every state of small worlds is explored. The model calls the real functions of
-//! [`fencegate::fence`] in the same way as the gate does.
+//! [`fencegate::decide::fence`] in the same way as the gate does.
 //!
-//! The model has no copy of the fence's code: `shell.rs` calls [`fencegate::fence`], and `truth.rs` judges it
+//! The model has no copy of the fence's code: `shell.rs` calls [`fencegate::decide::fence`], and `truth.rs` judges it
 //! by the effects at the backend. A model that finds no faults proves nothing. So each rule is broken once in
 //! the shell (`mutants.rs`), and the checker must find a counterexample. `FENCEGATE_LONG=1` explores larger
 //! worlds.

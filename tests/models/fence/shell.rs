@@ -3,7 +3,7 @@
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
 use fencegate::base::Token;
-use fencegate::fence::{Arrival, Claim, Core, Door, Effects, Party, Persist, Step, arrive};
+use fencegate::decide::fence::{Arrival, Claim, Core, Door, Effects, Party, Persist, Step, arrive};
 use smallvec::SmallVec;
 
 use super::checks::{ASKS_ONCE, RAISES_NOTHING};

@@ -2,7 +2,7 @@
 //! shell can't see it.
 
 use fencegate::base::Moment;
-use fencegate::fence::{Arrival, Claim, Persist};
+use fencegate::decide::fence::{Arrival, Claim, Persist};
 
 use super::checks::{F1, F2, F3, MAX_STEP, PROMISE, S1, S3};
 use super::mutants::Mutant;

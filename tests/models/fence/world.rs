@@ -2,7 +2,7 @@
 //! state.
 
 use fencegate::base::{Moment, Token};
-use fencegate::fence::{Claim, Core, Door, Persist};
+use fencegate::decide::fence::{Claim, Core, Door, Persist};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;

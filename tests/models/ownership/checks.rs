@@ -4,7 +4,7 @@
 //! If a step breaks a rule, [`State::broken`] records it. Rules about a state are checked on the state
 //! itself.
 
-use fencegate::fence::Step;
+use fencegate::decide::fence::Step;
 use stateright::{Model, Property};
 
 use super::world::{End, Phase, State, Tenure, World};

@@ -1,8 +1,8 @@
 //! Model checks of the ownership: several instances share one store, and every state of small worlds is
 //! explored. The model calls the real functions for ownership and fences in the same way as the gate does.
 //!
-//! The model has no copy of this code: `tenure.rs` calls [`fencegate::owner`], `shell.rs` calls
-//! [`fencegate::fence`], and `truth.rs` judges both by the effects at the backend. Instances are paused,
+//! The model has no copy of this code: `tenure.rs` calls [`fencegate::decide::owner`], `shell.rs` calls
+//! [`fencegate::decide::fence`], and `truth.rs` judges both by the effects at the backend. Instances are paused,
 //! crash, or lose their connection to the store. Their clocks run at different speeds. Leases end early.
 //! Transactions execute late, without an answer, or never. Each rule is broken once (`mutants.rs`), and the
 //! checker must find a counterexample. `FENCEGATE_LONG=1` explores larger worlds.

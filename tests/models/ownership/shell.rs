@@ -2,7 +2,7 @@
 //!
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
-use fencegate::fence::{Arrival, Claim, Effects, Party, arrive};
+use fencegate::decide::fence::{Arrival, Claim, Effects, Party, arrive};
 
 use super::mutants::Mutant;
 use super::truth::{judge_forwarded, lose_connection, send};

@@ -8,7 +8,7 @@ use super::mutants::Mutant;
 use super::tenure::awaited_transaction;
 use super::truth::{check_marks, settle_requests_of_paused, tick};
 use super::world::{Operation, Phase, Role, State, Tenure, World};
-use fencegate::fence::{Comparison, Step};
+use fencegate::decide::fence::{Comparison, Step};
 
 /// One action. If it is about a request, the first number is the request's index, and the second one is the
 /// instance's. Otherwise the only number is the instance's index.

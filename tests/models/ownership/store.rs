@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fencegate::owner::{Marker, Revision};
+use fencegate::decide::owner::{Marker, Revision};
 
 use super::mutants::Mutant;
 use super::world::{Operation, Outcome, OwnerKey, Rank, State, Store, Transaction, World};

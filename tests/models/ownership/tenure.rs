@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fencegate::base::Moment;
-use fencegate::fence::{Core, Door};
-use fencegate::owner::{
+use fencegate::decide::fence::{Core, Door};
+use fencegate::decide::owner::{
     Attempt, Marker, Overlap, Revision, StoredMark, Validity, Verdict, at_the_end, judge, margin, settled_in,
     take_over, valid_until,
 };

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fencegate::base::{Moment, Token};
-use fencegate::fence::{Core, Door, Persist};
-use fencegate::owner::{Marker, Overlap, Revision, StoredMark, Validity};
+use fencegate::decide::fence::{Core, Door, Persist};
+use fencegate::decide::owner::{Marker, Overlap, Revision, StoredMark, Validity};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;

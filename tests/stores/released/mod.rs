@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::harness::etcd::{Etcd, Instance, settings};
 use crate::ledger::{all_marks, change, fast_folder, open, raise};
-use fencegate::ledger::etcd::Settings;
+use fencegate::marks::ledger::etcd::Settings;
 use serde_json::Value;
 
 const PREFIX: &str = "/released/";

@@ -11,16 +11,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fencegate::admission::{self, Refusal, Terms};
 use fencegate::base::{Buf, Idle, Reason, Token, TokenFormat};
 use fencegate::config::{Configured, Listener, ListenerKeys, Positive, Reader, TcpUrl, Text, UpstreamKeys};
+use fencegate::decide::rules::{Former, Renaming, RuleTerms, Rules, Scratch};
+use fencegate::gate::admission::{self, Refusal, Terms};
+use fencegate::gate::upstream::{Conn, Pool, Sent, Use};
 use fencegate::gate::{Asked, CurrentGate, Gate, GateOnCore, Protocol};
-use fencegate::keeper::{Ask, Flight};
+use fencegate::marks::keeper::{Ask, Flight};
 use fencegate::net::Alarm;
 use fencegate::observe::events::Actor;
-use fencegate::rules::{Former, Renaming, RuleTerms, Rules, Scratch};
 use fencegate::section;
-use fencegate::upstream::{Conn, Pool, Sent, Use};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 

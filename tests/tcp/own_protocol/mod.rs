@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use fencegate::config;
 use fencegate::gate::{Entry, Loaded, entry};
-use fencegate::http::Http;
 use fencegate::observe::log::{self, Options, Style};
 use fencegate::protocols::PROTOCOLS;
+use fencegate::protocols::http::Http;
 use fencegate::server::{self, Source};
 
 use self::memcached::Memcached;

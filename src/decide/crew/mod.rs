@@ -1,0 +1,72 @@
+//! How several gates share the fences, if all of them are active. Nothing here talks to the store.
+//!
+//! A gate *joins* a resource before it lets anything through there: it records in the store that it uses the
+//! resource, and reads the mark. A mark changes only while no other gate uses its resource. So a gate that has
+//! joined needs no further call. A higher token leaves a *want* in the store. It keeps others from joining, and
+//! tells the users to drain and to *leave*. The last one to leave writes the new mark.
+//!
+//! A [`Seat`] plans the next transaction of one gate for one resource, as an [`Act`]. The store must carry out
+//! a gate's acts in their order, each at most once, and none after the gate was retired.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
+
+mod act;
+mod seat;
+
+use std::fmt;
+
+pub use self::act::{Act, Test};
+pub use self::seat::{Around, Offer, Own, Plan, Seat, Standing};
+use crate::base::{Token, TokenFormat};
+use crate::decide::owner::Revision;
+
+/// One run of a gate. An id is never used again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct GateId(pub u64);
+
+impl GateId {
+    /// Reads what `Display` has written.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<GateId> {
+        u64::from_str_radix(text, 16).ok().map(GateId)
+    }
+}
+
+impl fmt::Display for GateId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// A mark, or one that is wanted.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Level {
+    /// The token.
+    pub token: Token,
+    /// How the resource's tokens are written.
+    pub format: TokenFormat,
+    /// No holder has brought the token: it only shuts out one that is gone.
+    pub is_vacant: bool,
+}
+
+/// A change of a mark that waits for the users of its resource.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Want {
+    /// It is higher than the mark. Any gate may finish it, and only a higher one or a reset replaces it.
+    Raise(Level),
+    /// An operator's reset. Only this gate finishes it, and nothing replaces it.
+    Reset(Level, GateId),
+}
+
+/// What the store had for one resource at one moment.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct View {
+    /// The mark, and the revision that wrote it.
+    pub mark: Option<(Level, Revision)>,
+    /// The want, and the revision that wrote it.
+    pub want: Option<(Want, Revision)>,
+    /// The other gates that use the resource.
+    pub others: Vec<GateId>,
+    /// Whether this gate uses it.
+    pub is_user: bool,
+}

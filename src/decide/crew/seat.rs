@@ -1,0 +1,338 @@
+//! One gate's part in one resource: what it asks of the store next, and what an answer means.
+//!
+//! A plan rests on the latest [`View`], which may be old. So each write is guarded by tests of all that it rests
+//! on, and each answer brings a new view.
+
+use super::{Act, GateId, Level, Test, View, Want};
+use crate::base::Token;
+use crate::decide::owner::Revision;
+
+/// A token that a join may make the mark at once, if it is higher and no other gate is involved.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Offer {
+    /// The token.
+    pub level: Level,
+    /// By how much it may raise the mark at most.
+    pub max_step: Option<u64>,
+}
+
+/// A change that began at this gate.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Own {
+    /// A higher token.
+    Raise(Level),
+    /// An operator's reset.
+    Reset(Level),
+}
+
+/// The answer for the gate's fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Standing {
+    /// The gate uses the resource, and may open its door for the mark.
+    pub is_joined: bool,
+    /// The mark.
+    pub mark: Option<Level>,
+    /// What has kept the gate from joining.
+    pub want: Option<Want>,
+}
+
+/// What a plan needs besides the view.
+#[derive(Clone, Copy)]
+pub struct Around<'a> {
+    /// This gate.
+    pub me: GateId,
+    /// The floor that counts for the resource.
+    pub floor: Option<Token>,
+    /// A run that has recorded no uses may still write, so no mark may change.
+    pub is_held: bool,
+    /// Whether a gate is known to be retired.
+    pub is_retired: &'a dyn Fn(GateId) -> bool,
+    /// Whether a gate is retired, and none of its writes to this resource can take effect any more.
+    pub is_settled: &'a dyn Fn(GateId) -> bool,
+}
+
+/// What to do next.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Plan {
+    /// Nothing.
+    Rest,
+    /// Wait for others, and read the view from time to time.
+    Wait,
+    /// Carry this out as one transaction, and read the view after it.
+    Do(Vec<Act>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+enum Goal {
+    /// The gate neither uses the resource nor needs it.
+    #[default]
+    Away,
+    Join(Option<Offer>),
+    /// The gate uses the resource, and may have writes under way.
+    Here,
+    /// The gate has drained, and waits until no change is wanted any more.
+    Conclude,
+    /// The gate has drained, and nobody waits for an answer.
+    Leave,
+}
+
+/// The state of one gate for one resource.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Seat {
+    goal: Goal,
+    own: Option<Own>,
+    /// The store was seen to want `own`, or something higher. When that want is gone, `own` is done.
+    is_wanted: bool,
+    view: View,
+    /// The goal is newer than the view.
+    is_new: bool,
+}
+
+impl Seat {
+    /// Asks to join. The fence must be away.
+    pub fn join(&mut self, offer: Option<Offer>) {
+        (self.own, self.is_wanted) = (None, false);
+        self.aim(Goal::Join(offer));
+    }
+
+    /// Asks to leave. The fence must be away.
+    pub fn leave(&mut self) {
+        if self.goal == Goal::Here {
+            self.own = None;
+            self.aim(Goal::Leave);
+        }
+    }
+
+    /// Tells the other gates of a higher token, while this one still drains or waits.
+    pub fn announce(&mut self, level: Level) {
+        if matches!(self.goal, Goal::Here | Goal::Conclude) {
+            self.adopt(Own::Raise(level));
+        }
+    }
+
+    /// Asks for the end of a change. The fence must be shut and drained. Without `own`, the change is another
+    /// gate's.
+    pub fn conclude(&mut self, own: Option<Own>) {
+        own.into_iter().for_each(|own| self.adopt(own));
+        self.aim(Goal::Conclude);
+    }
+
+    /// The store has failed. The fence gets an error, and repeats a change by itself.
+    pub fn fail(&mut self) {
+        if matches!(self.goal, Goal::Join(_) | Goal::Conclude) {
+            // The transaction may have recorded a use.
+            self.aim(Goal::Leave);
+        }
+    }
+
+    /// Takes news of a want. True if the fence has to hear of it.
+    pub fn hear(&mut self, want: Want, revision: Revision) -> bool {
+        let known = [
+            self.view.mark.map(|mark| mark.1),
+            self.view.want.map(|want| want.1),
+        ];
+        let is_news = known.into_iter().flatten().all(|known| known < revision);
+        if is_news {
+            self.view.want = Some((want, revision));
+        }
+        is_news && matches!(self.goal, Goal::Here | Goal::Conclude)
+    }
+
+    /// The latest view.
+    #[must_use]
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Whether the seat can be dropped.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.goal == Goal::Away && self.own.is_none()
+    }
+
+    /// Whether the gate uses the resource, and has not drained.
+    #[must_use]
+    pub fn is_here(&self) -> bool {
+        self.goal == Goal::Here
+    }
+
+    /// Whether a change has begun at this gate.
+    #[must_use]
+    pub fn has_own(&self) -> bool {
+        self.own.is_some()
+    }
+
+    fn aim(&mut self, goal: Goal) {
+        (self.goal, self.is_new) = (goal, true);
+    }
+
+    fn adopt(&mut self, own: Own) {
+        let is_news = match (self.own, own) {
+            (Some(Own::Raise(old)), Own::Raise(new)) => old.token < new.token,
+            (Some(Own::Reset(_)), Own::Raise(_)) => false,
+            (old, new) => old != Some(new),
+        };
+        if is_news {
+            (self.own, self.is_wanted) = (Some(own), false);
+        }
+    }
+
+    /// The next step. The goal must not change between this call and [`Seat::see`].
+    #[must_use]
+    pub fn plan(&self, around: &Around<'_>) -> Plan {
+        match self.goal {
+            Goal::Away => Plan::Rest,
+            Goal::Join(offer) => Plan::Do(joining(offer, around)),
+            Goal::Leave => Plan::Do(vec![Act::Unuse]),
+            Goal::Here => self.wanting(around).map_or(Plan::Rest, |act| Plan::Do(vec![act])),
+            Goal::Conclude => self.concluding(around),
+        }
+    }
+
+    fn concluding(&self, around: &Around<'_>) -> Plan {
+        let View { want, others, .. } = &self.view;
+        if let Some((Want::Reset(_, by), revision)) = *want
+            && (around.is_retired)(by)
+        {
+            return Plan::Do(vec![Act::If(
+                vec![Test::WantIs(revision)],
+                vec![Act::Unwant],
+                Vec::new(),
+            )]);
+        }
+        let settled = others.iter().copied().filter(|gate| (around.is_settled)(*gate));
+        let cleared: Vec<Act> = settled.take(CLEARED_MAX).map(Act::Clear).collect();
+        let wanting = self.wanting(around);
+        let has_to_tell = wanting.is_some() || self.is_new || self.view.is_user;
+        let otherwise: Vec<Act> = [Act::Unuse].into_iter().chain(wanting).collect();
+        match self.finishing(around) {
+            _ if !cleared.is_empty() => Plan::Do(cleared),
+            Some(finish) if has_to_tell || others.is_empty() => {
+                let tests = [self.unchanged(), vec![Test::NoOthers]].concat();
+                Plan::Do(vec![Act::If(tests, finish, otherwise)])
+            }
+            _ if has_to_tell => Plan::Do(otherwise),
+            _ => Plan::Wait,
+        }
+    }
+
+    /// What ends the change, if the view still holds and no other gate uses the resource.
+    fn finishing(&self, around: &Around<'_>) -> Option<Vec<Act>> {
+        let own = self.own_raise(around);
+        match self.view.want.map(|want| want.0) {
+            _ if around.is_held => None,
+            Some(Want::Reset(level, by)) => (by == around.me && self.is_wanted)
+                .then(|| vec![Act::Mark(level), Act::Audit, Act::Unwant, Act::Unuse]),
+            _ if matches!(self.own, Some(Own::Reset(_))) && !self.is_wanted => None,
+            Some(Want::Raise(level)) => {
+                // A higher token that was wanted before has been dropped by a reset.
+                let leads =
+                    |own: &Level| own.token == level.token || own.token > level.token && !self.is_wanted;
+                Some(match own.filter(leads) {
+                    Some(own) => vec![Act::Mark(own), Act::Unwant, Act::Use],
+                    None => vec![Act::Mark(level), Act::Unwant, Act::Unuse],
+                })
+            }
+            None => (!self.is_wanted).then_some(vec![Act::Mark(own?), Act::Use]),
+        }
+    }
+
+    /// What puts this gate's change into the store, if it is not there yet.
+    fn wanting(&self, around: &Around<'_>) -> Option<Act> {
+        let want = match (
+            self.own.filter(|_| !self.is_wanted)?,
+            self.view.want.map(|want| want.0),
+        ) {
+            (_, Some(Want::Reset(..))) => return None,
+            (Own::Reset(level), _) => Want::Reset(level, around.me),
+            (Own::Raise(own), Some(Want::Raise(level))) if own.token <= level.token => return None,
+            (Own::Raise(_), _) => Want::Raise(self.own_raise(around)?),
+        };
+        Some(Act::If(self.unchanged(), vec![Act::Want(want)], Vec::new()))
+    }
+
+    /// This gate's token, if it would raise the mark of the view. A resource without a mark may have had one.
+    fn own_raise(&self, around: &Around<'_>) -> Option<Level> {
+        let Some(Own::Raise(own)) = self.own else {
+            return None;
+        };
+        let raises = match self.view.mark {
+            Some((mark, _)) => mark.token < own.token,
+            None => around.floor.is_none_or(|floor| floor <= own.token),
+        };
+        raises.then_some(own)
+    }
+
+    fn unchanged(&self) -> Vec<Test> {
+        let View { mark, want, .. } = self.view;
+        let mut tests = vec![
+            Test::MarkIs(mark.map_or(Revision(0), |mark| mark.1)),
+            Test::WantIs(want.map_or(Revision(0), |want| want.1)),
+        ];
+        tests.extend(mark.is_none().then_some(Test::FloorsAreKnown));
+        tests
+    }
+
+    /// Takes the view after the planned transaction, or a later view if the plan was to wait. Gives the answer for
+    /// the fence, if there is one now.
+    pub fn see(&mut self, view: View, around: &Around<'_>) -> Option<Standing> {
+        (self.view, self.is_new) = (view, false);
+        let View {
+            mark, want, is_user, ..
+        } = self.view;
+        let (mark, want) = (mark.map(|mark| mark.0), want.map(|want| want.0));
+        self.is_wanted |= match (self.own, want) {
+            (Some(Own::Raise(own)), Some(Want::Raise(level))) => own.token <= level.token,
+            // A reset drops the raises that it finds.
+            (Some(Own::Raise(_)), Some(Want::Reset(..))) => true,
+            (Some(Own::Reset(own)), Some(want)) => want == Want::Reset(own, around.me),
+            (None, _) | (_, None) => false,
+        };
+        let is_to_come = matches!(self.own, Some(Own::Reset(_))) || self.own_raise(around).is_some();
+        let is_joined = match self.goal {
+            Goal::Away | Goal::Here => return None,
+            Goal::Leave => {
+                self.goal = Goal::Away;
+                // The fence will ask for a reset again, and it must not happen twice.
+                self.own = self.own.filter(|own| matches!(own, Own::Reset(_)));
+                self.is_wanted &= self.own.is_some();
+                return None;
+            }
+            Goal::Conclude if want.is_some() || is_to_come && !self.is_wanted => return None,
+            #[cfg(fence_mistakes)]
+            Goal::Join(_) if crate::mistakes::makes("join-records-no-use") => want.is_none(),
+            Goal::Conclude | Goal::Join(_) => is_user,
+        };
+        (self.own, self.is_wanted) = (None, false);
+        self.goal = if is_joined { Goal::Here } else { Goal::Away };
+        Some(Standing {
+            is_joined,
+            mark,
+            want,
+        })
+    }
+}
+
+fn joining(offer: Option<Offer>, around: &Around<'_>) -> Vec<Act> {
+    let mut then = vec![Act::Use];
+    #[cfg(fence_mistakes)]
+    then.retain(|_| !crate::mistakes::makes("join-records-no-use"));
+    if let Some(Offer { level, max_step }) = offer.filter(|_| !around.is_held) {
+        let least = Token(max_step.map_or(0, |step| level.token.0.saturating_sub(step.into())));
+        let raise = |tests, otherwise| Act::If(tests, vec![Act::Mark(level)], otherwise);
+        let may_be_first = around
+            .floor
+            .is_none_or(|floor| (least..=level.token).contains(&floor));
+        let first = vec![Test::NoOthers, Test::MarkIs(Revision(0)), Test::FloorsAreKnown];
+        let first = may_be_first.then(|| raise(first, Vec::new()));
+        let higher = vec![
+            Test::NoOthers,
+            Test::MarkBetween(level.format, least, level.token),
+        ];
+        then.push(raise(higher, first.into_iter().collect()));
+    }
+    vec![Act::If(vec![Test::WantIs(Revision(0))], then, vec![Act::Unuse])]
+}
+
+/// A transaction has room for few operations.
+const CLEARED_MAX: usize = 8;

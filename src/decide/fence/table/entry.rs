@@ -1,0 +1,148 @@
+//! One fence in the table, and its key.
+//!
+//! The key is a 112-bit keyed hash of the resource's name. The name itself would take twice the memory. Two
+//! names with the same hash would share the higher mark. That refuses too many writes, never too few. The
+//! hash's key is secret and new in each process, so nobody can search for such a pair.
+
+use std::cell::UnsafeCell;
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use siphasher::sip128::Hash128;
+
+use crate::base::Token;
+use crate::base::atomic::{AtomicU16, AtomicU32, AtomicU64};
+use crate::decide::fence::Door;
+
+/// One fence: its door, and its active state `S` while there is one.
+#[derive(Debug)]
+pub struct Entry<S> {
+    /// Nearly every request needs only this.
+    pub door: Door,
+    // The key changes when a free entry is used again. A thread that sees a part of the new key also sees that
+    // the door of the old one has shut.
+    key_high: AtomicU64,
+    key_middle: AtomicU32,
+    key_low: AtomicU16,
+    /// See [`Entry::is_only_read`]. No decision depends on it, so all accesses are relaxed.
+    only_read: AtomicBool,
+    /// Protects `active`. A mutex around it would need 7 bytes of padding, which the key uses instead.
+    lock: Mutex<()>,
+    active: UnsafeCell<Option<Box<S>>>,
+}
+
+// SAFETY: only `Entry::active` reaches the cell, under the lock. So the bound is that of a mutex.
+unsafe impl<S: Send> Sync for Entry<S> {}
+
+const _: () = assert!(cfg!(fence_loom) || size_of::<Entry<()>>() <= 48);
+
+impl<S> Entry<S> {
+    pub(super) fn new(key: Key, mark: Option<Token>) -> Entry<S> {
+        Entry {
+            door: Door::new(mark),
+            key_high: AtomicU64::new(key.0),
+            key_middle: AtomicU32::new(key.1),
+            key_low: AtomicU16::new(key.2),
+            only_read: AtomicBool::new(false),
+            lock: Mutex::new(()),
+            active: UnsafeCell::new(None),
+        }
+    }
+
+    /// The key of the fence's resource.
+    #[inline]
+    #[must_use]
+    pub fn key(&self) -> Key {
+        Key(
+            self.key_high.load(Acquire),
+            self.key_middle.load(Acquire),
+            self.key_low.load(Acquire),
+        )
+    }
+
+    /// Whether a read that may come from any lock has brought the highest token, and no write has had it since.
+    #[inline]
+    pub(crate) fn is_only_read(&self) -> bool {
+        self.only_read.load(Relaxed)
+    }
+
+    pub(crate) fn set_only_read(&self, only_read: bool) {
+        self.only_read.store(only_read, Relaxed);
+    }
+
+    /// Locks the rest of the state. It is `None` if it can be made again from the door.
+    pub fn active(&self) -> MappedMutexGuard<'_, Option<Box<S>>> {
+        // SAFETY: the guard holds the lock for as long as the reference lives, so there is no second one.
+        MutexGuard::map(self.lock.lock(), |()| unsafe { &mut *self.active.get() })
+    }
+
+    /// Whether the entry holds nothing except its key, so that another resource can have it.
+    pub(super) fn is_as_new(&self) -> bool {
+        self.door.is_bare() && self.door.committed() == 0 && self.active().is_none()
+    }
+
+    /// Gives a free entry to another resource.
+    pub(super) fn set_key(&self, key: Key) {
+        debug_assert!(self.is_as_new());
+        self.key_high.store(key.0, Release);
+        self.key_middle.store(key.1, Release);
+        self.key_low.store(key.2, Release);
+        self.set_only_read(false);
+        // After the key: a thread that sees the new generation also sees whose it is.
+        self.door.renew();
+    }
+}
+
+/// The keyed hash of a resource's name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Key(u64, u32, u16);
+
+impl Key {
+    /// The bits that find the key in a hash table.
+    pub(super) fn bits(self) -> u64 {
+        self.0
+    }
+
+    /// A few bits that tell this key from nearly all others.
+    #[inline]
+    pub(crate) fn tag(self) -> u32 {
+        self.1
+    }
+
+    /// Chooses one of so many shards, by other bits.
+    pub(super) fn shard(self, shards: usize) -> usize {
+        usize::from(self.2) % shards
+    }
+}
+
+impl From<Hash128> for Key {
+    fn from(hash: Hash128) -> Key {
+        Key(hash.h1, hash.h2 as u32, (hash.h2 >> 32) as u16)
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.bits());
+    }
+}
+
+/// A hasher for [`Key`], which is a hash already.
+#[derive(Default, Debug)]
+pub(super) struct KeyIsHash(u64);
+
+impl Hasher for KeyIsHash {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, _bytes: &[u8]) {
+        unreachable!("a key is hashed as one number")
+    }
+
+    fn write_u64(&mut self, key: u64) {
+        self.0 = key;
+    }
+}

@@ -1,0 +1,109 @@
+//! One part of the table: its entries, which never move, and the index of those that have a mark.
+
+use append_only_vec::AppendOnlyVec;
+use parking_lot::Mutex;
+
+use super::entry::{Entry, Key};
+use super::index::Index;
+use crate::base::Token;
+use crate::base::per_thread::Apart;
+use crate::decide::fence::Door;
+
+#[derive(Debug)]
+pub struct Shard<S> {
+    entries: AppendOnlyVec<Entry<S>>,
+    index: Index,
+    /// The numbers of the entries that no resource has. Apart, so that its writers don't slow lookups down.
+    free: Apart<Mutex<Vec<u32>>>,
+}
+
+impl<S> Default for Shard<S> {
+    fn default() -> Self {
+        Shard {
+            entries: AppendOnlyVec::new(),
+            index: Index::with_room_for(0),
+            free: Apart::default(),
+        }
+    }
+}
+
+impl<S> Shard<S> {
+    /// The entry of `key`, if it is in the index. While entries leave, it can miss one, and the result can
+    /// belong to another resource at any time.
+    #[inline]
+    pub fn find(&self, key: Key) -> Option<&Entry<S>> {
+        self.index.find(key.bits(), |number| {
+            Some(self.entry(number)).filter(|entry| entry.key() == key)
+        })
+    }
+
+    /// The number of the entry of `key`. The caller must keep this key from entering and leaving the index.
+    pub fn number_of(&self, key: Key) -> Option<u32> {
+        self.index.find_surely(key.bits(), |number| {
+            (self.entry(number).key() == key).then_some(number)
+        })
+    }
+
+    #[inline]
+    pub fn entry(&self, number: u32) -> &Entry<S> {
+        &self.entries[number as usize]
+    }
+
+    /// All entries, also the free ones.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry<S>> {
+        self.entries.iter()
+    }
+
+    /// How many entries belong to a resource.
+    pub fn count(&self) -> usize {
+        let free = self.free.0.lock();
+        self.entries.len() - free.len()
+    }
+
+    /// Returns the number of an entry without a mark, which now has this key.
+    pub fn add_bare(&self, key: Key) -> u32 {
+        // The lock also covers the push, because two pushes at the same time would spin.
+        let mut free = self.free.0.lock();
+        let reused = free.pop().inspect(|number| self.entry(*number).set_key(key));
+        reused.unwrap_or_else(|| self.entries.push(Entry::new(key, None)) as u32)
+    }
+
+    /// Puts an entry into the index.
+    pub fn keep(&self, number: u32) {
+        self.index.add(number, |number| self.entry(number).key().bits());
+    }
+
+    /// Takes an entry out of the index, and frees it.
+    pub fn remove(&self, number: u32) {
+        self.index
+            .remove(number, |number| self.entry(number).key().bits());
+        self.free(number);
+    }
+
+    /// Takes back an entry that has no user and is not in the index.
+    pub fn free(&self, number: u32) {
+        self.free.0.lock().push(number);
+    }
+
+    /// Adds an entry, which can be found after [`Shard::index_loaded`].
+    pub fn load(&mut self, key: Key, mark: Token) {
+        self.entries.push_mut(Entry::new(key, Some(mark)));
+    }
+
+    /// Makes the index of the loaded entries. Of two entries with one key, the first gets the higher mark.
+    pub fn index_loaded(&mut self) {
+        self.index = Index::with_room_for(self.entries.len());
+        for number in 0..self.entries.len() as u32 {
+            let key = self.entry(number).key();
+            let has_key = |other| (self.entry(other).key() == key).then_some(other);
+            let Some(first) = self.index.find(key.bits(), has_key) else {
+                self.keep(number);
+                continue;
+            };
+            let mark = self.entry(first).door.mark().max(self.entry(number).door.mark());
+            self.entries[first as usize].door = Door::new(mark);
+            self.entries[number as usize].door = Door::new(None);
+            self.free(number);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
+
+use super::{DatabaseRule, DatabaseRules, LoginSource};
+use crate::decide::rules::fold::folded;
+use crate::decide::rules::glob::fits;
+use crate::decide::rules::index::{Field, Sketch};
+use crate::decide::rules::overlap::{self, Comparison};
+use crate::decide::rules::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, changes_locks};
+
+impl Rules for DatabaseRules {
+    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
+        self.rules.iter().map(|rule| &rule.terms)
+    }
+
+    fn former(&self) -> &Former<Self> {
+        &self.former
+    }
+
+    fn renaming(&self, before: &Self) -> Renaming {
+        self.compare(before).renaming
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        self.compare(before).is_stricter || changes_locks(self, before)
+    }
+}
+
+impl DatabaseRules {
+    fn compare(&self, before: &Self) -> Comparison {
+        self.former.shortcuts.compare(&before.former.shortcuts, || {
+            overlap::compare((&self.rules, self.unmatched), (&before.rules, before.unmatched))
+        })
+    }
+}
+
+impl AnyRule for DatabaseRule {
+    fn fences(&self) -> impl Iterator<Item = Fenced> {
+        self.fences
+            .iter()
+            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format))
+    }
+
+    fn covers(&self, later: &Self) -> bool {
+        let database = match self.fold_case {
+            true => {
+                let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
+                fits(&mine, &theirs)
+            }
+            false => (!later.fold_case || self.database == "*") && fits(&self.database, &later.database),
+        };
+        // A rule compares the user's name without what it strips.
+        let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
+        database && fits(&self.user, &later.user) && same_user()
+    }
+
+    fn may_meet(&self, other: &Self) -> bool {
+        let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
+        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
+            && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
+    }
+
+    fn demands(&self) -> Demands {
+        let mut demands = Demands::default();
+        demands.one_of(&Field::Whole, &[Sketch::glob(&self.database)]);
+        // Otherwise the pattern is for what is left of the user's name without the token.
+        if !self.fences.iter().any(|fence| fence.strip) {
+            demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);
+        }
+        demands
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        (
+            self.fold_case,
+            self.fences
+                .iter()
+                .map(|fence| &fence.resource)
+                .collect::<Vec<_>>(),
+        )
+    }
+}
+
+impl DatabaseRule {
+    fn stripped(&self) -> impl Iterator<Item = &LoginSource> {
+        let fences = self.fences.iter().filter(|fence| fence.strip);
+        fences.map(|fence| &fence.token)
+    }
+}

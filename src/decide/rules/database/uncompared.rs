@@ -1,0 +1,47 @@
+//! Sessions whose token no fence compares.
+
+use super::{DatabaseRule, DatabaseRules, Label, Login, LoginField};
+use crate::decide::rules::miss::{Miss, distance, nearest};
+
+impl DatabaseRules {
+    /// Whether the login has a token under a usual name, or where any rule would read one.
+    pub(crate) fn carries_token(&self, login: &Login) -> bool {
+        let mut tokens = self.samples().flat_map(|rule| rule.tokens(login));
+        login.settings.iter().any(|(name, _)| is_usual(name)) || tokens.any(|sent| sent.is_some_token())
+    }
+
+    /// Whether a setting or a variable of this name is meant to hold a token.
+    pub(crate) fn is_name_of_token(&self, name: &[u8]) -> bool {
+        let is_it = |field: &LoginField| matches!(field, LoginField::Setting(read) if name.eq_ignore_ascii_case(read.as_bytes()));
+        let mut fences = self.samples().flat_map(|rule| &rule.fences);
+        is_usual(name) || fences.any(|fence| is_it(&fence.token.field))
+    }
+
+    /// Says why no fence compares the token of this session.
+    pub(crate) fn miss(&self, login: &Login) -> Miss {
+        let subject = format!("database={} user={}", login.database, login.user);
+        if let Some(rule) = self.rule_of(login) {
+            return Miss::unread(subject, rule);
+        }
+        let measure = |rule: &DatabaseRule, limit| {
+            distance(&rule.database, login.database.as_bytes(), limit)
+                + distance(&rule.user, rule.user_for_server(login).as_bytes(), limit)
+        };
+        let Some((rule, distance)) =
+            nearest(self.rules.iter().filter(|rule| !rule.fences.is_empty()), measure)
+        else {
+            return Miss::without_rule(subject);
+        };
+        let why = format!(
+            "does not match: it is for the database {} and the user {}",
+            rule.database, rule.user
+        );
+        Miss::near(subject, rule, distance, why)
+    }
+}
+
+fn is_usual(name: &[u8]) -> bool {
+    let mut usual = ["fencegate.token", "fencing.token", "fencing_token"].into_iter();
+    usual.any(|usual| name.eq_ignore_ascii_case(usual.as_bytes()))
+        || Label::named(name) == Some(Label::Tokens)
+}

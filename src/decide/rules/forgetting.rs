@@ -1,0 +1,136 @@
+//! Which marks the rules let go, after which time, and below which floor.
+//!
+//! A mark doesn't say which rule has made it. So it only goes if every rule that could name its resource has
+//! `forget_after`, and after the longest of their times.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use super::{Fenced, Mode, NamePattern, Namesakes};
+use crate::base::TokenFormat;
+
+/// What the rules of one configuration say about forgetting.
+#[derive(Debug, Default)]
+pub(crate) struct Forgetting {
+    /// The narrowest pattern comes first.
+    passing: Vec<Passing>,
+    /// The fences whose marks stay, as far as they could name a passing resource.
+    lasting: Namesakes,
+}
+
+impl PartialEq for Forgetting {
+    fn eq(&self, other: &Forgetting) -> bool {
+        let patterns = |rules: &Forgetting| {
+            rules
+                .lasting
+                .all()
+                .iter()
+                .map(NamePattern::of_fence)
+                .collect::<Vec<_>>()
+        };
+        self.passing == other.passing && patterns(self) == patterns(other)
+    }
+}
+
+/// A fence whose marks go.
+#[derive(PartialEq, Debug)]
+struct Passing {
+    pattern: NamePattern,
+    format: TokenFormat,
+    after: Duration,
+}
+
+/// How one mark goes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fate<'f> {
+    /// The pattern of the floor that rises.
+    pub(crate) pattern: &'f NamePattern,
+    pub(crate) format: TokenFormat,
+    pub(crate) after: Duration,
+}
+
+impl Forgetting {
+    /// Rules that only observe have no durable marks, so they don't count.
+    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> Forgetting {
+        let enforced = fences.into_iter().filter(|fence| fence.mode == Mode::Enforce);
+        let (going, mut lasting): (Vec<_>, Vec<_>) =
+            enforced.partition(|fence| fence.shape.forget_after.is_some());
+        let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect();
+        passing.sort_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
+        let going = Namesakes::of(going);
+        lasting.retain(|fence| going.first_like(fence).is_some());
+        Forgetting {
+            passing,
+            lasting: Namesakes::of(lasting),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.passing.is_empty()
+    }
+
+    /// Each passing resource starts with exactly one of these.
+    pub(crate) fn prefixes(&self) -> Vec<&str> {
+        let mut prefixes: Vec<&str> = self.passing.iter().map(|one| one.pattern.prefix()).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
+        prefixes
+    }
+
+    /// `None` if the mark of this resource stays. `format` is that of the mark.
+    pub(crate) fn fate(&self, resource: &str, format: TokenFormat) -> Option<Fate<'_>> {
+        let fits = |one: &&Passing| one.format.same_kind(format) && one.pattern.fits(resource);
+        let mut fitting = self.passing.iter().filter(fits);
+        let first = fitting.next()?;
+        self.lasting.first_naming(resource).is_none().then(|| Fate {
+            pattern: &first.pattern,
+            format: first.format,
+            after: fitting.fold(first.after, |longest, other| longest.max(other.after)),
+        })
+    }
+}
+
+impl Passing {
+    fn of(fence: &Fenced) -> Option<Passing> {
+        Some(Passing {
+            after: fence.shape.forget_after?,
+            pattern: NamePattern::of_fence(fence),
+            format: fence.format,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Fenced, Forgetting, Mode, TokenFormat};
+    use crate::decide::rules::{Shape, ShapePart};
+
+    fn fence(prefix: &str, seconds: Option<u64>) -> Fenced {
+        let mut shape = Shape::new(prefix, [ShapePart::Text(prefix.into()), ShapePart::Any]);
+        shape.forget_after = seconds.map(Duration::from_secs);
+        Fenced {
+            rule: "r".into(),
+            mode: Mode::Enforce,
+            shape,
+            format: TokenFormat::Integer,
+            fold_case: true,
+        }
+    }
+
+    #[test]
+    fn the_narrowest_pattern_and_the_longest_time_count_and_one_rule_can_keep_a_mark() {
+        let rules = Forgetting::of([fence("A", Some(9)), fence("Ab", Some(5)), fence("ac", None)]);
+        let fate = |name, format| {
+            let fate = rules.fate(name, format)?;
+            Some((fate.pattern.as_str(), fate.after.as_secs()))
+        };
+        assert_eq!(fate("ab1", TokenFormat::Hex), Some(("ab**", 9)));
+        assert_eq!(fate("ax", TokenFormat::Integer), Some(("a**", 9)));
+        assert_eq!(fate("ac1", TokenFormat::Integer), None);
+        assert_eq!(fate("ax", TokenFormat::Pair), None);
+        assert_eq!(fate("b", TokenFormat::Integer), None);
+        assert_eq!(rules.prefixes(), ["a"]);
+    }
+}

@@ -1,0 +1,68 @@
+//! What the parts of the HTTP rules tell the verdict: the claim of one fence, and objections.
+
+use super::path::Segments;
+use super::request::{Asked, Request};
+use super::special_fields::TOKENS;
+use super::{Carrier, Rule, TokenSource};
+use crate::base::Reason;
+use crate::base::field::same_variable;
+use crate::decide::rules::verdict::{Claims, Extracted, Fault, Objection};
+
+impl Rule {
+    /// Claims the resource that a fence names for this path. `unnamed` replaces the text of the objection if
+    /// the path gives no name.
+    #[inline]
+    pub(super) fn claim(
+        &self,
+        index: usize,
+        (asked, path): (&Asked<'_>, &Segments),
+        unnamed: Option<&'static str>,
+        claims: &mut Claims,
+    ) {
+        let fence = &self.fences[index];
+        let claim = Extracted {
+            rule: self,
+            fence: index,
+            format: fence.format,
+            max_step: fence.max_step,
+            token: asked.locks.usual(&fence.token.look(&asked.request), fence.format),
+            locks: &asked.locks,
+            write: asked.write,
+            from: &asked.request.from,
+        };
+        claims.claim(&claim, |name| {
+            let filled = fence.resource.fill(asked, path, self.fold_case, name);
+            filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
+        });
+    }
+
+    /// Objects to a write that would pass without a token, although its client has meant to send one. The
+    /// client expects to be fenced by that token.
+    pub(super) fn refuse_unread_token(&self, request: &Request<'_>, claims: &mut Claims) {
+        if claims.all().any(|claim| claim.token.is_some()) || claims.objection().is_some() {
+            return;
+        }
+        let is_misspelt = |name: &str, source: &TokenSource| match &source.carrier {
+            Carrier::Header(known) => {
+                !source.reads_header(name) && known.iter().any(|known| same_variable(name, known))
+            }
+            Carrier::Query(_) | Carrier::Cookie(_) => false,
+        };
+        let is_meant_as_token = |name: &str| {
+            same_variable(name, "fencing-token")
+                || same_variable(name, TOKENS)
+                || self.fences.iter().any(|fence| is_misspelt(name, &fence.token))
+        };
+        if request.fields.iter().any(|field| is_meant_as_token(field.name)) {
+            claims.object(deny(Reason::MalformedToken, UNREAD, Some(self)));
+        }
+    }
+}
+
+/// The objection of this rule, or of the listener, to a request that it can't read.
+pub(super) fn deny(reason: Reason, detail: &'static str, rule: Option<&Rule>) -> Objection {
+    Objection::new(Fault::Unreadable(reason, detail), rule.map(|rule| &rule.terms))
+}
+
+const UNREAD: &str = "the request has a token in a header field that its rule doesn't read; send the token where the \
+    rule looks for it, or change the rule";

@@ -1,0 +1,344 @@
+//! The conditions of a rule beside path and method: host, header fields and query fields.
+//!
+//! A condition excludes a request only if it does not hold for any backend. If it could hold for some
+//! backends, the request is refused. Otherwise a client could bypass a rule by an odd spelling.
+
+use super::host::{self, Host};
+use super::query::{self, Field, Likeness, Plus};
+use super::request::{Asked, Tried};
+use crate::base::field::same_variable;
+use crate::decide::rules::fold::folded;
+use crate::decide::rules::glob::fits;
+
+/// The conditions of a rule. All must hold. An empty list holds for every request.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Conditions {
+    /// The request must be for one of these hosts.
+    pub hosts: Box<[HostPattern]>,
+    /// The request must have all of these header fields.
+    pub headers: Box<[(Box<str>, ValuePattern)]>,
+    /// The request must have all of these query fields.
+    pub query: Box<[(Box<str>, ValuePattern)]>,
+}
+
+/// `store.test`, `*.store.test` for all of its subdomains, or either with a port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostPattern {
+    text: Box<str>,
+    name: Box<str>,
+    below: bool,
+}
+
+/// A value in which `*` stands for any text. An empty pattern takes every value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ValuePattern(Box<str>);
+
+impl Conditions {
+    /// Compares a request with all conditions.
+    pub(super) fn ask(&self, asked: &Asked<'_>, fold_case: bool) -> Tried {
+        let headers = self.headers.iter().enumerate();
+        let query = self.query.iter().enumerate();
+        let answers = std::iter::once_with(|| self.host(asked))
+            .chain(headers.map(|(index, (name, value))| header(asked, name, value, fold_case, index)))
+            .chain(query.map(|(index, (name, value))| query_field(asked, name, value, fold_case, index)));
+        let mut fit = Tried::Matches;
+        for answer in answers {
+            if answer.is_ruled_out() {
+                return answer;
+            }
+            if fit == Tried::Matches {
+                fit = answer;
+            }
+        }
+        fit
+    }
+
+    /// Whether there is a condition on this header field.
+    pub(super) fn reads_header(&self, name: &str) -> bool {
+        self.headers
+            .iter()
+            .any(|(known, _)| known.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether some condition depends on the letter case of a value.
+    pub(super) fn compare_values(&self) -> bool {
+        let mut fields = self.headers.iter().chain(&self.query);
+        fields.any(|(_, value)| !value.takes_all())
+    }
+
+    /// Whether every request for one of the `later` hosts is for one of these. An empty list has all hosts.
+    pub(super) fn cover_hosts(&self, later: &[HostPattern]) -> bool {
+        self.hosts.is_empty()
+            || (!later.is_empty() && later.iter().all(|l| self.hosts.iter().any(|m| m.covers(l))))
+    }
+
+    /// Whether every request with the fields of `later` also has these fields, or is refused.
+    pub(super) fn cover_fields(&self, later: &Conditions) -> bool {
+        let all = |mine: &[(Box<str>, ValuePattern)],
+                   theirs: &[(Box<str>, ValuePattern)],
+                   same: fn(&str, &str) -> bool| {
+            mine.iter()
+                .all(|(name, value)| theirs.iter().any(|(n, v)| same(n, name) && value.covers(v)))
+        };
+        all(&self.headers, &later.headers, str::eq_ignore_ascii_case)
+            && all(&self.query, &later.query, |a, b| a == b)
+    }
+
+    fn host(&self, asked: &Asked<'_>) -> Tried {
+        if self.hosts.is_empty() {
+            return Tried::Matches;
+        }
+        let takes = |host: &Host<'_>| self.hosts.iter().any(|pattern| pattern.takes(host));
+        let Some(host) = Host::read(asked.request.host) else {
+            return Tried::Unclear("the rule asks for a host, and this one can't be read");
+        };
+        let verdict = takes(&host);
+        if host::others(asked.request.fields).any(|other| other.is_none_or(|other| takes(&other) != verdict))
+        {
+            return Tried::Unclear("a field names another host than Host does, and the rule asks for a host");
+        }
+        if verdict { Tried::Matches } else { Tried::OtherHost }
+    }
+}
+
+fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, index: usize) -> Tried {
+    let mut found = asked
+        .request
+        .fields
+        .iter()
+        .filter(|f| same_variable(f.name, name));
+    let Some(first) = found.next() else {
+        return Tried::OtherHeader(index);
+    };
+    if found.next().is_some() {
+        return Tried::Unclear("a header field that the rule asks for was sent twice");
+    }
+    if !first.name.eq_ignore_ascii_case(name) {
+        return Tried::Unclear(
+            "a header field has a name that some backends confuse with a field that the rule asks for",
+        );
+    }
+    let text = String::from_utf8_lossy(first.value);
+    match value.compare(text.trim_matches([' ', '\t']), fold_case) {
+        Likeness::Same => Tried::Matches,
+        Likeness::Near => Tried::Unclear(
+            "a header field's value differs from the one that the rule asks for only in letter case, or in the text around it",
+        ),
+        Likeness::Other => Tried::OtherHeader(index),
+    }
+}
+
+fn query_field(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, index: usize) -> Tried {
+    let text = match query::find(asked.query.unwrap_or(""), name) {
+        Field::Absent => return Tried::OtherQuery(index),
+        Field::Unclear => {
+            return Tried::Unclear(
+                "a query field that the rule asks for was sent twice, or the query can be read in two ways",
+            );
+        }
+        Field::Once(text) => text,
+    };
+    if value.takes_all() {
+        return Tried::Matches;
+    }
+    // Some backends read a + as a space, others as a +.
+    let (Some(space), Some(plus)) = (
+        query::decode(text, Plus::Space),
+        query::decode(text, Plus::Itself),
+    ) else {
+        return Tried::Unclear("a query field that the rule asks for has a bad encoding");
+    };
+    match (value.compare(&space, fold_case), value.compare(&plus, fold_case)) {
+        (Likeness::Same, Likeness::Same) => Tried::Matches,
+        (Likeness::Other, Likeness::Other) => Tried::OtherQuery(index),
+        _ => Tried::Unclear(
+            "a query field's value differs from the one that the rule asks for only in letter case or spaces",
+        ),
+    }
+}
+
+impl HostPattern {
+    /// Reads a pattern.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str) -> Result<HostPattern, String> {
+        let (name, below) = match text.strip_prefix("*.") {
+            Some(name) => (name, true),
+            None => (text, false),
+        };
+        let host = Host::read(name);
+        if host.is_none() || (below && name.starts_with('[')) {
+            return Err(no_host(text));
+        }
+        Ok(HostPattern {
+            text: text.into(),
+            name: name.into(),
+            below,
+        })
+    }
+
+    /// The pattern as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    fn host(&self) -> Host<'_> {
+        Host::read(&self.name).expect("parse has read it already")
+    }
+
+    fn takes(&self, host: &Host<'_>) -> bool {
+        let mine = self.host();
+        let name = match self.below {
+            true => host.is_below(&mine),
+            false => host.same_name(&mine),
+        };
+        // A request without a port means 80 or 443, depending on TLS, so both fit.
+        let port = match (mine.port, host.port) {
+            (None, _) => true,
+            (Some(wanted), None) => host::is_default(wanted),
+            (Some(wanted), Some(port)) => wanted == port,
+        };
+        name && port
+    }
+
+    fn covers(&self, later: &HostPattern) -> bool {
+        let (mine, theirs) = (self.host(), later.host());
+        let name = match (self.below, later.below) {
+            (true, true) => theirs.same_name(&mine) || theirs.is_below(&mine),
+            (true, false) => theirs.is_below(&mine),
+            (false, true) => false,
+            (false, false) => theirs.same_name(&mine),
+        };
+        name && (mine.port.is_none() || mine.port == theirs.port)
+    }
+}
+
+impl ValuePattern {
+    /// Reads a pattern. Every text without control characters, and without spaces at its ends, is a pattern.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str) -> Result<ValuePattern, String> {
+        if text.chars().any(char::is_control) || text != text.trim() {
+            return Err(format!(
+                "{text:?} is not a value: it has a control character, or spaces at its ends"
+            ));
+        }
+        Ok(ValuePattern(text.into()))
+    }
+
+    /// The pattern as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    fn takes_all(&self) -> bool {
+        self.0.bytes().all(|b| b == b'*')
+    }
+
+    /// Whether every value that fits `later` also fits this pattern.
+    fn covers(&self, later: &ValuePattern) -> bool {
+        // Only a star of this pattern can take a star of the later one.
+        self.takes_all() || (!later.takes_all() && fits(&self.0, &later.0))
+    }
+
+    fn compare(&self, value: &str, fold_case: bool) -> Likeness {
+        if self.takes_all() {
+            return Likeness::Same;
+        }
+        let pattern = fold(&self.0);
+        if fits(&self.0, value) || (fold_case && fits(&pattern, &fold(value))) {
+            // Some backends cut a value at a NUL, or drop a line break.
+            return match value.chars().any(char::is_control) {
+                true => Likeness::Near,
+                false => Likeness::Same,
+            };
+        }
+        // Some backends take one value of a list, or drop parameters, quotes and spaces.
+        let near = |text: &str| fits(&pattern, &fold(text.trim_matches([' ', '\t', '"', '\'', '\0'])));
+        if near(value) || value.split([',', ';', '\0']).any(near) {
+            return Likeness::Near;
+        }
+        Likeness::Other
+    }
+}
+
+/// The error for a text that is not a pattern of hosts.
+fn no_host(text: &str) -> String {
+    let place = text.split_once("://").map_or(text, |(_, place)| place);
+    // A URL can have a password before its host.
+    let (shown, place) = match place.rsplit_once('@') {
+        Some((_, place)) => ("a text with an @".into(), place),
+        None => (format!("{text:?}"), place),
+    };
+    let host = place.split('/').next().unwrap_or_default().trim();
+    let cure = match host.split_once("}.") {
+        Some((_, domain)) => format!("write \"*.{domain}\", and {{host}} in the resource for the whole name"),
+        None if Host::read(host.trim_start_matches("*.")).is_some() && host != text => {
+            format!("write {host:?}, without a scheme or a path")
+        }
+        None => "write store.test, or *.store.test for all of its subdomains, and add a port only if the rule is for this port".into(),
+    };
+    format!("{shown} is not a host; {cure}")
+}
+
+fn fold(text: &str) -> String {
+    folded(text).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HostPattern, Likeness, ValuePattern};
+    use crate::decide::rules::http::host::Host;
+
+    #[test]
+    fn a_value_is_near_the_pattern_if_some_backend_could_take_it() {
+        let like = |pattern: &str, text: &str| ValuePattern::parse(pattern).unwrap().compare(text, false);
+        for (pattern, text, wanted) in [
+            ("", "", Likeness::Same),
+            ("", "x", Likeness::Same),
+            ("*", "", Likeness::Same),
+            ("tenant-a", " tenant-a\t", Likeness::Near),
+            ("*-b", "tenant-a\0-b", Likeness::Near),
+            ("tenant-a", "Tenant-A", Likeness::Near),
+            ("tenant-a", "\"tenant-a\"", Likeness::Near),
+            ("tenant-a", "tenant-b, tenant-a", Likeness::Near),
+            ("tenant-a", "tenant-a;q=1", Likeness::Near),
+            ("tenant-a", "tenant-a\0x", Likeness::Near),
+            ("tenant-a", "tenant-ab", Likeness::Other),
+            ("tenant-*", "other", Likeness::Other),
+        ] {
+            assert_eq!(like(pattern, text), wanted, "{pattern:?} {text:?}");
+        }
+        let folding = ValuePattern::parse("tenant-a").unwrap();
+        assert_eq!(folding.compare("TENANT-A", true), Likeness::Same);
+    }
+
+    #[test]
+    fn letter_case_final_dot_and_default_port_of_a_host_do_not_matter() {
+        for (pattern, host, wanted) in [
+            ("store.test", "STORE.test.:8080", true),
+            ("store.test", "a.store.test", false),
+            ("*.store.test", "a.b.store.test", true),
+            ("*.store.test", "store.test", false),
+            ("store.test:8080", "store.test:8080", true),
+            ("store.test:8080", "store.test", false),
+            ("store.test:443", "store.test", true),
+            ("[::1]", "[0::1]:80", true),
+        ] {
+            let pattern = HostPattern::parse(pattern).unwrap();
+            assert_eq!(
+                pattern.takes(&Host::read(host).unwrap()),
+                wanted,
+                "{} {host}",
+                pattern.as_str()
+            );
+        }
+        for bad in ["", "*", "*.", "a.*.b", "http://a", "a/b", "*.[::1]", "a:x"] {
+            assert!(HostPattern::parse(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The second path of a write, which is in a header field such as WebDAV's `Destination`, or in the query.
+//!
+//! The tokens of a write are for the resources that its rule claims. So a write only goes through if its
+//! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
+//! to a resource without its token.
+
+use super::claims::deny;
+use super::host::Host;
+use super::path;
+use super::path_from::{PathFrom, read_query};
+use super::request::{Asked, Request, split_target};
+use super::{Rule, RuleSet};
+use crate::base::Reason;
+use crate::base::field::same_variable;
+use crate::decide::rules::verdict::Objection;
+use crate::decide::rules::{Policy, Scratch};
+
+impl RuleSet {
+    /// The fields beside `Destination` in which some rule reads a second path. The store reads them also in
+    /// writes that fall under another rule, or under none.
+    #[inline]
+    pub(super) fn path_fields(&self) -> &[Box<str>] {
+        self.former.shortcuts.path_fields.get_or_init(|| {
+            let fences = self
+                .rules
+                .iter()
+                .filter(|rule| rule.enforces())
+                .flat_map(|rule| &rule.fences);
+            let mut fields: Vec<_> = fences.filter_map(|fence| fence.path_from.clone()).collect();
+            fields.retain(|field| !field.eq_ignore_ascii_case("destination"));
+            fields.sort();
+            fields.dedup();
+            fields
+        })
+    }
+
+    /// Claims the resources of all second paths that the rule `found` reads, and checks these paths. Also
+    /// checks the `Destination`, if the write has one (`is_destination`), and the fields of other rules. The
+    /// scratch must have the claims for the write's own path already.
+    pub(super) fn check_second_paths(
+        &self,
+        asked: &Asked<'_>,
+        found: Option<&Rule>,
+        is_destination: bool,
+        scratch: &mut Scratch,
+    ) {
+        let fences = found.iter().flat_map(|rule| &rule.fences).enumerate();
+        let fields = fences.filter_map(|(index, fence)| Some((index, fence.path_from.as_deref()?)));
+        if let Some(rule) = found {
+            for (index, field) in fields.clone() {
+                if let Err(objection) = self.claim_second_path(asked, rule, index, field, scratch) {
+                    scratch.claims.object(objection);
+                }
+            }
+        }
+        let own = fields
+            .map(|(_, field)| field)
+            .filter(|field| !field.eq_ignore_ascii_case("destination"));
+        let is_own = |field: &str| {
+            own.clone()
+                .any(|own| PathFrom::of(own).is_field_of(PathFrom::of(field)))
+        };
+        let others = self
+            .path_fields()
+            .iter()
+            .map(|field| &**field)
+            .filter(|field| !is_own(field));
+        for field in own
+            .clone()
+            .chain(others)
+            .chain(is_destination.then_some("destination"))
+        {
+            if let Err(objection) = self.check_second_path(asked, found, field, scratch) {
+                scratch.claims.object(objection);
+            }
+        }
+    }
+
+    /// Claims the resource that a fence names by the path in a field.
+    fn claim_second_path(
+        &self,
+        asked: &Asked<'_>,
+        rule: &Rule,
+        index: usize,
+        field: &str,
+        scratch: &mut Scratch,
+    ) -> Result<(), Objection> {
+        let Some(place) = self.read_second_path(asked, field, scratch)? else {
+            let detail = match PathFrom::of(field) {
+                PathFrom::Header(_) => {
+                    "the rule takes a second path from a header field, and that field is missing"
+                }
+                PathFrom::Query { .. } => {
+                    "the rule takes a second path from a query field, and that field is missing"
+                }
+            };
+            return Err(deny(Reason::BadRequest, detail, Some(rule)));
+        };
+        match self.rule_of(&place, scratch)? {
+            Some(other) if std::ptr::eq(rule, other) => {}
+            Some(_) => return Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
+            None => return Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
+        }
+        rule.claim(
+            index,
+            (&place, &scratch.destination),
+            Some(UNNAMED),
+            &mut scratch.claims,
+        );
+        Ok(())
+    }
+
+    /// Checks that the path in a field belongs to a claimed resource, or has no fence.
+    fn check_second_path(
+        &self,
+        asked: &Asked<'_>,
+        found: Option<&Rule>,
+        field: &str,
+        scratch: &mut Scratch,
+    ) -> Result<(), Objection> {
+        let Some(place) = self.read_second_path(asked, field, scratch)? else {
+            return Ok(());
+        };
+        match (found, self.rule_of(&place, scratch)?) {
+            (_, None) if self.unmatched.writes == Policy::Pass => Ok(()),
+            (_, None) => Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
+            (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.has_claimed(&place, scratch),
+            (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
+        }
+    }
+
+    /// Reads the path in a field into the scratch, and returns the request as if it were for that
+    /// path. `None` if the request doesn't have the field.
+    pub(super) fn read_second_path<'a>(
+        &self,
+        asked: &Asked<'a>,
+        field: &str,
+        scratch: &mut Scratch,
+    ) -> Result<Option<Asked<'a>>, Objection> {
+        let ambiguous = |detail| deny(Reason::AmbiguousPath, detail, None);
+        if let PathFrom::Query { prefix, name } = PathFrom::of(field) {
+            let query = asked.query.unwrap_or_default();
+            let is_there = read_query(query, (prefix, name), self.paths, &mut scratch.destination);
+            return Ok(is_there.map_err(ambiguous)?.then_some(*asked));
+        }
+        let Some(target) = read(&asked.request, field).map_err(ambiguous)? else {
+            return Ok(None);
+        };
+        let (path, query) = split_target(target);
+        path::read(path, self.paths, &mut scratch.destination)
+            .map_err(|_| ambiguous("the Destination's path can be read in two ways"))?;
+        Ok(Some(Asked { query, ..*asked }))
+    }
+
+    fn rule_of(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&Rule>, Objection> {
+        let detail = "backends could differ on whether a rule matches the Destination";
+        self.find(place, &scratch.destination)
+            .map_err(|_| deny(Reason::AmbiguousPath, detail, None))
+    }
+}
+
+impl Rule {
+    /// Checks that the resources which the rule names for this path are claimed already.
+    fn has_claimed(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<(), Objection> {
+        for fence in self.fences.iter().filter(|fence| fence.path_from.is_none()) {
+            let mut name = String::new();
+            fence
+                .resource
+                .fill(place, &scratch.destination, self.fold_case, &mut name)
+                .map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
+            let is_claimed = scratch.claims().any(|claim| claim.resource == name);
+            if !is_claimed {
+                let detail = "the Destination names a resource that the request has no token for";
+                return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The target in a field, `path[?query]`; `None` if there is no such field.
+fn read<'a>(request: &Request<'a>, field: &str) -> Result<Option<&'a str>, &'static str> {
+    let mut found = request.fields.iter().filter(|f| same_variable(f.name, field));
+    let Some(first) = found.next() else {
+        return Ok(None);
+    };
+    if found.next().is_some() || !first.name.eq_ignore_ascii_case(field) {
+        return Err("the Destination was sent twice, or under a name that some backends confuse with it");
+    }
+    let text = std::str::from_utf8(first.value).map_err(|_| "the Destination is not UTF-8")?;
+    let text = text.trim_matches([' ', '\t']);
+    let Some(rest) = without_scheme(text) else {
+        return Ok(Some(text));
+    };
+    let at = rest.find('/').ok_or("the Destination has no path")?;
+    let (authority, target) = rest.split_at(at);
+    match (Host::read(authority), Host::read(request.host)) {
+        (Some(there), Some(here)) if there.same_place(&here) => Ok(Some(target)),
+        _ => Err("the Destination is on another host"),
+    }
+}
+
+fn without_scheme(text: &str) -> Option<&str> {
+    ["http://", "https://"].into_iter().find_map(|scheme| {
+        let head = text.get(..scheme.len())?;
+        head.eq_ignore_ascii_case(scheme).then(|| &text[scheme.len()..])
+    })
+}
+
+fn no_rule(field: &str) -> &'static str {
+    match PathFrom::of(field) {
+        PathFrom::Header(_) => "no rule matches the Destination",
+        PathFrom::Query { .. } => {
+            "no rule matches the second path in the query; if the store leaves out the start of the path there, set path_from.prefix"
+        }
+    }
+}
+
+fn other_rule(field: &str) -> &'static str {
+    match PathFrom::of(field) {
+        PathFrom::Header(_) => "the Destination falls under another rule",
+        PathFrom::Query { .. } => {
+            "the second path in the query falls under another rule; one rule must match both paths"
+        }
+    }
+}
+
+const UNNAMED: &str = "the rule can't name a resource for the Destination";

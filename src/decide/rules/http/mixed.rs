@@ -1,0 +1,161 @@
+//! A segment of a path pattern that has both fixed text and captures, such as `order_{id}_{part}`.
+//!
+//! A capture takes at least one character, and ends where the fixed text after it first appears. The last
+//! fixed text is compared with the end of the segment. So each segment has one reading, and the pattern takes
+//! every segment that could be cut in some way to fit it.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::request::Tried;
+use crate::decide::rules::fold::folded;
+
+/// Captures, and the fixed texts around them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Mixed {
+    /// The names of the captures: at least one.
+    pub(super) names: Box<[Box<str>]>,
+    /// The text before each capture, and the text after the last one. Only the outer two can be empty.
+    texts: Box<[Box<str>]>,
+    folded_texts: Box<[Box<str>]>,
+}
+
+impl Mixed {
+    pub(super) fn new(texts: Vec<String>, names: Vec<Box<str>>) -> Mixed {
+        Mixed {
+            names: names.into(),
+            folded_texts: texts.iter().map(|text| folded(text).collect()).collect(),
+            texts: texts.into_iter().map(Into::into).collect(),
+        }
+    }
+
+    /// The fixed text before the first capture.
+    pub(super) fn start(&self) -> &str {
+        &self.texts[0]
+    }
+
+    /// The fixed text after the last capture.
+    pub(super) fn end(&self) -> &str {
+        &self.texts[self.names.len()]
+    }
+
+    /// The pattern with a NUL for each capture. No fixed text has a NUL, so another pattern that takes this
+    /// sample takes every segment that this one takes.
+    pub(super) fn sample(&self) -> String {
+        self.texts.join("\0")
+    }
+
+    /// Whether the text fits as it is.
+    pub(super) fn takes(&self, text: &str, fold_case: bool) -> bool {
+        self.reading(text, fold_case).capture(0).is_some()
+    }
+
+    /// Compares a segment. Some backends cut a segment at a `;`. It would then have other captures or belong
+    /// to another rule, so a segment with a `;` is uncertain if any of its readings fits.
+    pub(super) fn fit(&self, segment: &str, fold_case: bool) -> Tried {
+        let reading = self.reading(segment, fold_case);
+        match reading.last_capture_start(|_, _| {}) {
+            Some(start) => reading.fit_end(start + 1),
+            None => Tried::OtherPath,
+        }
+    }
+
+    /// Whether the first of several segments fits `start{*rest}end`.
+    pub(super) fn fits_first(&self, segment: &str, fold_case: bool) -> bool {
+        let reading = self.reading(segment, fold_case);
+        reading.has_at(0, &reading.texts[0])
+    }
+
+    /// Compares the last of several segments with `start{*rest}end`.
+    pub(super) fn fit_last(&self, segment: &str, fold_case: bool) -> Tried {
+        match self.end().is_empty() {
+            true => Tried::Matches,
+            false => self.reading(segment, fold_case).fit_end(0),
+        }
+    }
+
+    /// What the capture with this index takes of `text`. `None` if the text doesn't fit.
+    pub(super) fn capture<'t>(&self, index: usize, text: &'t str, fold_case: bool) -> Option<Cow<'t, str>> {
+        let reading = self.reading(text, fold_case);
+        let place = reading.capture(index)?;
+        Some(match reading.found {
+            Cow::Borrowed(text) => text[place].into(),
+            Cow::Owned(text) => text[place].to_owned().into(),
+        })
+    }
+
+    /// Folding can change the length of a text, so a text is folded before it is cut. Otherwise two spellings
+    /// of one name could be cut at different places. ASCII keeps its length, and needs no copy.
+    fn reading<'t>(&self, text: &'t str, fold_case: bool) -> Reading<'_, 't> {
+        Reading {
+            texts: if fold_case {
+                &self.folded_texts
+            } else {
+                &self.texts
+            },
+            found: match fold_case && !text.is_ascii() {
+                true => Cow::Owned(folded(text).collect()),
+                false => Cow::Borrowed(text),
+            },
+            fold_case,
+        }
+    }
+}
+
+/// A part of a path, and the fixed texts that it is compared with.
+struct Reading<'m, 't> {
+    texts: &'m [Box<str>],
+    found: Cow<'t, str>,
+    fold_case: bool,
+}
+
+impl Reading<'_, '_> {
+    fn capture(&self, wanted: usize) -> Option<Range<usize>> {
+        let mut earlier = None;
+        let start = self.last_capture_start(|index, place| {
+            if index == wanted {
+                earlier = Some(place);
+            }
+        })?;
+        let end = self.end_before(self.found.len()).filter(|end| *end > start)?;
+        Some(earlier.unwrap_or(start..end))
+    }
+
+    /// Finds all fixed texts but the last one, and tells `each` the places of the captures between them.
+    fn last_capture_start(&self, mut each: impl FnMut(usize, Range<usize>)) -> Option<usize> {
+        let first = &self.texts[0];
+        let mut start = self.has_at(0, first).then_some(first.len())?;
+        for (index, text) in self.texts[1..self.texts.len() - 1].iter().enumerate() {
+            let end = (start + 1..self.found.len()).find(|at| self.has_at(*at, text))?;
+            each(index, start..end);
+            start = end + text.len();
+        }
+        Some(start)
+    }
+
+    /// Compares the last fixed text, which must not begin before `earliest`. Each `;` counts, because a
+    /// backend may keep one that was sent as `%3B` and cut at the next.
+    fn fit_end(&self, earliest: usize) -> Tried {
+        let fits = |cut| self.end_before(cut).is_some_and(|at| at >= earliest);
+        let mut cuts = memchr::memchr_iter(b';', self.found.as_bytes()).peekable();
+        match (cuts.peek().is_some(), fits(self.found.len())) {
+            (false, true) => Tried::Matches,
+            (true, whole) if whole || cuts.any(fits) => Tried::Parameters,
+            _ => Tried::OtherPath,
+        }
+    }
+
+    /// Where the last fixed text begins, if it ends at `cut`.
+    fn end_before(&self, cut: usize) -> Option<usize> {
+        let last = &self.texts[self.texts.len() - 1];
+        cut.checked_sub(last.len()).filter(|at| self.has_at(*at, last))
+    }
+
+    fn has_at(&self, at: usize, text: &str) -> bool {
+        let found = self.found.as_bytes().get(at..at + text.len());
+        found.is_some_and(|found| match self.fold_case {
+            true => found.eq_ignore_ascii_case(text.as_bytes()),
+            false => found == text.as_bytes(),
+        })
+    }
+}

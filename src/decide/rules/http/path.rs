@@ -1,0 +1,248 @@
+//! Reads the path of a request, and refuses every path that a backend could read in another way.
+//!
+//! [`read`] decodes a path into segments, or says why the path is ambiguous. [`readings`] lists what a
+//! backend could make of an ambiguous path, so that the caller can find out whether a rule could match it.
+//! This module knows no rules.
+//!
+//! With [`Paths::Lenient`], a path may have empty segments and encoded slashes (`%2F`). A backend may keep
+//! them, drop the empty segments or decode the slashes, and each way gives another number of segments.
+//! Therefore a path has two parts:
+//!
+//! - The *firm* segments stand before the first empty segment and the first encoded slash. All backends read them alike, so
+//!   only these segments are compared, and only these can name a resource.
+//! - Of the rest, the [`Tail`], only the smallest and the largest possible number of segments are known.
+//!
+//! A pattern matches if all of its segments except `{*rest}` are firm, and every backend finds something for
+//! `{*rest}`. It does not match if no backend could find a path that fits it. In all other cases the request
+//! is refused.
+//!
+//! The tail can't lead back into the firm part, because `.`, `..`, segments with nothing before a `;`,
+//! backslashes and control characters are refused there too, also between encoded slashes.
+//!
+//! A path that doesn't decode to UTF-8 is ambiguous: overlong forms of `/` and `.` are not UTF-8, and names
+//! must be text.
+
+use std::iter;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::Paths;
+
+/// The segments of a path. The buffers are used again for each request.
+#[derive(Debug, Default)]
+pub(in crate::decide::rules) struct Segments {
+    /// The bytes of an encoded path, until they are checked.
+    pub(super) decoded: Vec<u8>,
+    /// The decoded firm part of the path.
+    pub(super) text: String,
+    /// Where each firm segment stands in `text`.
+    pub(super) firm: SmallVec<[Range<usize>; 12]>,
+    /// What follows the firm segments. A strict path has no tail.
+    pub(super) tail: Option<Tail>,
+    /// It is a bucket and a key of S3.
+    pub(super) is_key: bool,
+    pub(super) backslashes: Backslashes,
+}
+
+/// How the backslashes in the keys of one request to S3 are read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Backslashes {
+    /// As ordinary characters. No key has had one so far.
+    #[default]
+    Unseen,
+    /// As ordinary characters. Some key has had one.
+    Seen,
+    /// As slashes, and several in a row as one.
+    Slashes,
+}
+
+/// How many segments can follow the firm segments, depending on the backend.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Tail {
+    pub(super) least: usize,
+    pub(super) most: usize,
+}
+
+impl Segments {
+    /// The number of firm segments. A trailing slash adds none.
+    pub(super) fn count(&self) -> usize {
+        self.firm.len()
+    }
+
+    /// A firm segment, decoded.
+    pub(super) fn at(&self, index: usize) -> &str {
+        &self.text[self.firm[index].clone()]
+    }
+
+    /// The segments from `index` to the end of a path without a tail, with the slashes between them.
+    pub(super) fn from(&self, index: usize) -> &str {
+        &self.text[self.firm[index].start..self.firm[self.firm.len() - 1].end]
+    }
+}
+
+/// Reads `path`, which ends before the query, into `into`.
+///
+/// # Errors
+/// What a backend could read in another way.
+pub(super) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), &'static str> {
+    into.firm.clear();
+    into.text.clear();
+    (into.tail, into.is_key) = (None, false);
+    if !path.starts_with('/') {
+        return Err("the target is not a path that starts with a slash");
+    }
+    let tail = match paths {
+        Paths::Strict => None,
+        Paths::Lenient => tail_start(path),
+    };
+    let Some(start) = tail else {
+        return read_firm(path, into);
+    };
+    let (firm, tail) = path.split_at(start);
+    if start == 1 && (tail.starts_with('/') || tail.as_bytes().get(..3).is_some_and(is_encoded_slash)) {
+        return Err("the path starts with two slashes, so that it could be read as a host and a path");
+    }
+    into.tail = Some(read_tail(tail, &mut into.decoded)?);
+    read_firm(firm, into)
+}
+
+/// Where the first segment starts that is empty or has an encoded slash. A trailing slash starts no segment.
+fn tail_start(path: &str) -> Option<usize> {
+    let empty = path.find("//").map(|at| at + 1);
+    let encoded = path.as_bytes().windows(3).position(is_encoded_slash);
+    let encoded = encoded.and_then(|at| Some(path[..at].rfind('/')? + 1));
+    empty.into_iter().chain(encoded).min()
+}
+
+fn is_encoded_slash(bytes: &[u8]) -> bool {
+    bytes.eq_ignore_ascii_case(b"%2f")
+}
+
+fn read_firm(path: &str, into: &mut Segments) -> Result<(), &'static str> {
+    if is_plain(path.as_bytes()) {
+        into.text.push_str(path);
+    } else {
+        decode(path, false, &mut into.decoded)?;
+        into.text
+            .push_str(std::str::from_utf8(&into.decoded).map_err(|_| NOT_UTF8)?);
+    }
+    let bytes = into.text.as_bytes();
+    let mut start = 1;
+    for end in memchr::memchr_iter(b'/', bytes).skip(1).chain([bytes.len()]) {
+        // Nothing follows a trailing slash, and it names nothing.
+        if start < bytes.len() {
+            check_segment(&bytes[start..end])?;
+            into.firm.push(start..end);
+        }
+        start = end + 1;
+    }
+    Ok(())
+}
+
+fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<Tail, &'static str> {
+    decode(tail, true, decoded)?;
+    std::str::from_utf8(decoded).map_err(|_| NOT_UTF8)?;
+    let (mut most, mut filled) = (0, 0);
+    for segment in decoded.split(|b| *b == b'/') {
+        most += 1;
+        if !segment.is_empty() {
+            check_segment(segment)?;
+            filled += 1;
+        }
+    }
+    // A backend that doesn't decode slashes, and drops empty segments, may find even fewer.
+    let undecoded = tail.split('/').filter(|segment| !segment.is_empty()).count();
+    Ok(Tail {
+        least: undecoded.min(filled),
+        most,
+    })
+}
+
+/// Percent-decodes a part of a path, and refuses bytes that could be read in another way.
+fn decode(path: &str, allows_slash: bool, decoded: &mut Vec<u8>) -> Result<(), &'static str> {
+    decoded.clear();
+    for byte in percent_decoded(path) {
+        let (byte, is_encoded) = byte.ok_or("the path has a bad percent-encoding")?;
+        if !(allows_slash && byte == b'/') {
+            check_byte(byte, is_encoded)?;
+        }
+        decoded.push(byte);
+    }
+    Ok(())
+}
+
+/// The bytes of a percent-encoded text, and whether each was encoded. `None` is a `%` without two hex digits
+/// after it.
+pub(super) fn percent_decoded(text: &str) -> impl Iterator<Item = Option<(u8, bool)>> {
+    let mut rest = text.as_bytes();
+    iter::from_fn(move || {
+        let (first, tail) = rest.split_first()?;
+        rest = tail;
+        if *first != b'%' {
+            return Some(Some((*first, false)));
+        }
+        let digit = |index: usize| char::from(*tail.get(index)?).to_digit(16);
+        let byte = digit(0).zip(digit(1)).map(|(high, low)| (high * 16 + low) as u8);
+        if byte.is_some() {
+            rest = &tail[2..];
+        }
+        Some(byte.map(|byte| (byte, true)))
+    })
+}
+
+pub(super) const NOT_UTF8: &str = "the path does not decode to UTF-8";
+
+fn check_byte(byte: u8, encoded: bool) -> Result<(), &'static str> {
+    match (byte, encoded) {
+        (b'/', true) => Err("the path has an encoded slash (%2F)"),
+        (b'\\', _) => Err("the path has a backslash"),
+        (b'#' | b'?' | b' ', false) => Err("the path has a character that must be encoded"),
+        (0..=0x1f | 0x7f, _) => Err("the path has a control character"),
+        _ => Ok(()),
+    }
+}
+
+/// Whether every character stands for itself. There is no early exit, so that the compiler can check many
+/// bytes at once.
+pub(super) fn is_plain(path: &[u8]) -> bool {
+    path.iter().fold(true, |plain, b| {
+        plain & (*b > b' ') & (*b < 0x7f) & (*b != b'%') & (*b != b'\\') & (*b != b'#') & (*b != b'?')
+    })
+}
+
+/// Refuses segments that a backend may drop or resolve. Some backends cut off a `;` and what follows it, so
+/// only the text before the `;` counts.
+pub(super) fn check_segment(segment: &[u8]) -> Result<(), &'static str> {
+    if segment.is_empty() {
+        return Err("the path has an empty segment");
+    }
+    // All refused segments start with one of these.
+    if !matches!(segment[0], b'.' | b';') {
+        return Ok(());
+    }
+    let stem = memchr::memchr(b';', segment).map_or(segment, |n| &segment[..n]);
+    match stem {
+        b"" => Err("the path has a segment with nothing before its ;"),
+        b"." | b".." => Err("the path has a . or .. segment"),
+        _ => Ok(()),
+    }
+}
+
+/// Two ways in which a backend could read an ambiguous path: with everything resolved, and with nothing
+/// resolved. They only serve to find out whether a rule could match. No name is ever made from them.
+pub(super) fn readings(path: &str) -> [Vec<String>; 2] {
+    let decoded = percent_decoded(path).map(|byte| byte.map_or(b'%', |(byte, _)| byte));
+    let decoded: Vec<u8> = decoded.collect();
+    let mut resolved = Vec::new();
+    for segment in decoded.split(|b| matches!(b, b'/' | b'\\')) {
+        let stem = segment.split(|b| *b == b';').next().unwrap_or_default();
+        match stem {
+            b"" | b"." => {}
+            b".." => drop(resolved.pop()),
+            name => resolved.push(String::from_utf8_lossy(name).into_owned()),
+        }
+    }
+    let literal = path.strip_prefix('/').unwrap_or(path);
+    [resolved, literal.split('/').map(String::from).collect()]
+}

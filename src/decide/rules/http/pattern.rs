@@ -1,0 +1,362 @@
+//! Path patterns such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` takes one segment, and
+//! `{*rest}` at the end takes one or more. Both can have fixed text beside them, as in `{name}.csv`: see
+//! `mixed.rs`. `path.rs` decodes the paths and refuses ambiguous ones.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::mixed::Mixed;
+use super::path::{Segments, Tail};
+use super::request::Tried;
+use super::segment::{Segment, same};
+use crate::decide::rules::foreign::{Foreign, Syntax};
+use crate::decide::rules::index::Sketch;
+
+/// A path pattern as the configuration writes it.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    text: Box<str>,
+    segments: Box<[Segment]>,
+    /// Whether more segments may follow the last one, because it has `{*rest}`.
+    takes_rest: bool,
+}
+
+/// The longest path that Linux knows.
+const TEXT_BYTES_MAX: usize = 4096;
+
+impl Pattern {
+    /// Reads a pattern.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str) -> Result<Pattern, String> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!(
+                "a path pattern can have {TEXT_BYTES_MAX} bytes; write {{*rest}} for its end"
+            ));
+        }
+        Pattern::read(text).map_err(|problem| with_cure(text, problem))
+    }
+
+    /// A warning if an accepted pattern has the syntax of another tool.
+    pub(crate) fn doubt(text: &str) -> Option<String> {
+        Some(Foreign::read(text, Syntax::Path)?.warning(text, is_valid))
+    }
+
+    fn read(text: &str) -> Result<Pattern, String> {
+        let body = text.strip_prefix('/').ok_or_else(|| {
+            format!("the path pattern {text:?} must start with a slash, as in \"/{{bucket}}/{{*key}}\"")
+        })?;
+        let (mut segments, mut takes_rest) = (Vec::<Segment>::new(), false);
+        let mut parts = body.split('/').peekable();
+        if body.is_empty() {
+            parts.next(); // the path `/` has no segments
+        }
+        while let Some(part) = parts.next() {
+            let segment;
+            (segment, takes_rest) = Segment::read(part, parts.peek().is_none())?;
+            segments.push(segment);
+        }
+        let mut names = segments.iter().flat_map(Segment::names);
+        while let Some(name) = names.next() {
+            if names.clone().any(|other| other == name) {
+                return Err(format!(
+                    "the capture {{{name}}} appears twice in {text:?}: give each capture its own name"
+                ));
+            }
+        }
+        Ok(Pattern {
+            text: text.into(),
+            segments: segments.into(),
+            takes_rest,
+        })
+    }
+
+    /// The pattern of a rule without a path: it matches every path.
+    #[must_use]
+    pub fn any() -> Pattern {
+        Pattern {
+            text: "(any path)".into(),
+            segments: Box::default(),
+            takes_rest: true,
+        }
+    }
+
+    /// The pattern as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// The names of the captures, in the order of the path.
+    pub(crate) fn captures(&self) -> impl Iterator<Item = &str> {
+        self.segments.iter().flat_map(Segment::names).map(|name| &**name)
+    }
+
+    /// Where a capture stands.
+    pub(super) fn find_capture(&self, name: &str) -> Option<Capture> {
+        self.segments.iter().enumerate().find_map(|(index, segment)| {
+            let place = segment.names().iter().position(|known| **known == *name)?;
+            Some(Capture {
+                segment: index,
+                rest: self.is_rest(index),
+                inside: segment.mixed().map(|mixed| (mixed.clone(), place)),
+            })
+        })
+    }
+
+    /// Whether the pattern takes paths of any depth.
+    pub(crate) fn is_open(&self) -> bool {
+        self.takes_rest
+    }
+
+    /// Whether the pattern has fixed text, so that letter case can matter.
+    pub(super) fn has_text(&self) -> bool {
+        !self
+            .segments
+            .iter()
+            .all(|segment| matches!(segment, Segment::Capture(_)))
+    }
+
+    /// Whether a capture shares its segment with fixed text.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.segments.iter().any(|segment| segment.mixed().is_some())
+    }
+
+    fn is_rest(&self, index: usize) -> bool {
+        self.takes_rest && index + 1 == self.segments.len()
+    }
+
+    /// The last segment, if it has `{*rest}` and fixed text.
+    fn mixed_rest(&self) -> Option<&Mixed> {
+        self.segments.last().filter(|_| self.takes_rest)?.mixed()
+    }
+
+    /// Whether every path that `other` matches is matched by this one too.
+    pub(super) fn covers(&self, other: &Pattern) -> bool {
+        self.covers_with(other, false)
+    }
+
+    /// [`Pattern::covers`], where this pattern may ignore letter case.
+    pub(super) fn covers_with(&self, other: &Pattern, fold_case: bool) -> bool {
+        let (mine, theirs) = (self.segments.len(), other.segments.len());
+        let long_enough = if self.takes_rest {
+            theirs >= mine
+        } else {
+            theirs == mine && !other.takes_rest
+        };
+        let covers = |(index, segment): (usize, &Segment)| match segment {
+            Segment::Capture(_) => true,
+            Segment::Literal(mine) => {
+                matches!(&other.segments[index], Segment::Literal(theirs) if same(mine, theirs, fold_case))
+            }
+            Segment::Mixed(mixed) => {
+                let end = if self.is_rest(index) { theirs } else { index + 1 };
+                let samples: Vec<_> = other.segments[index..end].iter().map(Segment::sample).collect();
+                mixed.takes(&samples.join("/"), fold_case)
+            }
+        };
+        long_enough && self.segments.iter().enumerate().all(covers)
+    }
+
+    /// The pattern without its first slash, for the index.
+    pub(super) fn sketch(&self) -> Sketch {
+        let mut sketch = Sketch::default();
+        for (index, segment) in self.segments.iter().enumerate() {
+            sketch = sketch.text(if index == 0 { "" } else { "/" });
+            let capture = if self.is_rest(index) {
+                Sketch::any
+            } else {
+                Sketch::gap
+            };
+            sketch = match segment {
+                Segment::Literal(text) => sketch.folded(text),
+                Segment::Capture(_) => capture(sketch),
+                Segment::Mixed(mixed) => capture(sketch.folded(mixed.start())).folded(mixed.end()),
+            };
+        }
+        match self.segments.is_empty() {
+            true => sketch.any(),
+            false => sketch,
+        }
+    }
+
+    /// Whether some path could match both patterns.
+    pub(super) fn meets(&self, other: &Pattern) -> bool {
+        let meet = |(index, (a, b)): (usize, (&Segment, &Segment))| match self.is_rest(index)
+            || other.is_rest(index)
+        {
+            true => a.starts_like(b),
+            false => a.meets(b),
+        };
+        let same_length = self.takes_rest || other.takes_rest || self.segments.len() == other.segments.len();
+        let last = self.segments.last().zip(other.segments.last());
+        same_length
+            && self.segments.iter().zip(&other.segments).enumerate().all(meet)
+            && last.is_none_or(|(a, b)| a.ends_like(b))
+    }
+
+    /// Compares the pattern with a path.
+    pub(super) fn fit(&self, segments: &Segments, fold_case: bool) -> Tried {
+        let tail = segments.tail.unwrap_or_default();
+        self.fit_segments(segments.count(), tail, |i| segments.at(i), fold_case)
+    }
+
+    /// Compares the pattern with the `firm` segments of a path and its tail. `path.rs` says why the result is
+    /// the same for every backend.
+    pub(super) fn fit_segments<'p>(
+        &self,
+        firm: usize,
+        tail: Tail,
+        at: impl Fn(usize) -> &'p str,
+        fold_case: bool,
+    ) -> Tried {
+        let wanted = self.segments.len();
+        let (least, most) = (firm + tail.least, firm + tail.most);
+        if most < wanted || (!self.takes_rest && least > wanted) {
+            return Tried::OtherPath;
+        }
+        let mixed_rest = self.mixed_rest();
+        let single = wanted - usize::from(mixed_rest.is_some());
+        let mut fit = self.fit_each(single.min(firm), &at, fold_case);
+        if let Some(mixed) = mixed_rest
+            && fit != Tried::OtherPath
+        {
+            match fit_rest(mixed, single..firm, tail, at, fold_case) {
+                Tried::Matches => {}
+                other => fit = other,
+            }
+        }
+        let is_certain = match self.takes_rest {
+            true => firm + 1 >= wanted && least >= wanted,
+            false => firm == wanted && most == wanted,
+        };
+        match fit {
+            Tried::OtherPath => fit,
+            _ if is_certain => fit,
+            _ => Tried::Shifted,
+        }
+    }
+
+    fn fit_each<'p>(&self, count: usize, at: impl Fn(usize) -> &'p str, fold_case: bool) -> Tried {
+        let mut fit = Tried::Matches;
+        for (i, segment) in self.segments[..count].iter().enumerate() {
+            let one = match segment {
+                Segment::Capture(_) => continue,
+                Segment::Literal(literal) => fit_literal(literal, at(i), fold_case),
+                Segment::Mixed(mixed) => mixed.fit(at(i), fold_case),
+            };
+            match one {
+                Tried::Matches => {}
+                Tried::OtherPath => return one,
+                _ => fit = one,
+            }
+        }
+        fit
+    }
+}
+
+/// The place of a capture in its pattern.
+#[derive(Clone, Debug)]
+pub(super) struct Capture {
+    /// The index of the segment where it starts.
+    pub(super) segment: usize,
+    /// Whether it takes all following segments too.
+    pub(super) rest: bool,
+    /// If it takes only a part of these: their pattern, and its index there.
+    inside: Option<(Mixed, usize)>,
+}
+
+impl Capture {
+    /// Whether it takes its segments whole.
+    pub(super) fn is_whole(&self) -> bool {
+        self.inside.is_none()
+    }
+
+    /// What it takes of the text of its segments. `None` if they don't fit the pattern.
+    pub(super) fn cut<'t>(&self, text: &'t str, fold_case: bool) -> Option<Cow<'t, str>> {
+        match &self.inside {
+            Some((mixed, index)) => mixed.capture(*index, text, fold_case),
+            None => Some(text.into()),
+        }
+    }
+}
+
+#[inline]
+fn fit_literal(literal: &str, found: &str, fold_case: bool) -> Tried {
+    if same(literal, found, fold_case) {
+        return Tried::Matches;
+    }
+    match found.split_once(';') {
+        Some((stem, _)) if same(literal, stem, fold_case) => Tried::Parameters,
+        _ => Tried::OtherPath,
+    }
+}
+
+/// Compares `start{*rest}end` with the firm segments from its place on, and the tail after them.
+fn fit_rest<'p>(
+    mixed: &Mixed,
+    firm: Range<usize>,
+    tail: Tail,
+    at: impl Fn(usize) -> &'p str,
+    fold_case: bool,
+) -> Tried {
+    if firm.is_empty() {
+        return Tried::Shifted;
+    }
+    let first = at(firm.start);
+    if !mixed.fits_first(first, fold_case) {
+        return Tried::OtherPath;
+    }
+    let fit = match firm.len() {
+        1 => mixed.fit(first, fold_case),
+        _ => mixed.fit_last(at(firm.end - 1), fold_case),
+    };
+    // How a path with a tail ends depends on the backend.
+    match tail.most > 0 && (fit == Tried::OtherPath || !mixed.end().is_empty()) {
+        true => Tried::Shifted,
+        false => fit,
+    }
+}
+
+fn is_valid(text: &str) -> bool {
+    Pattern::read(text).is_ok()
+}
+
+/// Adds the pattern that was probably meant to the problem of one that is refused.
+fn with_cure(text: &str, problem: String) -> String {
+    // The problem is not shown for a URL, because it could repeat a password.
+    if let Some((_, place)) = text.split_once("://").filter(|_| !text.starts_with('/')) {
+        let place = place.rsplit('@').next().unwrap_or_default();
+        if text.starts_with("s3") {
+            return format!("a path pattern must start with a slash, and this is a URL; write \"/{place}\"");
+        }
+        let path = place.find('/').map_or("/{*rest}", |at| &place[at..]);
+        let path = path.split('?').next().unwrap_or_default();
+        return format!(
+            "a path pattern must start with a slash, and this is a URL; write {path:?}, and the host under match.host"
+        );
+    }
+    if let Some((path, query)) = text.split_once('?')
+        && query.starts_with(char::is_alphabetic)
+        && (query.contains('=') || query.chars().all(char::is_alphabetic))
+        && is_valid(path)
+    {
+        return format!(
+            "a query can't be in a path pattern; write {path:?}, and the fields under match.query"
+        );
+    }
+    if let Some(folder) = text
+        .strip_suffix('/')
+        .filter(|folder| is_valid(folder) && *folder != "/")
+    {
+        let below = format!("{folder}/{{*rest}}");
+        if is_valid(&below) {
+            return format!("{problem}, or write {below:?} for all that is below it");
+        }
+    }
+    match Foreign::read(text, Syntax::Path).and_then(|foreign| foreign.cure(is_valid)) {
+        Some(cure) => format!("{problem}; {cure}"),
+        None => problem,
+    }
+}

@@ -1,0 +1,74 @@
+//! Which requests of an HTTP rule the rules before it take.
+
+use std::slice;
+
+use super::Rule;
+use super::condition::HostPattern;
+use super::query::same_key;
+use crate::base::field::same_variable;
+use crate::decide::rules::Shadow;
+
+impl Rule {
+    /// Whether this rule takes or refuses every request of `later` for these hosts, whatever its method is.
+    pub(super) fn covers_place(&self, later: &Rule, hosts: &[HostPattern]) -> bool {
+        let minds_case = || self.path.has_text() || self.conditions.compare_values();
+        let path = match self.fold_case {
+            true => self.path.covers_with(&later.path, true),
+            false => self.path.covers(&later.path) && !(later.fold_case && minds_case()),
+        };
+        path && self.conditions.cover_hosts(hosts) && self.conditions.cover_fields(&later.conditions)
+    }
+
+    /// The earlier rules that take all writes of this one together, each some methods or hosts.
+    pub(crate) fn shadow<'r>(
+        &self,
+        earlier: impl Iterator<Item = &'r Rule> + Clone,
+        is_safe: impl Fn(&str) -> bool,
+    ) -> Option<Shadow> {
+        let writes: Vec<Option<&str>> = match &self.methods {
+            Some(methods) => methods
+                .iter()
+                .filter(|m| !is_safe(m))
+                .map(|m| Some(&**m))
+                .collect(),
+            None => vec![None],
+        };
+        let hosts = self.conditions.hosts.iter().map(slice::from_ref);
+        let mut shadow = Shadow::default();
+        for hosts in hosts.chain(self.conditions.hosts.is_empty().then_some(&[][..])) {
+            let mut wider = earlier.clone().filter(|first| first.covers_place(self, hosts));
+            for method in &writes {
+                let taker = wider.clone().find(|first| first.takes_write(*method))?;
+                shadow.add(taker);
+            }
+            shadow.leaves_reads |= self.takes_reads() && !wider.any(Rule::takes_reads);
+        }
+        (!writes.is_empty()).then_some(shadow)
+    }
+
+    /// `None` stands for every method.
+    fn takes_write(&self, method: Option<&str>) -> bool {
+        let methods = self.methods.as_deref();
+        methods.is_none_or(|methods| methods.iter().any(|known| Some(&**known) == method))
+    }
+
+    /// Two fields that the rule asks for, and that some backends take for one field. A request with both is
+    /// refused, so the rule takes none.
+    pub(crate) fn clashing_fields(&self) -> Option<(&str, &str)> {
+        let headers = self.conditions.headers.iter().map(|(name, _)| &**name);
+        let query = self.conditions.query.iter().map(|(name, _)| &**name);
+        clash(headers, same_variable).or_else(|| clash(query, same_key))
+    }
+}
+
+fn clash<'n>(
+    mut names: impl Iterator<Item = &'n str> + Clone,
+    same: fn(&str, &str) -> bool,
+) -> Option<(&'n str, &'n str)> {
+    while let Some(first) = names.next() {
+        if let Some(second) = names.clone().find(|second| same(first, second)) {
+            return Some((first, second));
+        }
+    }
+    None
+}

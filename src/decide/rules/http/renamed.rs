@@ -1,0 +1,148 @@
+//! Finds the names that an HTTP request had under earlier rules. `former.rs` says why.
+//!
+//! The earlier rules only give names. The present rules decide everything else: which clients may write, which
+//! methods are writes, and which paths are accepted.
+
+use super::claims::deny;
+use super::path::{self, Segments};
+use super::request::{Asked, Request};
+use super::special_fields::SpecialFields;
+use super::{Paths, Rule, RuleSet};
+use crate::base::{Reason, Token};
+use crate::decide::rules::Scratch;
+use crate::decide::rules::verdict::{FormerClaim, Objection};
+
+impl RuleSet {
+    /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
+    /// that `rule` has made.
+    pub(super) fn add_former_names(
+        &self,
+        rule: &Rule,
+        asked: &Asked<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Objection> {
+        let ambiguous = |Ambiguous| deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule));
+        for earlier in self.former.iter() {
+            let mut then = Vec::new();
+            let named = earlier.name_path(asked, &scratch.segments, None, &mut then);
+            named.map_err(ambiguous)?;
+            let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+            for field in fields.chain(["destination"]).filter(|_| asked.write) {
+                if let Some(place) = self.read_second_path(asked, field, scratch)? {
+                    let named = earlier.name_path(&place, &scratch.destination, Some(field), &mut then);
+                    named.map_err(ambiguous)?;
+                }
+            }
+            if asked.locks.has_list() {
+                let token = rule.token_of(asked, scratch);
+                then.iter_mut().for_each(|old| old.token = token);
+            }
+            scratch
+                .claims
+                .add_former(rule, asked.write, &asked.request.from, &then);
+        }
+        Ok(())
+    }
+
+    /// Adds the names from earlier rules with another `s3`, which saw another path in the request. The scratch has all
+    /// other claims, and `rule` is the one that the verdict belongs to.
+    #[cold]
+    pub(crate) fn add_names_of_other_s3(
+        &self,
+        rule: Option<&Rule>,
+        request: &Request<'_>,
+        scratch: &mut Scratch,
+    ) {
+        let mut segments = Segments::default();
+        for earlier in self
+            .former
+            .iter()
+            .filter(|earlier| !earlier.former.reads_like(&self.former))
+        {
+            let (path, mut asked) = self.ask(request, &SpecialFields::of(request.fields));
+            let located = match &earlier.former.s3 {
+                Some(domains) => domains.locate(request.host, path, &mut segments),
+                None => path::read(path, Paths::Lenient, &mut segments)
+                    .ok()
+                    .map(|()| (request.host, false)),
+            };
+            // The earlier rules have refused such a request.
+            let Some((host, is_bucket)) = located else {
+                continue;
+            };
+            asked.request.host = host;
+            let mut then = Vec::new();
+            if earlier.name_path(&asked, &segments, None, &mut then).is_err() {
+                continue;
+            }
+            let has_unread_keys = is_bucket && request.method == "POST" && self.former.s3.is_none();
+            let loses_its_fence =
+                asked.write && rule.is_none() && !then.is_empty() && earlier.former.s3.is_some();
+            if has_unread_keys || loses_its_fence {
+                scratch.claims.object(deny(Reason::AmbiguousPath, OTHER_S3, None));
+            } else if let Some(rule) = rule.filter(|rule| scratch.claims.wants_former_names(rule)) {
+                scratch.claims.add_former(rule, asked.write, &request.from, &then);
+            }
+        }
+    }
+
+    /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
+    fn name_path(
+        &self,
+        asked: &Asked<'_>,
+        segments: &Segments,
+        field: Option<&str>,
+        claims: &mut Vec<FormerClaim>,
+    ) -> Result<(), Ambiguous> {
+        let found = match self.find(asked, segments) {
+            // A listing of S3 can span several of the earlier resources.
+            Err(_) if !asked.write && segments.tail.is_some() => None,
+            found => found.map_err(|_| Ambiguous)?,
+        };
+        let Some(rule) = found.filter(|rule| rule.enforces()) else {
+            return Ok(());
+        };
+        // If the rule has no fence for this field, the path belongs to the fences of a request's own path.
+        let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+        let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
+        let fences = rule.fences.iter().enumerate();
+        for (index, fence) in fences.filter(|(_, fence)| fence.path_from.as_deref() == field) {
+            let mut name = String::new();
+            match fence.resource.fill(asked, segments, rule.fold_case, &mut name) {
+                Ok(()) => claims.push(FormerClaim {
+                    resource: name,
+                    token: fence.token.look(&asked.request).token(fence.format),
+                    fence: index,
+                    format: fence.format,
+                    max_step: fence.max_step,
+                }),
+                Err((Reason::AmbiguousPath, _)) if asked.write || segments.tail.is_none() => {
+                    return Err(Ambiguous);
+                }
+                // The name needs a field that clients don't have to send any more.
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Rule {
+    /// The token that was chosen for the path in the scratch. Other objects of the request can have others.
+    fn token_of(&self, asked: &Asked<'_>, scratch: &Scratch) -> Option<Token> {
+        let (fence, mut name) = (self.fences.first()?, String::new());
+        fence
+            .resource
+            .fill(asked, &scratch.segments, self.fold_case, &mut name)
+            .ok()?;
+        scratch.claims().find(|claim| claim.resource == name)?.token
+    }
+}
+
+/// The request could have had more than one earlier name.
+struct Ambiguous;
+
+const AMBIGUOUS: &str = "the rules from before the reload can read this request in two ways; it is refused until \
+    `fencegate reload --forget-old-names`";
+const OTHER_S3: &str = "only the earlier key s3 finds the objects of this write; it is refused until `fencegate reload \
+    --forget-old-names`";

@@ -1,0 +1,187 @@
+//! Which objects a write touches, as far as its head tells.
+
+use httparse::Header;
+use memchr::memmem;
+
+use super::super::query::{self, Field, Plus};
+use super::super::request::Asked;
+use crate::base::field::same_variable;
+use crate::decide::rules::Said;
+
+/// The header fields and query fields of a write that change which objects it touches.
+#[derive(Default)]
+pub(super) struct Fields<'a> {
+    pub(super) copy_source: Said<'a>,
+    /// The same in the query, where it is encoded once more.
+    pub(super) copy_source_in_query: Said<'a>,
+    /// Tigris removes the source of the copy.
+    pub(super) moves_source: bool,
+    /// The write also changes keys that the gate doesn't see: an archive that MinIO unpacks, or the source of
+    /// a rename.
+    pub(super) hides_keys: bool,
+    /// MinIO deletes all keys below the path.
+    pub(super) deletes_folder: bool,
+    /// The body of a POST is not what it seems to be.
+    pub(super) is_encoded: bool,
+    is_form: bool,
+}
+
+/// What a POST does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Post {
+    DeleteObjects,
+    /// An upload whose key is in its body.
+    Form,
+    /// A query that only reads the object.
+    Select,
+    /// It is about the object or the bucket in its path.
+    Other,
+}
+
+impl<'a> Fields<'a> {
+    #[inline]
+    pub(super) fn of(asked: &Asked<'a>) -> Fields<'a> {
+        let (mut found, is_post) = (Fields::default(), asked.request.method == "POST");
+        for field in asked.request.fields {
+            let (name, value) = (field.name, field.value);
+            let is = |known: &str| name.len() == known.len() && same_variable(name, known);
+            match name.as_bytes() {
+                [b'x' | b'X', .., b'6'] if is_post && is("x-amz-content-sha256") => {
+                    found.is_encoded |= value.starts_with(b"STREAMING-");
+                }
+                _ if may_be_extension(name) => found.note_extension(name, value, false),
+                [b'c' | b'C', ..] if is_post && is("content-type") => {
+                    found.is_form |=
+                        memmem::find(&value.to_ascii_lowercase(), b"multipart/form-data").is_some();
+                }
+                [b'c' | b'C', ..] if is_post && is("content-encoding") => {
+                    found.is_encoded |= !value.eq_ignore_ascii_case(b"identity");
+                }
+                _ => {}
+            }
+        }
+        // Wasabi renames a key, or all keys with a prefix.
+        found.hides_keys |= asked.request.method == "MOVE";
+        found
+    }
+
+    /// Adds what the query says. A presigned URL can have there what other requests have in their header.
+    pub(super) fn read_query(&mut self, query: &'a str) -> Result<(), &'static str> {
+        // Most SDKs send only the name of the operation.
+        if query == "x-id=PutObject" {
+            return Ok(());
+        }
+        for pair in query.split('&') {
+            for piece in pair.split(';') {
+                let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
+                let name = query::decode(name, Plus::Space).ok_or("the query has a bad percent-encoding")?;
+                let is = |known: &str| name.eq_ignore_ascii_case(known);
+                if is("uploadId") || is("versionId") {
+                    check_id(pair)?;
+                } else if is("renameObject") || is("rename") {
+                    self.hides_keys = true;
+                } else if may_be_extension(&name) {
+                    self.note_extension(&name, value.as_bytes(), true);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes a field `x-VENDOR-…`. Many stores have the fields of Amazon also under their own name.
+    fn note_extension(&mut self, name: &str, value: &'a [u8], in_query: bool) {
+        let word = name
+            .splitn(3, |c: char| !c.is_ascii_alphanumeric())
+            .nth(2)
+            .unwrap_or_default();
+        let is = |known: &str| same_variable(word, known);
+        match (is("copy-source"), in_query) {
+            (true, true) => self.copy_source_in_query.add(value),
+            (true, false) => self.copy_source.add(value),
+            (false, _) => {}
+        }
+        self.moves_source |= is("rename");
+        self.deletes_folder |= is("force-delete");
+        self.hides_keys |= is("rename-source") || is("move-source") || is("meta-snowball-auto-extract");
+    }
+
+    /// MinIO runs the operations of a bucket also for the path of an object in it.
+    pub(super) fn post(&self, query: &str, is_bucket: bool) -> Result<Post, &'static str> {
+        let has = |name| matches!(query::find(query, name), Field::Once(_));
+        match query::find(query, "delete") {
+            // The type of a multipart upload is that of its object.
+            _ if self.is_form && (is_bucket || !has("uploads") && !has("uploadId")) => Ok(Post::Form),
+            Field::Once(_) if is_bucket => Ok(Post::DeleteObjects),
+            Field::Once(_) | Field::Unclear => {
+                Err("stores differ on whether this is a DeleteObjects; send that as POST /BUCKET?delete")
+            }
+            Field::Absent if is_bucket && !has_other(query, &[]) => Ok(Post::Form),
+            Field::Absent if !is_bucket && has("select") && !has_other(query, &["select", "select-type"]) => {
+                Ok(Post::Select)
+            }
+            Field::Absent => Ok(Post::Other),
+        }
+    }
+}
+
+/// A quick test that most fields fail, and that all names of [`Fields::note_extension`] pass.
+#[inline]
+fn may_be_extension(name: &str) -> bool {
+    name.len() >= 12
+        && matches!(
+            name.as_bytes(),
+            [
+                b'x' | b'X',
+                ..,
+                b'c' | b'C' | b'm' | b'M' | b't' | b'T',
+                b'e' | b'E' | b't' | b'T'
+            ]
+        )
+}
+
+/// SeaweedFS makes a path of the ID of an upload or a version, so `ID/../../table` names another folder.
+fn check_id(pair: &str) -> Result<(), &'static str> {
+    match query::decode(pair, Plus::Space) {
+        Some(pair) if pair.split(['=', '/', '\\']).all(|part| part != "..") => Ok(()),
+        _ => Err(
+            "an uploadId or a versionId has a .. segment or a bad encoding; send the ID that the store has given",
+        ),
+    }
+}
+
+/// Whether a request for a bucket or a folder asks for no more than to make it. With `x-minio-force-create`, for
+/// example, MinIO resets the settings of a bucket that exists.
+pub(super) fn only_makes(asked: &Asked<'_>, is_bucket: bool) -> bool {
+    let is_harmless = |field: &Header<'_>| {
+        let name = field.name.to_ascii_lowercase().replace('_', "-");
+        match name.strip_prefix("x-amz-") {
+            Some("acl") => field.value == b"private",
+            Some(rest) => HARMLESS.split(' ').any(|start| rest.starts_with(start)),
+            // A bucket's body has its region.
+            None if name == "content-length" => is_bucket || field.value == b"0",
+            None if name == "transfer-encoding" => is_bucket,
+            None => !name.starts_with("x-minio-"),
+        }
+    };
+    let request = &asked.request;
+    request.method == "PUT"
+        && request.fields.iter().all(is_harmless)
+        && !has_other(asked.query.unwrap_or_default(), &[])
+}
+
+/// Whether the query has more than these fields, a signature and the SDK's name for the operation.
+fn has_other(query: &str, these: &[&str]) -> bool {
+    let is_usual = |name: &str| {
+        IN_ANY_QUERY
+            .split(' ')
+            .any(|known| name.eq_ignore_ascii_case(known))
+    };
+    let mut names = query.split(['&', ';']).filter_map(|pair| pair.split('=').next());
+    names.any(|name| !name.is_empty() && !these.contains(&name) && !is_usual(name))
+}
+
+/// What can follow `x-amz-` in the name of a field that changes neither rights nor a bucket's settings.
+const HARMLESS: &str = "date content-sha256 security-token user-agent api-version expected-bucket-owner request-payer sdk- \
+    checksum- meta- storage-class server-side-encryption";
+const IN_ANY_QUERY: &str = "x-id awsaccesskeyid signature expires x-amz-algorithm x-amz-credential x-amz-date x-amz-expires \
+    x-amz-signedheaders x-amz-signature x-amz-security-token x-amz-content-sha256";

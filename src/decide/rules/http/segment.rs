@@ -1,0 +1,189 @@
+//! One segment of a path pattern: how it is written, and whether it can take the same text as another one.
+
+use std::borrow::Cow;
+use std::slice;
+
+use super::mixed::Mixed;
+use crate::decide::rules::fold::{folded, folds_to_same};
+use crate::decide::rules::pieces::{no_border, quoted};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Segment {
+    Literal(Box<str>),
+    /// Any segment. The name is for templates.
+    Capture(Box<str>),
+    /// Fixed text and captures.
+    Mixed(Box<Mixed>),
+}
+
+impl Segment {
+    /// Reads the text between two slashes. Also returns whether it has `{*rest}`.
+    pub(super) fn read(part: &str, is_last: bool) -> Result<(Segment, bool), String> {
+        if part.is_empty() && is_last {
+            return Err(
+                "a trailing slash is ignored when paths are matched; leave it out of the pattern".into(),
+            );
+        }
+        if part == "*" || part == "**" {
+            return Err(format!(
+                "{part} is not a pattern here: {{name}} takes one segment, {{*rest}} the rest"
+            ));
+        }
+        let (texts, names) = split(part)?;
+        let rest = names.iter().find(|name| name.starts_with('*'));
+        match rest {
+            Some(name) if !is_last => Err(format!(
+                "{{{name}}} takes the rest of the path, so it must come last"
+            )),
+            Some(name) if names.len() > 1 => Err(format!(
+                "{{{name}}} takes the rest of the path, so its segment can have no other capture"
+            )),
+            _ => Ok((Segment::of(texts, &names)?, rest.is_some())),
+        }
+    }
+
+    fn of(mut texts: Vec<String>, names: &[&str]) -> Result<Segment, String> {
+        let mut names: Vec<Box<str>> = names
+            .iter()
+            .map(|name| name.trim_start_matches('*').into())
+            .collect();
+        if names.is_empty() && matches!(&*texts[0], "" | "." | "..") {
+            Err("empty segments, . and .. are refused in paths, so no pattern can have them".into())
+        } else if names.is_empty() {
+            Ok(Segment::Literal(texts.remove(0).into()))
+        } else if texts.iter().all(String::is_empty) {
+            Ok(Segment::Capture(names.remove(0)))
+        } else if texts.iter().any(|text| text.contains(';')) {
+            Err("some backends cut a segment at a ;, so it can't stand beside a capture; capture the whole segment".into())
+        } else {
+            Ok(Segment::Mixed(Box::new(Mixed::new(texts, names))))
+        }
+    }
+
+    /// The names of its captures.
+    pub(super) fn names(&self) -> &[Box<str>] {
+        match self {
+            Segment::Literal(_) => &[],
+            Segment::Capture(name) => slice::from_ref(name),
+            Segment::Mixed(mixed) => &mixed.names,
+        }
+    }
+
+    pub(super) fn mixed(&self) -> Option<&Mixed> {
+        match self {
+            Segment::Mixed(mixed) => Some(mixed),
+            Segment::Literal(_) | Segment::Capture(_) => None,
+        }
+    }
+
+    /// See [`Mixed::sample`].
+    pub(super) fn sample(&self) -> Cow<'_, str> {
+        match self {
+            Segment::Literal(text) => Cow::Borrowed(text),
+            Segment::Capture(_) => "\0".into(),
+            Segment::Mixed(mixed) => mixed.sample().into(),
+        }
+    }
+
+    /// Whether some segment could fit both, in any letter case.
+    pub(super) fn meets(&self, other: &Segment) -> bool {
+        match (self, other) {
+            (Segment::Literal(a), Segment::Literal(b)) => folds_to_same(a, b),
+            (Segment::Literal(text), Segment::Mixed(mixed))
+            | (Segment::Mixed(mixed), Segment::Literal(text)) => mixed.takes(text, true),
+            _ => self.starts_like(other) && self.ends_like(other),
+        }
+    }
+
+    /// Whether some segment could start as both do, in any letter case.
+    pub(super) fn starts_like(&self, other: &Segment) -> bool {
+        let mut pairs = folded(self.outer_texts().0).zip(folded(other.outer_texts().0));
+        pairs.all(|(a, b)| a == b)
+    }
+
+    /// Whether some segment could end as both do, in any letter case.
+    pub(super) fn ends_like(&self, other: &Segment) -> bool {
+        let backwards = |text| folded(text).rev();
+        let mut pairs = backwards(self.outer_texts().1).zip(backwards(other.outer_texts().1));
+        pairs.all(|(a, b)| a == b)
+    }
+
+    /// The fixed texts at its start and at its end.
+    fn outer_texts(&self) -> (&str, &str) {
+        match self {
+            Segment::Literal(text) => (text, text),
+            Segment::Capture(_) => ("", ""),
+            Segment::Mixed(mixed) => (mixed.start(), mixed.end()),
+        }
+    }
+}
+
+#[inline]
+pub(super) fn same(literal: &str, found: &str, fold_case: bool) -> bool {
+    literal == found || (fold_case && folds_to_same(literal, found))
+}
+
+/// The fixed texts of a segment, and what stands in the braces between them.
+fn split(part: &str) -> Result<(Vec<String>, Vec<&str>), String> {
+    let (mut texts, mut names) = (vec![String::new()], Vec::<&str>::new());
+    let mut rest = part;
+    while !rest.is_empty() {
+        let last = texts.last_mut().expect("the list starts with one text");
+        if let Some((text, after)) = quoted(rest) {
+            check_characters(text, &['\\'])?;
+            last.push_str(text);
+            rest = after;
+        } else if let Some((name, after)) = rest.strip_prefix('{').and_then(|inside| inside.split_once('}')) {
+            check_capture_name(name.strip_prefix('*').unwrap_or(name))?;
+            if let Some(first) = names.last().filter(|_| last.is_empty()) {
+                return Err(no_border(first, name));
+            }
+            names.push(name);
+            texts.push(String::new());
+            rest = after;
+        } else {
+            let end = rest.find('{').filter(|at| *at > 0).unwrap_or(rest.len());
+            check_text(&rest[..end], part)?;
+            last.push_str(&rest[..end]);
+            rest = &rest[end..];
+        }
+    }
+    Ok((texts, names))
+}
+
+fn check_capture_name(name: &str) -> Result<(), String> {
+    let sound = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    if !sound {
+        return Err(format!(
+            "{{{name}}} is not a capture: its name must be a letter, then letters, digits, _ or -, as in {{bucket}} or {{*key}}"
+        ));
+    }
+    if name == "host" {
+        return Err("{host} is the request's host; give the capture another name".into());
+    }
+    Ok(())
+}
+
+fn check_text(text: &str, part: &str) -> Result<(), String> {
+    if text.contains(['{', '}']) {
+        return Err(format!(
+            "{part:?} has a brace without its partner; a capture is {{name}}, and a brace in the path is {{'{{'}}"
+        ));
+    }
+    if text.contains('%') {
+        return Err(format!(
+            "patterns match the decoded path: write {part:?} without percent-encoding, as a space for %20, and {{'%'}} for a %"
+        ));
+    }
+    check_characters(text, &['\\', '?', '#'])
+}
+
+fn check_characters(text: &str, refused: &[char]) -> Result<(), String> {
+    match text.chars().find(|c| c.is_control() || refused.contains(c)) {
+        Some(c) => Err(format!("{c:?} can't be in a path pattern")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,95 @@
+//! Finds the text of a token in a request: in a header field, a query field or a cookie, or in a part of such
+//! a value. If a request could have two tokens, it has none that counts, and is refused.
+
+use std::borrow::Cow;
+
+use httparse::Header;
+
+use super::query::{self, Field, Plus};
+use super::request::{Request, split_target};
+use crate::decide::rules::sent::{Sent, TokenPattern, only};
+
+/// Where the token of a fence comes from.
+#[derive(Clone, Debug)]
+pub struct TokenSource {
+    /// The field or cookie with the token.
+    pub carrier: Carrier,
+    /// Finds the token in a longer value; `None` if the whole value is the token.
+    pub pattern: Option<TokenPattern>,
+}
+
+/// The field or cookie with a token.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Carrier {
+    /// A header field with one of these names. There is at least one name.
+    Header(Box<[Box<str>]>),
+    /// A query field.
+    Query(Box<str>),
+    /// A cookie.
+    Cookie(Box<str>),
+}
+
+impl TokenSource {
+    /// A header field with this name.
+    #[must_use]
+    pub fn header(name: &str) -> TokenSource {
+        TokenSource {
+            carrier: Carrier::Header([name.into()].into()),
+            pattern: None,
+        }
+    }
+
+    /// Finds the token of a request.
+    #[must_use]
+    pub fn look<'a>(&self, request: &Request<'a>) -> Sent<'a> {
+        let found = match &self.carrier {
+            Carrier::Header(_) => {
+                let fields = request
+                    .fields
+                    .iter()
+                    .filter(|field| self.reads_header(field.name));
+                only(fields.map(|field| field.value))
+            }
+            Carrier::Query(name) => in_query(split_target(request.target).1.unwrap_or(""), name),
+            Carrier::Cookie(name) => only(cookies(request.fields, name)),
+        };
+        match (&self.pattern, found) {
+            (Some(pattern), Sent::One(value)) => pattern.take(value),
+            (_, found) => found,
+        }
+    }
+
+    /// Whether the token can be in a header field with this name.
+    #[must_use]
+    pub fn reads_header(&self, name: &str) -> bool {
+        match &self.carrier {
+            Carrier::Header(names) => names.iter().any(|known| known.eq_ignore_ascii_case(name)),
+            Carrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),
+            Carrier::Query(_) => false,
+        }
+    }
+}
+
+fn in_query<'a>(query: &'a str, name: &str) -> Sent<'a> {
+    match query::find_own(query, name) {
+        Field::Absent => Sent::Nothing,
+        Field::Unclear => Sent::Odd("the token was sent twice in the query, or has a ; beside it"),
+        Field::Once(text) => match query::decode(text, Plus::Refused) {
+            Some(Cow::Borrowed(text)) => Sent::One(text.as_bytes().into()),
+            Some(Cow::Owned(text)) => Sent::One(text.into_bytes().into()),
+            None => Sent::Odd("the token in the query has a bad encoding"),
+        },
+    }
+}
+
+/// The values of all cookies with this name. HTTP/2 may split the cookies over several fields.
+fn cookies<'a>(fields: &'a [Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
+    fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case("cookie"))
+        .flat_map(|field| field.value.split(|b| *b == b';'))
+        .filter_map(move |cookie| {
+            let at = cookie.iter().position(|b| *b == b'=')?;
+            (cookie[..at].trim_ascii() == name.as_bytes()).then(|| &cookie[at + 1..])
+        })
+}

@@ -1,0 +1,84 @@
+//! Writes over HTTP whose token no fence compares.
+
+use super::path::Segments;
+use super::request::{Asked, Request, Tried, split_target};
+use super::special_fields::TOKENS;
+use super::why::why;
+use super::{Rule, RuleSet};
+use crate::base::field::same_variable;
+use crate::decide::rules::Scratch;
+use crate::decide::rules::miss::{Miss, distance, nearest};
+
+impl RuleSet {
+    /// Whether the request has a token under a usual name, or where any rule would read one.
+    pub(crate) fn carries_token(&self, request: &Request<'_>) -> bool {
+        let is_usual = |name| {
+            ["fencing-token", "x-fencing-token", TOKENS]
+                .iter()
+                .any(|usual| same_variable(name, usual))
+        };
+        let mut fences = self.samples().flat_map(|rule| &rule.fences);
+        let mut lists = request.fields.iter().filter(|field| {
+            ["user-agent", "cookie"]
+                .iter()
+                .any(|list| field.name.eq_ignore_ascii_case(list))
+        });
+        request.fields.iter().any(|field| is_usual(field.name))
+            || lists.any(|field| names_token(field.value))
+            || request
+                .target
+                .split_once('?')
+                .is_some_and(|(_, query)| names_token(query.as_bytes()))
+            || fences.any(|fence| fence.token.look(request).is_some_token())
+    }
+
+    /// Says why no fence compares the token. `extract` judges the request once more.
+    pub(crate) fn miss(&self, request: &Request<'_>, extract: impl FnOnce(&mut Scratch)) -> Miss {
+        let mut scratch = Scratch {
+            wants_miss: true,
+            ..Scratch::default()
+        };
+        extract(&mut scratch);
+        // Never the query: it can hold a signature.
+        let subject = format!("{} {}", request.method, split_target(request.target).0);
+        match (scratch.miss, scratch.claims.rule()) {
+            (Some(miss), _) => *miss,
+            (None, Some(rule)) => Miss::unread(subject, &self.rules[rule]),
+            (None, None) => Miss::without_rule(subject),
+        }
+    }
+
+    /// Finds the nearest rule for a path that none takes.
+    #[cold]
+    pub(super) fn miss_of_path(&self, asked: &Asked<'_>, path: &Segments) -> Miss {
+        let subject = format!("{} {}", asked.request.method, path.text);
+        let measure = |rule: &Rule, limit| {
+            let by_path = match rule.try_on(asked, path) {
+                Tried::OtherPath => distance(rule.path.as_str(), path.text.as_bytes(), limit).max(1),
+                _ => 0,
+            };
+            let others = [
+                rule.takes_method(asked),
+                rule.conditions.ask(asked, rule.fold_case),
+            ];
+            by_path + 2 * others.iter().filter(|tried| tried.is_ruled_out()).count()
+        };
+        match nearest(self.rules.iter().filter(|rule| !rule.fences.is_empty()), measure) {
+            Some((rule, distance)) => Miss::near(
+                subject,
+                rule,
+                distance,
+                why(rule, rule.try_on(asked, path), &asked.request),
+            ),
+            None => Miss::without_rule(subject),
+        }
+    }
+}
+
+/// Whether the text has `fencing-token=N` or `fencing-token.N`.
+fn names_token(text: &[u8]) -> bool {
+    text.windows("fencing-token=1".len()).any(|window| {
+        matches!(window, [name @ .., b'=' | b'.', b'0'..=b'9']
+            if str::from_utf8(name).is_ok_and(|name| same_variable(name, "fencing-token")))
+    })
+}

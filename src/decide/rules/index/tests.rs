@@ -1,0 +1,443 @@
+//! Random lists of rules give the same answers with the index as without it, and the index leaves most rules out.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use httparse::Header;
+
+use super::{Field, Index, Seen};
+use crate::base::TokenFormat;
+use crate::decide::rules::database::{
+    DatabaseFence, DatabaseRule, DatabaseRules, Login, LoginField, LoginSource, Naming,
+};
+use crate::decide::rules::http::tests::{rule, set};
+use crate::decide::rules::redis::{
+    Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+};
+use crate::decide::rules::{
+    Action, AnyRule, Fenced, Former, HostPattern, Judgement, Mode, Namesakes, Paths, Policy, Renaming,
+    Request, Rule, RuleSet, RuleTerms, Rules, Scratch, Sender, Shape, ShapePart, TokenPattern, TokenSource,
+    Unmatched, ValuePattern, covered,
+};
+
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % end
+    }
+
+    fn pick<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.below(all.len())].clone()
+    }
+
+    /// One of the choices, which have a `|` between them.
+    fn word(&mut self, choices: &str) -> String {
+        let word = self.pick(&choices.split('|').collect::<Vec<_>>());
+        word.replace("LONG", &"l".repeat(126))
+    }
+
+    fn words(&mut self, most: usize, choices: &str) -> Vec<String> {
+        (0..self.below(most + 1)).map(|_| self.word(choices)).collect()
+    }
+}
+
+const FROM: Sender<'_> = Sender {
+    ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
+    cert: None,
+};
+
+/// Gives each `{}` and `{*}` a name of its own.
+fn name_captures(pattern: &str) -> String {
+    let mut pieces = pattern.split('}');
+    let first = pieces.next().unwrap().to_owned();
+    pieces
+        .enumerate()
+        .fold(first, |text, (n, piece)| format!("{text}c{n}}}{piece}"))
+}
+
+fn http_rule(dice: &mut Dice) -> Rule {
+    let mut segments = dice.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}|a{}|{}b|S{}");
+    segments.extend(dice.words(1, "{*}|{*}|a{*}|{*}b"));
+    let path = name_captures(&format!("/{}", segments.join("/")));
+    let mut rule = rule(&path, &dice.word("one|one|one|two"));
+    rule.terms.fold_case = dice.below(3) == 0;
+    rule.methods = (dice.below(4) == 0).then(|| ["DELETE".into()].into());
+    rule.fences[0].token = TokenSource::header(&dice.word("T|T|T|T|T|U"));
+    let hosts = dice.words(2, "a.test|B.test.|*.test|*.a.test|a.test:81|[::1]");
+    rule.conditions.hosts = hosts
+        .iter()
+        .map(|host| HostPattern::parse(host).unwrap())
+        .collect();
+    let mut fields = |name: &str| {
+        let values = dice.words(1, "|*|a|A|ab|a*|*b|ß|a b|a,b");
+        values
+            .iter()
+            .map(|value| (name.into(), ValuePattern::parse(value).unwrap()))
+            .collect()
+    };
+    (rule.conditions.headers, rule.conditions.query) = (fields("X-K"), fields("k"));
+    rule
+}
+
+fn http_rules(seed: u64) -> RuleSet {
+    let dice = &mut Dice(seed);
+    let mut rules = set((0..dice.pick(&[12, 40, 150])).map(|_| http_rule(dice)).collect());
+    rules.paths = dice.pick(&[Paths::Strict, Paths::Lenient]);
+    rules
+}
+
+/// The index of the rule that takes or refuses a random request, and the result in words.
+fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
+    let dice = &mut Dice(seed);
+    let path = dice
+        .words(4, "a|a|A|ab|b|%C3%9F|SS|a;x|b;y|LONGa|LONGab|z||a%2Fb")
+        .join("/");
+    let query =
+        dice.word("|?k|?k=a|?k=A|?k=ab|?k=%61|?k=a+b|?k=a%20b|?k=a%20|?k=a,b|?K=a|?k=a&k=b|?k=SS|?k=%");
+    let fields = dice.words(3, "X-K:a|x-k: ab|X-K:b|X-K:\"a\"|X-K:z,a|X_K:a|X-K:SS|X-K:a b|X-Host:a.test|X-Host:?|T:1|T:1|U:1|Connection:X-K");
+    let fields: Vec<Header<'_>> = fields
+        .iter()
+        .map(|field| field.split_once(':').unwrap())
+        .map(|(name, value)| Header {
+            name,
+            value: value.as_bytes(),
+        })
+        .collect();
+    let request = Request {
+        method: &dice.word("PUT|PUT|DELETE|delete|GET"),
+        target: &format!("/{path}{query}"),
+        host: &dice.word("a.test|A.TEST.:81|b.test|x.a.test|other|[0::1]|a..test"),
+        fields: &fields,
+        from: FROM,
+    };
+    match rules.judge(&request, &mut Scratch::default()) {
+        Judgement::Pass { rule, .. } => (rule.map(|rule| rule.index), "pass".into()),
+        Judgement::Fenced { rule, .. } => (Some(rule.index), "fenced".into()),
+        Judgement::Refused(denial) => (denial.rule.map(|rule| rule.index), denial.detail.into()),
+    }
+}
+
+#[test]
+fn http_requests_find_the_same_rule() {
+    let mut with_a_rule = 0;
+    for seed in 0..24 {
+        let (plain, indexed) = (http_rules(seed), http_rules(seed).with_shortcuts());
+        for request in seed * 1000..seed * 1000 + 400 {
+            let wanted = ask(&plain, request);
+            assert_eq!(ask(&indexed, request), wanted, "rules {seed}, request {request}");
+            with_a_rule += usize::from(wanted.0.is_some());
+        }
+    }
+    assert!(with_a_rule > 2400, "{with_a_rule}");
+}
+
+#[test]
+fn each_covered_rule_is_found() {
+    for seed in 0..20 {
+        let rules = http_rules(seed).rules;
+        let cover = |rule: &Rule| rules[..rule.index].iter().position(|first| first.covers(rule));
+        let wanted: Vec<_> = rules
+            .iter()
+            .filter_map(|rule| Some((rule.index, cover(rule)?)))
+            .collect();
+        let found: Vec<_> = covered(&rules)
+            .iter()
+            .map(|(rule, first)| (rule.index, first.index))
+            .collect();
+        assert_eq!(found, wanted, "rules {seed}");
+    }
+}
+
+#[test]
+fn a_reload_that_gives_a_request_another_name_is_noticed() {
+    let mut renamed = 0;
+    for seed in 0..16 {
+        let before = http_rules(seed).with_shortcuts();
+        let same = http_rules(seed).with_shortcuts();
+        assert_eq!(
+            (same.renaming(&before), same.is_stricter_than(&before)),
+            (Renaming::Same, false)
+        );
+        let (mut rules, dice) = (http_rules(seed).rules.into_vec(), &mut Dice(!seed));
+        rules.insert(dice.below(6), http_rule(dice));
+        rules.remove(dice.below(6));
+        let after = RuleSet {
+            paths: before.paths,
+            ..set(rules)
+        }
+        .with_shortcuts();
+        let name = |rules: &RuleSet, request| match ask(rules, request) {
+            (Some(at), result) if result == "fenced" => {
+                Some(rules.rules[at].fences[0].resource.as_str().to_owned())
+            }
+            _ => None,
+        };
+        if (0..300).any(|request| {
+            name(&before, request)
+                .zip(name(&after, request))
+                .is_some_and(|(a, b)| a != b)
+        }) {
+            assert_eq!(after.renaming(&before), Renaming::Renamed, "rules {seed}");
+            renamed += 1;
+        }
+    }
+    assert!(renamed > 0);
+}
+
+#[test]
+fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
+    let mut seen = [0; 2];
+    for seed in 0..40 {
+        let (before, dice) = (http_rules(seed), &mut Dice(!seed));
+        let mut rules = http_rules(seed).rules.into_vec();
+        let len = rules.len();
+        rules.swap(dice.below(len), dice.below(len));
+        rules.insert(dice.below(len), http_rule(dice));
+        let after = set(rules);
+        let covers = |own: &[Rule], others: &[Rule]| -> Vec<usize> {
+            let cover = |rule| others.iter().position(|other| other.covers(rule));
+            own.iter().map(|rule| cover(rule).unwrap_or(usize::MAX)).collect()
+        };
+        let (of_old, of_new) = (
+            covers(&before.rules, &after.rules),
+            covers(&after.rules, &before.rules),
+        );
+        let renames = |old: &Rule, new: &Rule| {
+            new.index <= of_old[old.index]
+                && old.index <= of_new[new.index]
+                && new.may_meet(old)
+                && new.naming() != old.naming()
+                && new.demands().may_meet(&old.demands())
+        };
+        let wanted = before
+            .rules
+            .iter()
+            .any(|old| after.rules.iter().any(|new| renames(old, new)));
+        assert_eq!(
+            after.renaming(&before) == Renaming::Renamed,
+            wanted,
+            "rules {seed}"
+        );
+        seen[usize::from(wanted)] += 1;
+    }
+    assert!(seen[0] > 0 && seen[1] > 0, "{seen:?}");
+}
+
+fn terms(index: usize, dice: &mut Dice) -> RuleTerms {
+    RuleTerms {
+        index,
+        action: dice.pick(&[Action::Fence, Action::Fence, Action::Deny]),
+        fold_case: dice.below(3) == 0,
+        ..RuleTerms::default()
+    }
+}
+
+fn redis_rules(seed: u64) -> RedisRules {
+    let dice = &mut Dice(seed);
+    let rule = |index: usize| {
+        let parts = [
+            dice.word("a|A|ab|b|é|{}|LONGab"),
+            dice.words(2, ":a|:b|:|:{}|:x{}|:{}b").concat(),
+            dice.word("|*"),
+        ];
+        let keys = (dice.below(15) > 0).then(|| KeyPattern::parse(&name_captures(&parts.concat())).unwrap());
+        let fence = RedisFence {
+            resource: KeyTemplate::parse(&index.to_string(), None).unwrap(),
+            pattern: (dice.below(4) == 0).then(|| TokenPattern::parse(r"t(\d+)").unwrap()),
+            format: dice.pick(&[TokenFormat::Integer, TokenFormat::Hex]),
+            max_step: None,
+            slot: index,
+        };
+        RedisRule {
+            terms: terms(index, dice),
+            commands: (keys.is_none() || dice.below(4) == 0)
+                .then(|| [dice.word("del|flushall").into()].into()),
+            undeclared_keys: keys.is_none() && dice.below(2) == 0,
+            keys,
+            fences: [fence].into(),
+        }
+    };
+    RedisRules {
+        rules: (0..60).map(rule).collect(),
+        unmatched: Unmatched {
+            reads: Policy::Pass,
+            writes: Policy::Deny,
+        },
+        former: Former::default(),
+    }
+}
+
+#[test]
+fn redis_commands_find_the_same_rule_and_token() {
+    let ask = |rules: &RedisRules, seed: u64| {
+        let dice = &mut Dice(seed);
+        let mut identity = Identity::default();
+        let name = dice.word("fencing-token=10|t11|t12,fencing-token=13");
+        identity.apply(&rules.read_token(Carrier::Name, name.as_bytes()).unwrap());
+        let (name, write) = (dice.word("set|del|flushall"), dice.below(4) > 0);
+        let act = Act {
+            name: &name,
+            write,
+            undeclared: dice.below(2) == 0,
+            identity: &identity,
+            from: FROM,
+        };
+        let key =
+            dice.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &dice.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
+        let keys = (dice.below(10) > 0).then_some(Key {
+            name: key.as_bytes(),
+            write,
+        });
+        let mut notes = Notes::default();
+        rules.extract(&act, keys.into_iter(), &mut notes);
+        let claims: Vec<_> = notes
+            .claims
+            .all()
+            .map(|claim| (claim.resource.to_owned(), claim.token))
+            .collect();
+        (claims, format!("{:?}", notes.claims.verdict()))
+    };
+    for seed in 0..20 {
+        let (plain, indexed) = (redis_rules(seed), redis_rules(seed).with_shortcuts());
+        assert!(indexed.rules.iter().all(|rule| rule.fences[0].slot < 4));
+        for command in seed * 1000..seed * 1000 + 60 {
+            assert_eq!(
+                ask(&indexed, command),
+                ask(&plain, command),
+                "rules {seed}, command {command}"
+            );
+        }
+    }
+}
+
+fn database_rules(seed: u64) -> DatabaseRules {
+    let dice = &mut Dice(seed);
+    let pattern = TokenPattern::parse(r"\.(\d+)").ok();
+    let rule = |index: usize| DatabaseRule {
+        terms: terms(index, dice),
+        database: dice.word("a|A|ab|a*|*b|a*b|ß|ss|c|*"),
+        user: dice.word("a|A|ab|a*|*b|É|c|*"),
+        read_only_without_token: false,
+        fences: [DatabaseFence {
+            resource: Naming::Template("r".into()),
+            token: LoginSource {
+                field: LoginField::User,
+                pattern: pattern.clone(),
+            },
+            strip: dice.below(4) == 0,
+            format: TokenFormat::Integer,
+            max_step: None,
+        }]
+        .into(),
+    };
+    DatabaseRules {
+        rules: (0..40).map(rule).collect(),
+        unmatched: Policy::Deny,
+        former: Former::default(),
+    }
+}
+
+#[test]
+fn logins_find_the_same_rule() {
+    for seed in 0..20 {
+        let (plain, indexed) = (database_rules(seed), database_rules(seed).with_shortcuts());
+        let dice = &mut Dice(seed);
+        for _ in 0..100 {
+            let login = Login {
+                database: dice.word("|a|A|ab|axb|ß|SS|c|z"),
+                user: dice.word("a|a.7|A|ab|ab.7|É|é|c|z"),
+                ..Login::default()
+            };
+            let [found, wanted] =
+                [&indexed, &plain].map(|rules| rules.rule_of(&login).map(|rule| rule.index));
+            assert_eq!(found, wanted, "rules {seed}, {login:?}");
+        }
+    }
+}
+
+#[test]
+fn rules_for_other_users_meet_if_only_one_strips_the_token() {
+    let mut rules = database_rules(0).rules.into_vec();
+    for (rule, (user, strip)) in rules
+        .iter_mut()
+        .zip([("app", true), ("app.7", false), ("other", true)])
+    {
+        (rule.database, rule.user, rule.fences[0].strip) = ("*".into(), user.into(), strip);
+    }
+    assert!(rules[0].may_meet(&rules[1]) && !rules[0].may_meet(&rules[2]));
+}
+
+#[test]
+fn fences_and_names_find_the_same_namesake() {
+    let fence = |dice: &mut Dice| {
+        let words = [
+            vec![dice.word("a|A|ab|b/|ß|{}|{*}")],
+            dice.words(3, "a|/a|/b|/|ss|{}|{*}"),
+        ]
+        .concat();
+        let parts = words.iter().map(|word| match word.as_str() {
+            "{}" => ShapePart::Segment,
+            "{*}" => ShapePart::Any,
+            text => ShapePart::Text(text.into()),
+        });
+        Fenced {
+            rule: "r".into(),
+            mode: Mode::Enforce,
+            shape: Shape::new(&words.concat(), parts),
+            format: TokenFormat::Integer,
+            fold_case: dice.below(3) == 0,
+        }
+    };
+    for seed in 0..20 {
+        let dice = &mut Dice(seed);
+        let fences: Vec<Fenced> = (0..30).map(|_| fence(dice)).collect();
+        let namesakes = Namesakes::of(fences.clone());
+        for _ in 0..50 {
+            let other = fence(dice);
+            let is_like = |one: &Fenced| one.shape.overlaps(&other.shape, one.fold_case || other.fold_case);
+            assert_eq!(
+                namesakes.first_like(&other).map(|(at, _)| at),
+                fences.iter().position(is_like)
+            );
+            let name = dice.words(4, "a|A|b|/|/a|ss|ß").concat();
+            let wanted = fences
+                .iter()
+                .find(|one| one.shape.could_name(&name, one.fold_case));
+            assert_eq!(
+                namesakes.first_naming(&name).map(|one| &one.shape),
+                wanted.map(|one| &one.shape)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_request_is_tried_on_one_of_many_rules_that_differ_in_their_paths() {
+    for (pattern, path) in [
+        ("/tN/{*key}", "tN/x"),
+        ("/{bucket}/tN/{*key}", "b/tN/x"),
+        ("/{bucket}/rowR/{x}/columnC/{*key}", "b/rowR/x/columnC/y"),
+    ] {
+        let fill = |text: &str, n: usize| {
+            let text = text.replace('N', &n.to_string());
+            text.replace('R', &(n / 30).to_string())
+                .replace('C', &(n % 30).to_string())
+        };
+        let demands: Vec<_> = (0..900).map(|n| rule(&fill(pattern, n), "r").demands()).collect();
+        let (index, path) = (Index::new(&demands), fill(path, 899));
+        let see = |field: &Field| match field {
+            Field::Part(at) => path.split('/').nth(*at).map_or(Seen::Absent, Seen::folded),
+            _ => Seen::folded(&path),
+        };
+        let mut tried = Vec::new();
+        index.first(see, |at| {
+            tried.push(at);
+            false
+        });
+        assert_eq!(tried, [899], "{pattern}");
+    }
+}

@@ -1,0 +1,191 @@
+//! Finds stored marks that can't be compared with the tokens of the rules.
+//!
+//! There are two kinds of tokens: single numbers, and pairs of numbers. If the tokens of a rule change to the
+//! other kind, a comparison with the old mark is meaningless, and stale writes could pass.
+
+use std::sync::Arc;
+
+use super::{Mode, Namesakes, Shape};
+use crate::base::TokenFormat;
+
+/// The fences of all rules that enforce. Rules that only observe have marks of their own.
+#[derive(Clone, Debug, Default)]
+pub struct Kinds {
+    numbers: Namesakes,
+    pairs: Namesakes,
+}
+
+/// One fence of a rule of any protocol.
+#[derive(Clone, Debug)]
+pub struct Fenced {
+    /// The rule's name.
+    pub rule: Arc<str>,
+    /// The rule's mode.
+    pub mode: Mode,
+    /// The names that the fence can give to resources.
+    pub shape: Shape,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// Whether names that differ only in letter case are the same.
+    pub fold_case: bool,
+}
+
+/// Collects the stored marks that can't be compared with the tokens of the rules.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Misfits {
+    /// The first few, in words.
+    shown: Vec<String>,
+    count: usize,
+}
+
+impl Kinds {
+    /// Keeps the fences that enforce.
+    #[must_use]
+    pub fn of(fences: impl IntoIterator<Item = Fenced>) -> Kinds {
+        let enforced = fences.into_iter().filter(|fence| fence.mode == Mode::Enforce);
+        let (pairs, numbers): (Vec<_>, Vec<_>) =
+            enforced.partition(|fence| fence.format == TokenFormat::Pair);
+        Kinds {
+            numbers: Namesakes::of(numbers),
+            pairs: Namesakes::of(pairs),
+        }
+    }
+
+    /// The first fence that could name this resource and has tokens of another kind than `format`.
+    #[must_use]
+    pub fn other(&self, resource: &str, format: TokenFormat) -> Option<&Fenced> {
+        self.unlike(format).first_naming(resource)
+    }
+
+    /// The first fence that could name a resource of `fence`, and has tokens of another kind.
+    pub(crate) fn rival(&self, fence: &Fenced) -> Option<&Fenced> {
+        self.unlike(fence.format)
+            .first_like(fence)
+            .map(|(_, rival)| rival)
+    }
+
+    fn unlike(&self, format: TokenFormat) -> &Namesakes {
+        match format.same_kind(TokenFormat::Pair) {
+            true => &self.numbers,
+            false => &self.pairs,
+        }
+    }
+}
+
+impl Misfits {
+    /// Checks one stored mark.
+    pub fn look(&mut self, kinds: &Kinds, resource: &str, format: TokenFormat) {
+        let Some(other) = kinds.other(resource, format) else {
+            return;
+        };
+        self.count += 1;
+        if self.shown.len() < SHOWN_MAX {
+            // Clients choose the names, and these can be very long.
+            let mut name: String = resource.chars().take(NAME_CHARS_MAX).collect();
+            if name.len() < resource.len() {
+                name.push('…');
+            }
+            self.shown.push(format!(
+                "{name:?} (its mark is {}, rule {:?} reads {})",
+                format.as_str(),
+                other.rule,
+                other.format.as_str()
+            ));
+        }
+    }
+
+    /// What is wrong, and how to repair it. `None` if every mark can be compared.
+    #[must_use]
+    pub fn complaint(&self) -> Option<String> {
+        if self.count == 0 {
+            return None;
+        }
+        let more = match self.count - self.shown.len() {
+            0 => String::new(),
+            more => format!(", and {more} more"),
+        };
+        Some(format!(
+            "{} of the stored marks can't be compared with the tokens that the rules now read: {}{more}; keep the old \
+             format, or change the names in the rule's resource:, for example by a prefix, so that the new tokens get \
+             marks of their own",
+            self.count,
+            self.shown.join(", ")
+        ))
+    }
+}
+
+const SHOWN_MAX: usize = 3;
+const NAME_CHARS_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::{Kinds, Misfits};
+    use crate::base::TokenFormat::{Hex, Integer, Pair};
+    use crate::decide::rules::http::tests;
+    use crate::decide::rules::{AnyRule, Mode, RuleSet};
+
+    fn kinds_of(set: &RuleSet) -> Kinds {
+        Kinds::of(set.rules.iter().flat_map(AnyRule::fences))
+    }
+
+    fn set(mode: Mode, fold_case: bool) -> RuleSet {
+        let mut rule = tests::rule("/{bucket}/{*key}", "Bucket/{bucket}");
+        rule.terms.mode = mode;
+        rule.terms.fold_case = fold_case;
+        tests::set(vec![rule])
+    }
+
+    #[test]
+    fn a_mark_misfits_if_a_rule_with_another_kind_of_token_could_name_it() {
+        let set = set(Mode::Enforce, false);
+        let kinds = kinds_of(&set);
+        assert!(kinds.other("Bucket/a", Integer).is_none());
+        assert!(kinds.other("Bucket/a", Hex).is_none());
+        let other = kinds.other("Bucket/a", Pair).unwrap();
+        assert_eq!((&*other.rule, other.format), ("r", Integer));
+        for name in ["", "Bucket", "Bucket/", "bucket/a", "Bucket/a/b", "xBucket/a"] {
+            assert!(kinds.other(name, Pair).is_none(), "{name}");
+        }
+    }
+
+    #[test]
+    fn names_are_folded_as_the_rule_says_and_observing_rules_are_left_out() {
+        let folding = set(Mode::Enforce, true);
+        let kinds = kinds_of(&folding);
+        assert!(kinds.other("bucket/a", Pair).is_some());
+        assert!(
+            kinds.other("Bucket/a", Pair).is_none(),
+            "no folding rule gives this name"
+        );
+        assert!(
+            kinds_of(&set(Mode::Observe, false))
+                .other("Bucket/a", Pair)
+                .is_none()
+        );
+    }
+
+    #[test]
+    fn the_complaint_has_the_first_marks_and_the_number_of_the_others() {
+        let set = set(Mode::Enforce, false);
+        let kinds = kinds_of(&set);
+        let mut misfits = Misfits::default();
+        misfits.look(&kinds, "Bucket/fine", Integer);
+        assert_eq!(misfits.complaint(), None);
+        for n in 0..5 {
+            misfits.look(&kinds, &format!("Bucket/{n}{}", "x".repeat(1000)), Pair);
+        }
+        let text = misfits.complaint().unwrap();
+        for words in [
+            "5 of the stored marks",
+            "\"Bucket/0x",
+            "…",
+            "Bucket/2",
+            "and 2 more",
+            "pair",
+            "integer",
+        ] {
+            assert!(text.contains(words), "{words}: {text}");
+        }
+        assert!(text.len() < 1000 && !text.contains("Bucket/3"), "{text}");
+    }
+}

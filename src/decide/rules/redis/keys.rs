@@ -1,0 +1,500 @@
+//! Patterns of Redis keys, such as `orders:{id}*`, and the names that they give to resources.
+//!
+//! A capture takes at least one byte. Before a colon, a `*` or the end of the pattern, it runs to the next colon.
+//! Before any other fixed text, it ends where that text first appears; a text that ends the pattern is compared
+//! with the end of the key. So each key has one reading.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::decide::rules::fold::fold;
+use crate::decide::rules::foreign::{Foreign, Syntax, doubt_of_placeholder};
+use crate::decide::rules::index::Sketch;
+use crate::decide::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, no_border, quoted, split};
+use crate::decide::rules::{Shape, ShapePart};
+
+/// A pattern of keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyPattern {
+    text: Box<str>,
+    parts: Box<[Part]>,
+    /// Whether the pattern ends with `*`, so that any text may follow.
+    is_open: bool,
+    captures: Box<[Box<str>]>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Part {
+    Text(String),
+    /// One or more bytes, up to the next colon.
+    Capture,
+    /// One or more bytes, up to the text of the next part.
+    CaptureToText,
+}
+
+/// Where the captures stand in a key.
+pub(super) type Captured = SmallVec<[Range<usize>; 4]>;
+
+impl KeyPattern {
+    /// Reads a pattern.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str) -> Result<KeyPattern, String> {
+        KeyPattern::read(text).map_err(|problem| {
+            let foreign = || Foreign::read(text, Syntax::Key)?.cure(is_valid);
+            match foreign().or_else(|| cure_of_hash_tag(text)) {
+                Some(cure) => format!("{problem}; {cure}"),
+                None => problem,
+            }
+        })
+    }
+
+    /// A warning if an accepted pattern has the syntax of another tool, or looks like a prefix.
+    pub(crate) fn doubt(text: &str) -> Option<String> {
+        if let Some(foreign) = Foreign::read(text, Syntax::Key) {
+            return Some(foreign.warning(text, is_valid));
+        }
+        if let Some(doubt) = doubt_of_placeholder(text) {
+            return Some(doubt);
+        }
+        let start = text.strip_suffix([':', '/'])?;
+        let literal = format!("{start}{{'{}'}}", &text[start.len()..]);
+        Some(format!(
+            "{text:?} matches no key that goes on after it; write \"{text}*\", or {literal:?} if you mean only such keys"
+        ))
+    }
+
+    /// A warning if a capture that names no resource looks like a hash tag: it is a number, or all that the
+    /// pattern asks of a key.
+    pub(crate) fn doubt_of_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
+        let is_all = |name: &str| {
+            self.text
+                .strip_prefix(&format!("{{{name}}}"))
+                .is_some_and(|rest| matches!(rest, "*" | ":*" | ".*"))
+        };
+        let is_number = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_digit())
+                || name.bytes().filter(u8::is_ascii_digit).count() > 1
+        };
+        let is_tag =
+            |name: &&str| !name.starts_with('_') && !is_used(name) && (is_number(name) || is_all(name));
+        let name = self.captures().find(is_tag)?;
+        let with = |new: String| self.text.replace(&format!("{{{name}}}"), &new);
+        Some(format!(
+            "{{{name}}} is a capture here, which takes any text, not a hash tag; for the hash tag write {:?}, for any text {:?}",
+            with(format!("{{{{{name}}}}}")),
+            with(format!("{{_{name}}}")),
+        ))
+    }
+
+    /// The names of the captures, in the order of the key.
+    pub(crate) fn captures(&self) -> impl Iterator<Item = &str> {
+        self.captures.iter().map(|name| &**name)
+    }
+
+    /// What each capture takes of a key, in words. `None` if the pattern doesn't take the key, or if all captures
+    /// run to a colon, because that is plain to see.
+    pub(crate) fn show_captures(&self, key: &[u8]) -> Option<String> {
+        let mut captured = Captured::new();
+        (self.parts.contains(&Part::CaptureToText) && self.take(key, &mut captured)).then(|| {
+            let show = |(name, place): (&str, Range<usize>)| {
+                format!("{{{name}}} is \"{}\"", key[place].escape_ascii())
+            };
+            self.captures()
+                .zip(captured)
+                .map(show)
+                .collect::<Vec<_>>()
+                .join(", ")
+        })
+    }
+
+    fn read(text: &str) -> Result<KeyPattern, String> {
+        if text.is_empty() || text.len() > TEXT_BYTES_MAX {
+            return Err(format!(
+                "{text:?} is not a pattern of keys: it needs 1 to {TEXT_BYTES_MAX} bytes, as in \"orders:{{id}}*\""
+            ));
+        }
+        let (mut parts, mut captures, mut is_open) = (Vec::new(), Vec::<Box<str>>::new(), false);
+        let mut rest = text;
+        while let Some(c) = rest.chars().next() {
+            let tail = &rest[c.len_utf8()..];
+            rest = match c {
+                '*' if tail.is_empty() => {
+                    is_open = true;
+                    tail
+                }
+                '*' => {
+                    return Err(format!(
+                        "{text:?}: * takes the rest of the key, so it must come last"
+                    ));
+                }
+                // A doubled brace is a brace in the key.
+                '{' | '}' if tail.starts_with(c) => {
+                    push(&mut parts, c);
+                    &tail[1..]
+                }
+                '}' => {
+                    return Err(format!(
+                        "{text:?} closes a brace that it did not open; write }}}} for a brace in the key"
+                    ));
+                }
+                '{' if quoted(rest).is_some() => {
+                    let (fixed, tail) = quoted(rest).unwrap_or_default();
+                    fixed.chars().for_each(|c| push(&mut parts, c));
+                    tail
+                }
+                '{' => {
+                    let (name, tail) = read_capture(text, tail)?;
+                    if let (Some(Part::Capture), Some(first)) = (parts.last(), captures.last()) {
+                        return Err(no_border(first, name));
+                    }
+                    if captures.iter().any(|known| **known == *name) {
+                        return Err(format!("{text:?} has {{{name}}} twice"));
+                    }
+                    parts.push(Part::Capture);
+                    captures.push(name.into());
+                    tail
+                }
+                c => {
+                    push(&mut parts, c);
+                    tail
+                }
+            };
+        }
+        Ok(KeyPattern {
+            text: text.into(),
+            parts: parts.into(),
+            is_open,
+            captures: captures.into(),
+        })
+    }
+
+    /// The pattern as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Whether the pattern takes this key. If so, `captured` has the places of the captures.
+    #[inline]
+    pub(super) fn take(&self, key: &[u8], captured: &mut Captured) -> bool {
+        captured.clear();
+        // This is fast, and rules out most patterns.
+        if let Some(Part::Text(text)) = self.parts.first()
+            && text.as_bytes().first() != key.first()
+        {
+            return false;
+        }
+        let mut at = 0;
+        for (index, part) in self.parts.iter().enumerate() {
+            let end = match part {
+                Part::Text(text) if key[at..].starts_with(text.as_bytes()) => {
+                    at += text.len();
+                    continue;
+                }
+                Part::Text(_) => return false,
+                Part::Capture => memchr::memchr(b':', &key[at..]).map_or(key.len(), |found| at + found),
+                Part::CaptureToText => self.end_of_capture(index, key, at).unwrap_or(at),
+            };
+            if end == at {
+                return false;
+            }
+            captured.push(at..end);
+            at = end;
+        }
+        self.is_open || at == key.len()
+    }
+
+    /// Where the [`Part::CaptureToText`] with this index ends, if it starts at `start`.
+    fn end_of_capture(&self, index: usize, key: &[u8], start: usize) -> Option<usize> {
+        let Some(Part::Text(text)) = self.parts.get(index + 1) else {
+            return None;
+        };
+        let after = key.get(start + 1..)?;
+        let found = match !self.is_open && index + 2 == self.parts.len() {
+            true => after.strip_suffix(text.as_bytes())?.len(),
+            false => memchr::memmem::find(after, text.as_bytes())?,
+        };
+        Some(start + 1 + found)
+    }
+
+    /// Whether this pattern takes every key that `later` takes. False if that is not plain to see.
+    #[must_use]
+    pub fn covers(&self, later: &KeyPattern) -> bool {
+        let is_alike = match self.is_open {
+            true => starts_with(&later.parts, &self.parts),
+            false => self.parts == later.parts && !later.is_open,
+        };
+        is_alike || self.may_meet(later) && self.takes_sample(later)
+    }
+
+    /// Gives this pattern a key of `later` in which bytes that no fixed text has stand for the parts that vary.
+    /// Then checks that the result is the same for whatever these parts are.
+    fn takes_sample(&self, later: &KeyPattern) -> bool {
+        let (mut sample, mut captured) = (Vec::new(), Captured::new());
+        for part in &later.parts {
+            sample.extend_from_slice(match part {
+                Part::Text(text) => text.as_bytes(),
+                Part::Capture => &[NO_COLON],
+                Part::CaptureToText => &[ANY_BYTES],
+            });
+        }
+        if (later.is_open && !self.is_open) || !self.take(&sample, &mut captured) {
+            return false;
+        }
+        let mut is_exact = true;
+        let captures = self
+            .parts
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| !matches!(part, Part::Text(_)));
+        captures.zip(captured).all(|((index, part), place)| {
+            let taken = &sample[place];
+            if *part == Part::CaptureToText {
+                // The text can also appear inside a part that varies. A later capture of this kind then takes
+                // more, but one that runs to a colon could fail.
+                is_exact &= !taken.contains(&NO_COLON) && !taken.contains(&ANY_BYTES);
+                return true;
+            }
+            let needs_one_byte = self.is_open && index + 1 == self.parts.len();
+            is_exact && !taken[..if needs_one_byte { 1 } else { taken.len() }].contains(&ANY_BYTES)
+        })
+    }
+
+    /// The pattern for the index. Its separator is the colon.
+    pub(super) fn sketch(&self) -> Sketch {
+        let sketch = self
+            .parts
+            .iter()
+            .fold(Sketch::default(), |sketch, part| match part {
+                Part::Text(text) => sketch.text(text),
+                Part::Capture => sketch.gap(),
+                Part::CaptureToText => sketch.any(),
+            });
+        if self.is_open { sketch.any() } else { sketch }
+    }
+
+    /// False only if no key fits both patterns.
+    pub(super) fn may_meet(&self, other: &KeyPattern) -> bool {
+        match (self.parts.first(), other.parts.first()) {
+            (Some(Part::Text(mine)), Some(Part::Text(theirs))) => {
+                mine.starts_with(theirs) || theirs.starts_with(mine)
+            }
+            _ => true,
+        }
+    }
+}
+
+/// These bytes are never a part of UTF-8. In a sample, they stand for a capture without colons, and for any
+/// capture.
+const NO_COLON: u8 = 0xfe;
+const ANY_BYTES: u8 = 0xff;
+
+fn is_valid(text: &str) -> bool {
+    KeyPattern::read(text).is_ok()
+}
+
+/// The pattern with the braces of its first hash tag doubled, for `{user:{id}}:*` and `{user:42}:*`.
+fn cure_of_hash_tag(text: &str) -> Option<String> {
+    let (mut depth, mut start) = (0, 0);
+    for (at, brace) in text.match_indices(['{', '}']) {
+        depth += if brace == "{" { 1 } else { -1 };
+        match (brace, depth) {
+            ("{", 1) => start = at,
+            ("}", 0) if !is_capture_name(&text[start + 1..at]) && at > start + 1 => {
+                let meant = format!("{}{{{}}}{}", &text[..start], &text[start..=at], &text[at + 1..]);
+                return is_valid(&meant)
+                    .then(|| format!("if this is a hash tag, double its braces: write {meant:?}"));
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+fn is_capture_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+}
+
+fn push(parts: &mut Vec<Part>, c: char) {
+    if let Some(last @ Part::Capture) = parts.last_mut().filter(|_| c != ':') {
+        *last = Part::CaptureToText;
+    }
+    match parts.last_mut() {
+        Some(Part::Text(text)) => text.push(c),
+        _ => parts.push(Part::Text(c.into())),
+    }
+}
+
+/// Whether every key that fits `parts` starts with a text that fits `start`.
+fn starts_with(parts: &[Part], start: &[Part]) -> bool {
+    match (parts, start) {
+        (_, []) => true,
+        ([Part::Text(text), ..], [Part::Text(start)]) => text.starts_with(start),
+        ([part, parts @ ..], [first, start @ ..]) => part == first && starts_with(parts, start),
+        ([], [_, ..]) => false,
+    }
+}
+
+/// Reads the name of a capture and its closing brace. Also returns the rest of the pattern.
+fn read_capture<'t>(text: &str, inside: &'t str) -> Result<(&'t str, &'t str), String> {
+    let (name, tail) = inside
+        .split_once('}')
+        .ok_or_else(|| format!("{text:?} opens a brace and does not close it"))?;
+    if !is_capture_name(name) {
+        return Err(format!(
+            "{name:?} can't name a part of a key; use letters, digits and _"
+        ));
+    }
+    Ok((name, tail))
+}
+
+/// How a rule names its resource.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyTemplate {
+    text: Box<str>,
+    parts: Box<[NamePart]>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum NamePart {
+    Text(Box<str>),
+    Capture(usize),
+}
+
+impl KeyTemplate {
+    /// Reads a template for the captures of `pattern`. Without a pattern, the name is a fixed text.
+    ///
+    /// # Errors
+    /// What is wrong, and how to write it.
+    pub fn parse(text: &str, pattern: Option<&KeyPattern>) -> Result<KeyTemplate, String> {
+        let parts = split(text)?.into_iter().map(|piece| match piece {
+            Piece::Text(text) => Ok(NamePart::Text(text.into())),
+            Piece::Hole(name) => index_of(name, pattern).map(NamePart::Capture),
+        });
+        Ok(KeyTemplate {
+            text: text.into(),
+            parts: parts.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// The template as written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// The names that the template can give.
+    #[must_use]
+    pub fn shape(&self) -> Shape {
+        let parts = self.parts.iter().map(|part| match part {
+            NamePart::Text(text) => ShapePart::Text(text.clone()),
+            // A capture can have slashes.
+            NamePart::Capture(_) => ShapePart::Any,
+        });
+        Shape::new(&self.text, parts)
+    }
+
+    /// Appends the resource's name to `into`. Bytes that are not UTF-8 are written as `\xNN`. So two keys can
+    /// get the same name, but one key never gets two names.
+    pub(super) fn fill(&self, key: &[u8], captured: &Captured, fold_case: bool, into: &mut String) {
+        let start = into.len();
+        for part in &self.parts {
+            match part {
+                NamePart::Text(text) => into.push_str(text),
+                NamePart::Capture(index) => {
+                    let place = captured.get(*index).cloned().unwrap_or_default();
+                    push_readable(&key[place], into);
+                }
+            }
+        }
+        if fold_case {
+            fold(into, start);
+        }
+    }
+}
+
+fn push_readable(bytes: &[u8], into: &mut String) {
+    // For a short key, this check is much faster than one for UTF-8 (`cargo bench --bench peers -- redis-p16`).
+    if bytes.is_ascii() {
+        // SAFETY: ASCII is valid UTF-8.
+        return into.push_str(unsafe { std::str::from_utf8_unchecked(bytes) });
+    }
+    for chunk in bytes.utf8_chunks() {
+        into.push_str(chunk.valid());
+        into.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+}
+
+fn index_of(name: &str, pattern: Option<&KeyPattern>) -> Result<usize, String> {
+    let Some(pattern) = pattern else {
+        return Err(format!(
+            "{{{name}}} can't be filled in, because the rule has no match.keys"
+        ));
+    };
+    let found = pattern.captures.iter().position(|capture| **capture == *name);
+    found.ok_or_else(|| {
+        let known = list_captures(&pattern.text, pattern.captures.iter());
+        let tag = format!("{{{{{name}}}}}");
+        let cure = match pattern.text.contains(&tag) {
+            true => format!("; {tag} is a hash tag with fixed text, and {{{tag}}} is one with a capture"),
+            false => String::new(),
+        };
+        format!("{{{name}}} is not in the rule's keys: {known}{cure}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Captured, KeyPattern};
+
+    #[test]
+    fn a_pattern_takes_the_same_keys_as_a_regular_expression() {
+        let keys = [
+            "",
+            "a",
+            "a:",
+            "a:1",
+            "a:1:b",
+            "a::b",
+            "b:1",
+            "abcdefgh",
+            "abcdefgh:1",
+            "abcdefgi:1",
+            "1:b",
+            ":b",
+            "abcde:\u{e9}",
+        ];
+        for text in [
+            "a:{x}",
+            "a:{x}*",
+            "a:{x}:b",
+            "abcdefgh:{x}",
+            "abcdefgh:{x}*",
+            "{x}:b",
+            "{x}",
+            "{x}*",
+            "*",
+            "a:1",
+            "abcdefgh",
+            "abcde:{x}",
+        ] {
+            let pattern = KeyPattern::parse(text).unwrap();
+            let words = regex::escape(text)
+                .replace(r"\{x\}", "([^:]+)")
+                .replace(r"\*", "(?:.*)");
+            let expression = regex::bytes::Regex::new(&format!("(?s-u)^{words}$")).unwrap();
+            for key in keys {
+                let mut captured = Captured::new();
+                let taken = pattern.take(key.as_bytes(), &mut captured);
+                let wanted = expression.captures(key.as_bytes());
+                assert_eq!(taken, wanted.is_some(), "{text} {key}");
+                if let Some(one) = wanted.and_then(|wanted| Some(wanted.get(1)?.range())) {
+                    assert_eq!(captured[..], [one], "{text} {key}");
+                }
+            }
+        }
+    }
+}

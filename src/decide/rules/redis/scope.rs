@@ -1,0 +1,127 @@
+//! For how long a token counts that a Redis client presents, and where it may stand.
+//!
+//! If a listener has a rule with `scope: transaction`, a `FENCE` in a transaction belongs to that transaction: it
+//! counts for all rules there, and the connection has its earlier token again afterwards. A connection's own token
+//! never counts for such a rule.
+
+use std::collections::HashSet;
+
+use super::{Change, Identity, Presented, RedisFence, RedisRule, RedisRules};
+use crate::base::Reason;
+use crate::decide::rules::verdict::{Fault, Objection};
+use crate::decide::rules::{Missing, Scope};
+
+/// Where a `FENCE` stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Place {
+    /// In no transaction.
+    Outside,
+    /// In a transaction, before its first command.
+    First,
+    /// In a transaction, behind a command.
+    Later,
+}
+
+/// Why a token can't count in its place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Misplaced {
+    /// All rules want the token of a transaction.
+    NoTransaction,
+    TooLate,
+    /// The transaction has another token.
+    Second,
+}
+
+/// Why a command has no token under a rule with `scope: transaction`.
+pub(crate) const NEEDS_FENCE: &str =
+    "the rule has scope: transaction, so only FENCE as the first command after MULTI gives a token";
+
+impl Misplaced {
+    /// The reason that the client gets, and the cure.
+    pub(crate) fn words(self) -> (Reason, &'static str) {
+        match self {
+            Misplaced::NoTransaction => (
+                Reason::MalformedToken,
+                "no transaction would carry this token, and the rules have scope: transaction; \
+                 send FENCE as the first command after MULTI",
+            ),
+            Misplaced::TooLate => (
+                Reason::BadRequest,
+                "the token comes too late; send FENCE as the first command after MULTI",
+            ),
+            Misplaced::Second => (
+                Reason::BadRequest,
+                "the transaction has another token already; for several locks, send one FENCE TOKENS name=token,name=token",
+            ),
+        }
+    }
+}
+
+impl RedisRules {
+    /// Carries out a `FENCE`.
+    ///
+    /// # Errors
+    /// The token can't count in this place. Nothing has changed.
+    pub(crate) fn present(
+        &self,
+        identity: &mut Identity,
+        change: &Change,
+        place: Place,
+    ) -> Result<(), Misplaced> {
+        match place {
+            Place::Outside if !self.takes_tokens_of_connections() => return Err(Misplaced::NoTransaction),
+            Place::Outside => identity.apply(change),
+            _ if !self.has_scope(Scope::Transaction) => identity.apply(change),
+            _ if identity.is_of_transaction() && identity.is_repeated_by(change) => {}
+            _ if identity.is_of_transaction() => return Err(Misplaced::Second),
+            Place::Later => return Err(Misplaced::TooLate),
+            Place::First => identity.apply_for_transaction(change),
+        }
+        Ok(())
+    }
+
+    /// Whether a rule that compares tokens has this scope.
+    pub(crate) fn has_scope(&self, scope: Scope) -> bool {
+        self.fencing().any(|rule| self.former.scope(rule) == scope)
+    }
+
+    /// Whether a client may present a token outside a transaction. A rule that only observes must not break
+    /// clients that still do.
+    pub(crate) fn takes_tokens_of_connections(&self) -> bool {
+        let takes = |rule: &RedisRule| self.former.scope(rule) == Scope::Session || !rule.enforces();
+        self.fencing().any(takes) || self.fencing().next().is_none()
+    }
+
+    fn fencing(&self) -> impl Iterator<Item = &RedisRule> {
+        self.samples().filter(|rule| !rule.fences.is_empty())
+    }
+
+    /// Whether a connection's token could count under `before`, where it doesn't under these rules.
+    pub(super) fn narrows_scope(&self, before: &RedisRules) -> bool {
+        fn names(rules: &RedisRules) -> HashSet<&str> {
+            let all = rules.rules.iter();
+            let narrow = all.filter(|rule| rule.enforces() && rules.former.scope(rule) == Scope::Transaction);
+            narrow.map(|rule| &*rule.name).collect()
+        }
+        self.has_scope(Scope::Transaction)
+            && before.has_scope(Scope::Session)
+            && !names(self).is_subset(&names(before))
+    }
+
+    /// Whether this rule ignores all that the identity presents.
+    #[inline]
+    pub(super) fn ignores(&self, rule: &RedisRule, identity: &Identity) -> bool {
+        self.former.scope(rule) == Scope::Transaction && !identity.is_of_transaction()
+    }
+}
+
+impl RedisRule {
+    /// Objects to a write of a connection whose token this rule ignores. Its client believes that it is fenced, so
+    /// `missing` must not let it pass.
+    pub(super) fn object_to_ignored(&self, fence: &RedisFence, identity: &Identity) -> Option<Objection> {
+        let (presented, labels) = identity.with_labels(fence.slot);
+        let has_token = presented != Presented::Nothing || labels.tokens.is_some();
+        let fault = Fault::Unreadable(Reason::MissingToken, NEEDS_FENCE);
+        (has_token && self.missing != Missing::Deny).then(|| Objection::new(fault, Some(self)))
+    }
+}

@@ -1,0 +1,426 @@
+//! The rule of a raw TCP listener. A session names its resources and presents its tokens in its PROXY header,
+//! or in its first line, which is the *preface*.
+//!
+//! A session that names no resource is always refused, because a raise could not know whether it has to wait
+//! for the session.
+
+use std::ops::Deref;
+use std::{iter, slice};
+
+use super::overlap::Comparison;
+use super::scratch::{Scratch, Unfit};
+use super::sent::Sent;
+use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
+use super::{
+    AnyRule, Fenced, Former, Locks, Miss, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart,
+    changes_locks, overlap,
+};
+use crate::base::{Labels, Reason, TokenFormat};
+
+/// The rule that all sessions of a listener fall under.
+#[derive(Debug)]
+pub struct TcpRule {
+    /// What the rules of all protocols have.
+    pub terms: RuleTerms,
+    /// The fences: at least one.
+    pub fences: Box<[TcpFence]>,
+    /// The rules of earlier configurations that gave sessions other names.
+    pub former: Former<TcpRule>,
+}
+
+/// One fence of the rule.
+#[derive(Clone, Debug)]
+pub struct TcpFence {
+    /// Where the resource's name comes from.
+    pub resource: TcpResource,
+    /// Where the token comes from.
+    pub token: TcpToken,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// The largest step by which a token may raise the mark; `None` for no limit.
+    pub max_step: Option<u64>,
+}
+
+/// Where the name of a resource comes from.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TcpResource {
+    /// The rule has this name for all sessions. What the client names is ignored.
+    Fixed(Box<str>),
+    /// A TLV of this kind in the PROXY header.
+    Tlv(u8),
+    /// The preface.
+    Preface,
+}
+
+/// Where a token comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TcpToken {
+    /// A TLV of this kind in the PROXY header.
+    Tlv(u8),
+    /// The preface.
+    Preface,
+}
+
+/// What a client sends before the session itself.
+#[derive(Clone, Copy, Debug)]
+pub struct Opening<'a> {
+    /// The kinds and values of the TLVs in the PROXY header, in order.
+    pub tlvs: &'a [(u8, &'a [u8])],
+    /// The resource in the preface, and the token, if there is one.
+    pub preface: Option<(&'a str, Option<&'a str>)>,
+}
+
+impl Deref for TcpRule {
+    type Target = RuleTerms;
+
+    fn deref(&self) -> &RuleTerms {
+        &self.terms
+    }
+}
+
+impl AnyRule for TcpRule {
+    fn fences(&self) -> impl Iterator<Item = Fenced> {
+        let fences = self.fences.iter();
+        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
+    }
+
+    fn covers(&self, _later: &TcpRule) -> bool {
+        true
+    }
+
+    fn naming(&self) -> impl PartialEq {
+        self.fences
+            .iter()
+            .map(|fence| &fence.resource)
+            .collect::<Vec<_>>()
+    }
+}
+
+impl Rules for TcpRule {
+    fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
+        iter::once(&self.terms)
+    }
+
+    fn take_all(&self) -> bool {
+        true
+    }
+
+    fn former(&self) -> &Former<TcpRule> {
+        &self.former
+    }
+
+    fn renaming(&self, before: &Self) -> Renaming {
+        compare(self, before).renaming
+    }
+
+    fn is_stricter_than(&self, before: &Self) -> bool {
+        compare(self, before).is_stricter || changes_locks(self, before)
+    }
+}
+
+fn compare(after: &TcpRule, before: &TcpRule) -> Comparison {
+    let [after, before] = [after, before].map(|rule| (slice::from_ref(rule), Policy::Deny));
+    overlap::compare(after, before)
+}
+
+impl TcpRule {
+    /// Whether the rule needs a preface.
+    #[must_use]
+    pub fn reads_preface(&self) -> bool {
+        let reads = |f: &TcpFence| f.resource == TcpResource::Preface || f.token == TcpToken::Preface;
+        self.fences.iter().any(reads)
+    }
+
+    /// Whether the rule needs a TLV.
+    #[must_use]
+    pub fn reads_tlvs(&self) -> bool {
+        let reads =
+            |f: &TcpFence| matches!(f.resource, TcpResource::Tlv(_)) || matches!(f.token, TcpToken::Tlv(_));
+        self.fences.iter().any(reads)
+    }
+
+    /// Reads the resources and tokens of a session. The scratch then has one claim for each resource.
+    ///
+    /// # Errors
+    /// [`Unfit`] if the session must not reach the backend, unless the rule only observes. The scratch then
+    /// has the claims that could be read.
+    pub fn judge(
+        &self,
+        opening: &Opening<'_>,
+        from: &Sender<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Unfit> {
+        self.extract(opening, Labels::NONE, from, &mut scratch.claims);
+        scratch.fit()
+    }
+
+    /// Extracts the claims of a session. `labels` are those of its preface.
+    pub(crate) fn extract(
+        &self,
+        opening: &Opening<'_>,
+        labels: &Labels,
+        from: &Sender<'_>,
+        claims: &mut Claims,
+    ) {
+        claims.clear();
+        if !claims.meet(self, true, from, "the rule denies this session") {
+            return;
+        }
+        let locks = Locks::of(labels, &self.former.guards);
+        for (index, fence) in self.fences.iter().enumerate() {
+            let claim = Extracted {
+                rule: self,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+                token: fence.read_token(opening, &locks),
+                locks: &locks,
+                write: true,
+                from,
+            };
+            claims.claim(&claim, |names| {
+                fence.resource.name(opening).map(|name| names.push_str(name))
+            });
+        }
+        if claims.wants_former_names(self) {
+            for earlier in self.former.iter() {
+                claims.add_former(self, true, from, &earlier.readable_claims(opening, &locks));
+            }
+        }
+    }
+
+    /// Says where a session without a token for any fence has one all the same. The PROXY protocol leaves the
+    /// TLVs from 0xE0 on to applications.
+    pub(crate) fn miss(&self, opening: &Opening<'_>) -> Option<Miss> {
+        let names_resource = |kind| {
+            self.fences
+                .iter()
+                .any(|fence| fence.resource == TcpResource::Tlv(kind))
+        };
+        let mut unread = opening
+            .tlvs
+            .iter()
+            .filter(|(kind, _)| *kind >= 0xE0 && !names_resource(*kind));
+        let (kind, _) = unread.find(|(_, value)| Sent::One((*value).into()).is_some_token())?;
+        Some(Miss::unread(
+            format!("a session with a token in the TLV {kind:#04X}"),
+            self,
+        ))
+    }
+
+    /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only
+    /// the present rule can say which token counts.
+    fn readable_claims(&self, opening: &Opening<'_>, locks: &Locks<'_>) -> Vec<FormerClaim> {
+        let claim = |(index, fence): (usize, &TcpFence)| {
+            Some(FormerClaim {
+                resource: fence.resource.name(opening).ok()?.to_owned(),
+                token: fence
+                    .read_token(opening, locks)
+                    .unwrap_or_default()
+                    .filter(|_| !locks.has_list()),
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+            })
+        };
+        self.fences.iter().enumerate().filter_map(claim).collect()
+    }
+}
+
+impl TcpFence {
+    fn read_token(&self, opening: &Opening<'_>, locks: &Locks<'_>) -> Found {
+        let text = match self.token {
+            TcpToken::Tlv(kind) => only(opening.tlvs, kind)?,
+            TcpToken::Preface => match opening.preface {
+                // The rule names the resource itself, so the client probably meant its only word as the
+                // token.
+                Some((_, None)) if self.resource != TcpResource::Preface => {
+                    return Err(
+                        "the first line is incomplete: it must have FENCE, the resource and the token",
+                    );
+                }
+                Some((_, token)) => token.map(str::as_bytes),
+                None => None,
+            },
+        };
+        let sent = text.map_or(Sent::Nothing, |text| Sent::One(text.into()));
+        locks.usual(&sent, self.format)
+    }
+}
+
+impl TcpResource {
+    /// The names that a session can have.
+    #[must_use]
+    pub fn shape(&self) -> Shape {
+        match self {
+            TcpResource::Fixed(name) => Shape::new(name, [ShapePart::Text(name.clone())]),
+            TcpResource::Tlv(kind) => Shape::new(&format!("{{proxy_tlv {kind:#04x}}}"), [ShapePart::Any]),
+            TcpResource::Preface => Shape::new("{preface}", [ShapePart::Any]),
+        }
+    }
+
+    fn name<'n>(&'n self, opening: &Opening<'n>) -> Result<&'n str, Fault> {
+        let bad = |detail| Fault::Unreadable(Reason::BadRequest, detail);
+        let name = match self {
+            TcpResource::Fixed(name) => Some(&**name),
+            TcpResource::Preface => opening.preface.map(|(resource, _)| resource),
+            TcpResource::Tlv(kind) => only(opening.tlvs, *kind)
+                .map_err(bad)?
+                .map(std::str::from_utf8)
+                .transpose()
+                .map_err(|_| bad("the resource's TLV is not UTF-8"))?,
+        };
+        match name {
+            Some("") => Err(bad("the resource's TLV is empty")),
+            Some(name) => Ok(name),
+            None => Err(Fault::Unreadable(
+                Reason::MissingToken,
+                "the session names no resource",
+            )),
+        }
+    }
+}
+
+/// The value of the only TLV of this kind, if there is one.
+fn only<'a>(tlvs: &[(u8, &'a [u8])], kind: u8) -> Result<Option<&'a [u8]>, &'static str> {
+    let mut found = tlvs.iter().filter(|(other, _)| *other == kind);
+    let first = found.next().map(|(_, value)| *value);
+    match found.next() {
+        None => Ok(first),
+        Some(_) => Err("a TLV that the rule reads appears twice in the PROXY header"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
+    use crate::base::{Reason, TokenFormat};
+    use crate::decide::rules::{Allow, Former, Missing, RuleTerms, Scratch, Sender};
+
+    fn fence(resource: TcpResource, token: TcpToken) -> TcpFence {
+        TcpFence {
+            resource,
+            token,
+            format: TokenFormat::Integer,
+            max_step: None,
+        }
+    }
+
+    fn rule(missing: Missing, fences: &[TcpFence]) -> TcpRule {
+        TcpRule {
+            terms: RuleTerms {
+                missing,
+                ..RuleTerms::default()
+            },
+            fences: fences.into(),
+            former: Former::default(),
+        }
+    }
+
+    fn by_tlv() -> TcpFence {
+        fence(TcpResource::Tlv(0xe0), TcpToken::Tlv(0xe1))
+    }
+
+    /// `RESOURCE=TOKEN …`, or the reason.
+    fn ask(rule: &TcpRule, tlvs: &[(u8, &[u8])], preface: Option<(&str, Option<&str>)>) -> String {
+        let mut scratch = Scratch::default();
+        let from = Sender::at(Ipv4Addr::LOCALHOST.into());
+        match rule.judge(&Opening { tlvs, preface }, &from, &mut scratch) {
+            Ok(()) => scratch
+                .claims()
+                .map(|claim| {
+                    let token = claim.token.map(|t| claim.format.show(t).to_string());
+                    format!("{}={} ", claim.resource, token.as_deref().unwrap_or("none"))
+                })
+                .collect(),
+            Err(unfit) => unfit.reason.as_str().into(),
+        }
+    }
+
+    #[test]
+    fn a_preface_does_not_count_if_the_rule_reads_the_proxy_header() {
+        let deny = rule(Missing::Deny, &[by_tlv()]);
+        for (tlvs, told) in [
+            (&[(0xe0, &b"a"[..]), (0xe1, b"7")][..], "a=7 "),
+            (&[(0xe1, b" 7\t"), (4, b""), (0xe0, "ö".as_bytes())], "ö=7 "),
+            (&[(0xe0, b"a")], "missing-token"),
+            (&[(0xe1, b"7")], "missing-token"),
+            (&[], "missing-token"),
+            (&[(0xe0, b"a"), (0xe1, b"")], "malformed-token"),
+            (&[(0xe0, b"a"), (0xe1, b"07")], "malformed-token"),
+            (&[(0xe0, b"a"), (0xe1, b"7"), (0xe1, b"7")], "malformed-token"),
+            (&[(0xe0, b"a"), (0xe0, b"a"), (0xe1, b"7")], "bad-request"),
+            (&[(0xe0, b""), (0xe1, b"7")], "bad-request"),
+            (&[(0xe0, b"\xff"), (0xe1, b"7")], "bad-request"),
+        ] {
+            assert_eq!(ask(&deny, tlvs, Some(("b", Some("9")))), told, "{tlvs:?}");
+        }
+    }
+
+    #[test]
+    fn a_fixed_resource_ignores_what_the_client_names() {
+        let fixed = rule(
+            Missing::Pass,
+            &[fence(TcpResource::Fixed("db".into()), TcpToken::Tlv(0xe1))],
+        );
+        assert_eq!(
+            ask(&fixed, &[(0xe0, b"\xff"), (0xe0, b""), (0xe1, b"7")], None),
+            "db=7 "
+        );
+        assert_eq!(ask(&fixed, &[], None), "db=none ");
+        let lines = rule(
+            Missing::Pass,
+            &[fence(TcpResource::Fixed("db".into()), TcpToken::Preface)],
+        );
+        assert_eq!(ask(&lines, &[], Some(("other", Some("7")))), "db=7 ");
+        assert_eq!(ask(&lines, &[], None), "db=none ");
+        assert_eq!(
+            ask(&lines, &[], Some(("7", None))),
+            "malformed-token",
+            "the client meant a token"
+        );
+    }
+
+    #[test]
+    fn a_session_without_a_token_must_still_name_its_resource() {
+        let pass = rule(Missing::Pass, &[by_tlv()]);
+        assert_eq!(ask(&pass, &[(0xe0, b"a")], None), "a=none ");
+        assert_eq!(ask(&pass, &[], None), "missing-token");
+        let preface = rule(Missing::Pass, &[fence(TcpResource::Preface, TcpToken::Preface)]);
+        assert_eq!(ask(&preface, &[], Some(("a", None))), "a=none ");
+        assert_eq!(ask(&preface, &[], Some(("a", Some("7")))), "a=7 ");
+        assert_eq!(ask(&preface, &[], None), "missing-token");
+    }
+
+    #[test]
+    fn two_claims_for_the_same_resource_need_the_same_token() {
+        let other = fence(TcpResource::Tlv(0xe2), TcpToken::Tlv(0xe3));
+        let two = rule(Missing::Deny, &[by_tlv(), other]);
+        let with = |name: &'static [u8], token: &'static [u8]| {
+            ask(
+                &two,
+                &[(0xe0, b"a"), (0xe1, b"7"), (0xe2, name), (0xe3, token)],
+                None,
+            )
+        };
+        assert_eq!(with(b"b", b"8"), "a=7 b=8 ");
+        assert_eq!(with(b"a", b"7"), "a=7 ");
+        assert_eq!(with(b"a", b"8"), "bad-request");
+    }
+
+    #[test]
+    fn tokens_of_other_clients_than_allowed_are_refused() {
+        let mut rule = rule(Missing::Pass, &[by_tlv()]);
+        rule.terms.allow = Some(Allow {
+            cidr: ["10.0.0.0/8".parse().unwrap()].into(),
+            client_cert: None,
+        });
+        assert_eq!(
+            ask(&rule, &[(0xe0, b"a"), (0xe1, b"7")], None),
+            Reason::NotAllowed.as_str()
+        );
+        assert_eq!(ask(&rule, &[(0xe0, b"a")], None), "a=none ");
+    }
+}

@@ -1,0 +1,55 @@
+//! Claims the names that earlier rules gave to a request which one rule takes. `rules/former.rs` says why.
+
+use super::{Claims, Extracted};
+use crate::base::{Token, TokenFormat};
+use crate::decide::rules::{Locks, RuleTerms, Sender};
+
+/// The resource and the token that one fence of an earlier rule finds in a request.
+#[derive(Debug)]
+pub(in crate::decide::rules) struct FormerClaim {
+    pub(in crate::decide::rules) resource: String,
+    pub(in crate::decide::rules) token: Option<Token>,
+    pub(in crate::decide::rules) fence: usize,
+    pub(in crate::decide::rules) format: TokenFormat,
+    pub(in crate::decide::rules) max_step: Option<u64>,
+}
+
+impl Claims {
+    /// Adds the claims of one earlier configuration, if their names are not claimed yet. Where the earlier
+    /// rule finds no token, the claim gets the token of the claim that has replaced it.
+    pub(in crate::decide::rules) fn add_former(
+        &mut self,
+        rule: &RuleTerms,
+        write: bool,
+        from: &Sender<'_>,
+        earlier: &[FormerClaim],
+    ) {
+        for old in earlier {
+            if self.all().any(|claim| claim.resource == old.resource) {
+                continue;
+            }
+            // Only a new name can replace it. The token of a fence that has stayed comes from another lock.
+            let successor = self
+                .all()
+                .filter(|new| new.format.same_kind(old.format))
+                .filter(|new| earlier.iter().all(|other| other.resource != new.resource))
+                .min_by_key(|new| new.fence != old.fence);
+            let (token, fence, max_step) = match successor {
+                Some(new) => (old.token.or(new.token), new.fence, new.max_step),
+                None if old.token.is_some() => (old.token, old.fence, old.max_step),
+                None => continue,
+            };
+            let claim = Extracted {
+                rule,
+                fence,
+                format: old.format,
+                max_step,
+                token: Ok(token),
+                locks: &Locks::NONE,
+                write,
+                from,
+            };
+            self.claim_former(&claim, &old.resource);
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Makes one claim of all claims on a resource. The merge is commutative and associative, so its result
+//! doesn't depend on the order of the claims.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::Extracted;
+use super::objection::Fault;
+use crate::base::{Token, TokenFormat};
+use crate::decide::rules::{Missing, Mode};
+
+/// All claims of a request on one resource, as one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Merged<'c> {
+    /// The resource's name.
+    pub(crate) resource: &'c str,
+    /// The lowest token that came for it.
+    pub(crate) token: Option<Token>,
+    /// The strictest `missing` of the claims without a token.
+    pub(crate) missing: Missing,
+    pub(crate) format: TokenFormat,
+    /// The smallest `max_step`.
+    pub(crate) max_step: Option<u64>,
+    /// The index of the rule whose token or `missing` counts.
+    pub(crate) rule: usize,
+    /// The index of that rule's fence.
+    pub(crate) fence: usize,
+    pub(crate) mode: Mode,
+    /// Whether the request may change the resource.
+    pub(crate) write: bool,
+    /// Whether the request reads the resource, and names the lock that guards it.
+    pub(crate) is_own_read: bool,
+}
+
+/// A [`Merged`] without its name, and with what further merges need.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    token: Option<Token>,
+    /// The highest token that came.
+    pub(super) highest: Token,
+    missing: Missing,
+    format: TokenFormat,
+    max_step: Option<u64>,
+    /// The `max_step` of the fence that `rule` and `fence` name.
+    own_step: u64,
+    pub(super) rule: usize,
+    pub(super) fence: usize,
+    pub(super) mode: Mode,
+    write: bool,
+    pub(super) is_own_read: bool,
+    /// The token was read for a name of earlier rules.
+    is_former: bool,
+    has_two_tokens: bool,
+}
+
+impl Terms {
+    #[inline]
+    pub(super) fn of(claim: &Extracted<'_>, is_former: bool) -> Terms {
+        let token = claim.token.unwrap_or_default();
+        Terms {
+            token,
+            highest: token.unwrap_or(Token(0)),
+            missing: match claim.token {
+                Ok(None) => claim.rule.missing,
+                Ok(Some(_)) | Err(_) => Missing::Pass,
+            },
+            format: claim.format,
+            max_step: claim.max_step,
+            own_step: claim.max_step.unwrap_or(u64::MAX),
+            rule: claim.rule.index,
+            fence: claim.fence,
+            mode: claim.rule.mode,
+            write: claim.write,
+            is_own_read: false,
+            is_former,
+            has_two_tokens: false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn on<'c>(&self, resource: &'c str) -> Merged<'c> {
+        Merged {
+            resource,
+            token: self.token,
+            missing: self.missing,
+            format: self.format,
+            max_step: self.max_step,
+            rule: self.rule,
+            fence: self.fence,
+            mode: self.mode,
+            write: self.write,
+            is_own_read: self.is_own_read,
+        }
+    }
+
+    /// How the merged claims contradict each other, if they do.
+    pub(super) fn conflict(&self) -> Option<Fault> {
+        // The token that came fences the resource, and then the other claim needs a token too.
+        if self.token.is_some() && self.missing == Missing::PassUntilFenced {
+            return Some(Fault::Missing);
+        }
+        self.has_two_tokens.then_some(Fault::TwoTokens)
+    }
+
+    fn merge(&self, other: &Terms) -> Terms {
+        let (first, second) = match self.precedence() <= other.precedence() {
+            true => (self, other),
+            false => (other, self),
+        };
+        let are_rivals = second.token.is_some() && !second.is_former;
+        let differ = (first.token, first.format) != (second.token, second.format);
+        Terms {
+            highest: if are_rivals {
+                first.highest.max(second.highest)
+            } else {
+                first.highest
+            },
+            missing: first.missing.stricter(second.missing),
+            max_step: first.max_step.into_iter().chain(second.max_step).min(),
+            write: first.write || second.write,
+            is_own_read: first.is_own_read || second.is_own_read,
+            has_two_tokens: first.has_two_tokens || second.has_two_tokens || are_rivals && differ,
+            ..*first
+        }
+    }
+
+    /// The claim with the lowest value gives the merged claim its token and its rule.
+    fn precedence(&self) -> impl Ord {
+        let class = match self.token {
+            Some(_) => u8::from(self.is_former),
+            None => self.missing.laxity(),
+        };
+        (
+            self.token.is_none(),
+            class,
+            self.token,
+            self.own_step,
+            self.rule,
+            self.fence,
+        )
+    }
+}
+
+impl Missing {
+    /// The one of both that lets fewer writes through.
+    pub(crate) fn stricter(self, other: Missing) -> Missing {
+        if self.laxity() <= other.laxity() {
+            self
+        } else {
+            other
+        }
+    }
+
+    fn laxity(self) -> u8 {
+        match self {
+            Missing::Deny => 0,
+            Missing::PassUntilFenced => 1,
+            Missing::Pass => 2,
+        }
+    }
+}
+
+/// The resources of one request, each with its merged claim.
+#[derive(Debug, Default)]
+pub(super) struct Resources {
+    /// All names, one after the other.
+    names: String,
+    /// Where each name stands in `names`, and its claim.
+    claims: SmallVec<[(Range<usize>, Terms); 2]>,
+    /// The hash of each claim's name, with the claim's index. Empty while there are only a few claims. This
+    /// is a tree, so that a client can't slow it down by names with equal hashes.
+    by_name: BTreeSet<(u64, usize)>,
+}
+
+/// The request names [`RESOURCES_MAX`] resources already.
+pub(super) struct Full;
+
+impl Resources {
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.names.clear();
+        self.claims.clear();
+        if !self.by_name.is_empty() {
+            self.by_name.clear();
+        }
+    }
+
+    /// Where the next name will begin in [`Resources::names`].
+    #[inline]
+    pub(super) fn begin_name(&self) -> usize {
+        self.names.len()
+    }
+
+    /// The text to which the next name is appended.
+    #[inline]
+    pub(super) fn names(&mut self) -> &mut String {
+        &mut self.names
+    }
+
+    /// Adds a claim on the name that begins at `start`. Returns the resource's index, and whether its claims
+    /// now have a [`Terms::conflict`].
+    #[inline]
+    pub(super) fn add(&mut self, start: usize, terms: &Terms) -> Result<(usize, bool), Full> {
+        if self.claims.is_empty() {
+            self.claims.push((start..self.names.len(), *terms));
+            return Ok((0, terms.conflict().is_some()));
+        }
+        self.add_further(start, terms)
+    }
+
+    fn add_further(&mut self, start: usize, terms: &Terms) -> Result<(usize, bool), Full> {
+        if let Some(index) = self.twin(start, terms.mode) {
+            self.names.truncate(start);
+            let merged = &mut self.claims[index].1;
+            *merged = merged.merge(terms);
+            return Ok((index, merged.conflict().is_some()));
+        }
+        let index = self.claims.len();
+        if index == RESOURCES_MAX {
+            self.names.truncate(start);
+            return Err(Full);
+        }
+        if !self.by_name.is_empty() {
+            self.by_name.insert((hash(&self.names[start..]), index));
+        }
+        self.claims.push((start..self.names.len(), *terms));
+        Ok((index, terms.conflict().is_some()))
+    }
+
+    /// The index of the claim of this mode on the name that begins at `start`.
+    fn twin(&mut self, start: usize, mode: Mode) -> Option<usize> {
+        if self.claims.len() >= FEW && self.by_name.is_empty() {
+            let hashes = self.iter().map(|(name, _)| hash(name));
+            self.by_name = hashes.zip(0..).collect();
+        }
+        let name = &self.names[start..];
+        let is_twin = |index: &usize| {
+            let (place, terms) = &self.claims[*index];
+            self.names[place.clone()] == *name && terms.mode == mode
+        };
+        if self.by_name.is_empty() {
+            return (0..self.claims.len()).find(is_twin);
+        }
+        let hash = hash(name);
+        let alike = self.by_name.range((hash, 0)..=(hash, usize::MAX));
+        alike.map(|(_, index)| *index).find(is_twin)
+    }
+
+    #[inline]
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Terms)> + Clone {
+        let claims = self.claims.iter();
+        claims.map(|(place, terms)| (&self.names[place.clone()], terms))
+    }
+
+    #[inline]
+    pub(super) fn get(&self, index: usize) -> Option<(&str, &Terms)> {
+        let (place, terms) = self.claims.get(index)?;
+        Some((&self.names[place.clone()], terms))
+    }
+}
+
+fn hash(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The largest number of resources that a request may name. The time for its check grows with them, and other
+/// clients wait.
+pub const RESOURCES_MAX: usize = 10_000;
+/// The number of claims up to which a search without the index is faster.
+const FEW: usize = 16;

@@ -1,0 +1,314 @@
+//! Random commands under random rules: the order of the keys never changes the verdict, and a further key
+//! never makes a refused command pass.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use super::{Claims, Fault, RESOURCES_MAX, Verdict};
+use crate::base::{Token, TokenFormat};
+use crate::decide::rules::redis::{
+    Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+};
+use crate::decide::rules::{
+    Action, Allow, Former, Guards, LockNames, Missing, Mode, Policy, Reads, RuleTerms, Sender, TokenPattern,
+    Unmatched, take_over,
+};
+
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % bound
+    }
+
+    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.below(from.len())]
+    }
+
+    /// `rare` in one of `n` cases, else `usual`.
+    fn seldom<T>(&mut self, n: usize, rare: T, usual: T) -> T {
+        if self.below(n) == 0 { rare } else { usual }
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        for at in 1..items.len() {
+            items.swap(at, self.below(at + 1));
+        }
+    }
+}
+
+static PATTERNS: LazyLock<[TokenPattern; 2]> =
+    LazyLock::new(|| ["x=([0-9a-z]+)", "y=([0-9a-z]+)"].map(|text| TokenPattern::parse(text).unwrap()));
+
+/// No lock guards the resource `all`, nor the former names `old/ID`.
+static GUARDS: LazyLock<Arc<Guards>> = LazyLock::new(|| {
+    let entries = [("r/{id}", "l/{id}"), ("s/{id}", "l/0")];
+    Arc::new(Guards::new(
+        entries.map(|(resource, lock)| LockNames::parse(resource, lock).unwrap()),
+    ))
+});
+
+/// Four rules for the keys `a:ID` to `d:ID`. Their fences often name the same resources.
+fn rules(dice: &mut Dice, resources: &[&str]) -> RedisRules {
+    let mut slots = 0..;
+    let rules = ["a:{id}", "b:{id}", "c:{id}", "d:{id}"].into_iter().enumerate();
+    let rules = rules.map(|(index, keys)| {
+        let keys = KeyPattern::parse(keys).unwrap();
+        let action = dice.seldom(20, Action::Deny, Action::Fence);
+        let count = if action == Action::Deny {
+            0
+        } else {
+            1 + dice.below(2)
+        };
+        let fences = (0..count).map(|_| RedisFence {
+            resource: KeyTemplate::parse(dice.pick(resources), Some(&keys)).unwrap(),
+            pattern: Some(PATTERNS[dice.pick(&[0, 0, 1])].clone()),
+            format: TokenFormat::Integer,
+            max_step: dice.pick(&[None, Some(5), Some(50)]),
+            slot: slots.next().unwrap(),
+        });
+        let fences = fences.collect();
+        let elsewhere = Allow {
+            cidr: ["10.0.0.0/8".parse().unwrap()].into(),
+            client_cert: None,
+        };
+        let terms = RuleTerms {
+            index,
+            action,
+            allow: dice.seldom(12, Some(elsewhere), None),
+            lends_credentials: dice.below(4) == 0,
+            missing: dice.pick(&[
+                Missing::Deny,
+                Missing::Pass,
+                Missing::Pass,
+                Missing::PassUntilFenced,
+            ]),
+            mode: dice.seldom(4, Mode::Observe, Mode::Enforce),
+            reads: dice.seldom(4, Reads::Ignore, Reads::Raise),
+            drain_timeout: Duration::from_secs(dice.pick(&[1, 2, 3])),
+            ..RuleTerms::default()
+        };
+        RedisRule {
+            terms,
+            fences,
+            keys: Some(keys),
+            commands: None,
+            undeclared_keys: false,
+        }
+    });
+    RedisRules {
+        rules: rules.collect(),
+        unmatched: Unmatched {
+            reads: dice.seldom(4, Policy::Deny, Policy::Pass),
+            writes: dice.seldom(4, Policy::Deny, Policy::Pass),
+        },
+        former: Former::under(Arc::clone(&GUARDS)),
+    }
+}
+
+fn claims(rules: &RedisRules, name: &str, keys: &[(String, bool)]) -> Claims {
+    let mut identity = Identity::default();
+    if let Ok(change) = rules.read_token(Carrier::Name, name.as_bytes()) {
+        identity.apply(&change);
+    }
+    let act = Act {
+        name: "mset",
+        write: true,
+        undeclared: false,
+        identity: &identity,
+        from: Sender::at([127, 0, 0, 1].into()),
+    };
+    let keys = keys.iter().map(|(name, write)| Key {
+        name: name.as_bytes(),
+        write: *write,
+    });
+    let mut notes = Notes::default();
+    rules.extract(&act, keys, &mut notes);
+    notes.claims
+}
+
+/// All that the gate reads of the claims, without the indexes that depend on their order.
+fn outcome(claims: &Claims) -> String {
+    let told = |objection: super::Objection| {
+        let resource = objection.claim.map(|index| claims.get(index).unwrap().resource);
+        let detail = claims.detail(objection);
+        format!("{:?} {:?} {resource:?} {detail}", objection.fault, objection.rule)
+    };
+    if let Verdict::Refuse(objection) = claims.verdict() {
+        let highest = objection.claim.and_then(|index| claims.highest(index));
+        return format!("refuse {} {highest:?}", told(objection));
+    }
+    let mut merged: Vec<_> = claims.all().map(|claim| format!("{claim:?}")).collect();
+    merged.sort();
+    let observers: Vec<_> = claims
+        .observers()
+        .map(|one| (one.rule, one.objection.map(told)))
+        .collect();
+    let rest = (claims.rule(), claims.drain_timeout(), claims.writes_unmatched());
+    format!("{:?} {merged:?} {observers:?} {rest:?}", claims.verdict())
+}
+
+fn keys(dice: &mut Dice) -> Vec<(String, bool)> {
+    // Long commands use the index of the names.
+    let (count, ids) = dice.seldom(8, (60, 20), (4, 2));
+    let key = |dice: &mut Dice| {
+        format!(
+            "{}:{}",
+            dice.pick(&["a", "a", "b", "b", "c", "d", "e"]),
+            dice.below(ids)
+        )
+    };
+    (0..1 + dice.below(count))
+        .map(|_| (key(dice), dice.below(4) != 0))
+        .collect()
+}
+
+const NAMES: [&str; 12] = [
+    "",
+    "x=7",
+    "y=7",
+    "x=7,y=7",
+    "x=7,y=8",
+    "x=7,y=bad",
+    "x=7,y=7,fencing-lock=l/0",
+    "x=7,fencing-lock=l/1",
+    "fencing-tokens=l/0=7,l/1=8",
+    "fencing-tokens=l/0=7,l/1=bad",
+    "x=7,y=7,fencing-lock=l/0;fencing-tokens=l/1=8",
+    "x=7,y=8,fencing-lock=l/0;fencing-tokens=l/0=7",
+];
+
+#[test]
+fn the_order_of_the_claims_never_changes_the_verdict() {
+    let mut seen = std::collections::BTreeSet::new();
+    for seed in 0..150 {
+        let dice = &mut Dice(seed);
+        let rules = rules(dice, &["r/{id}", "r/{id}", "s/{id}", "all"]);
+        if seed % 3 == 0 {
+            take_over(&rules, &self::rules(dice, &["old/{id}", "r/{id}", "all"]).into());
+        }
+        for _ in 0..20 {
+            let (name, mut keys) = (dice.pick(&NAMES), keys(dice));
+            let first = outcome(&claims(&rules, name, &keys));
+            for _ in 0..4 {
+                dice.shuffle(&mut keys);
+                assert_eq!(
+                    outcome(&claims(&rules, name, &keys)),
+                    first,
+                    "seed {seed}: {name} {keys:?}"
+                );
+            }
+            let words = first.trim_start_matches("refuse ").split([' ', '(']);
+            seen.extend(words.take(1).map(str::to_owned));
+        }
+    }
+    let seen: Vec<_> = seen.into_iter().collect();
+    let all =
+        "Compare Denied Excluded Malformed MayNotPresent Missing Observe Pass TwoTokens Unmatched WrongLock";
+    assert_eq!(seen.join(" "), all, "the cases must reach each verdict");
+}
+
+#[test]
+fn a_further_key_never_weakens_the_verdict() {
+    for seed in 0..150 {
+        let dice = &mut Dice(seed);
+        let rules = rules(dice, &["r/{id}", "all"]);
+        for _ in 0..20 {
+            let (name, keys) = (dice.pick(&NAMES), keys(dice));
+            let (one, all) = (claims(&rules, name, &keys[..1]), claims(&rules, name, &keys));
+            if matches!(all.verdict(), Verdict::Refuse(_)) {
+                continue;
+            }
+            assert!(
+                !matches!(one.verdict(), Verdict::Refuse(_)),
+                "seed {seed}: {keys:?}"
+            );
+            for alone in one.enforced() {
+                let merged = all
+                    .enforced()
+                    .find(|claim| claim.resource == alone.resource)
+                    .unwrap();
+                let is_as_strict = alone.token.is_none_or(|token| merged.token == Some(token))
+                    && merged.missing.stricter(alone.missing) == merged.missing
+                    && merged.max_step.unwrap_or(u64::MAX) <= alone.max_step.unwrap_or(u64::MAX)
+                    && merged.write >= alone.write;
+                assert!(is_as_strict, "seed {seed}: {alone:?} became {merged:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_token_is_never_compared_for_the_resource_of_another_lock() {
+    for seed in 0..150 {
+        let dice = &mut Dice(seed);
+        let rules = rules(dice, &["r/{id}", "s/{id}", "all"]);
+        for _ in 0..20 {
+            let (name, held) = dice.pick(&[
+                ("x=7,y=7,fencing-lock=l/0", [Some(7), None]),
+                ("fencing-tokens=l/0=7,l/1=8", [Some(7), Some(8)]),
+            ]);
+            let claims = claims(&rules, name, &keys(dice));
+            for claim in claims.enforced() {
+                let own = match GUARDS.name_of(claim.resource).as_deref() {
+                    Some("l/0") => held[0],
+                    Some("l/1") => held[1],
+                    Some(_) => None,
+                    None => continue,
+                };
+                let is_refused = matches!(claims.verdict(), Verdict::Refuse(_));
+                assert!(
+                    is_refused || own.is_some() && claim.token == own.map(Token),
+                    "seed {seed}: {claim:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_order_of_the_commands_never_changes_the_verdict_on_a_transaction() {
+    for seed in 0..150 {
+        let dice = &mut Dice(seed);
+        let rules = rules(dice, &["r/{id}", "all"]);
+        let commands = (0..6).map(|_| claims(&rules, dice.pick(&NAMES), &keys(dice)));
+        let mut commands: Vec<_> = commands.filter(|one| one.verdict() == Verdict::Compare).collect();
+        let together = |commands: &[Claims]| {
+            let mut all = Claims::default();
+            commands.iter().for_each(|one| all.absorb(one).unwrap());
+            outcome(&all)
+        };
+        let first = together(&commands);
+        for _ in 0..4 {
+            dice.shuffle(&mut commands);
+            assert_eq!(together(&commands), first, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn too_many_resources_are_refused_wherever_another_fault_stands() {
+    let mut rules = rules(&mut Dice(1), &["r/{id}"]);
+    for rule in &mut rules.rules {
+        rule.terms = RuleTerms {
+            index: rule.index,
+            missing: if rule.index == 0 {
+                Missing::Pass
+            } else {
+                Missing::Deny
+            },
+            ..RuleTerms::default()
+        };
+    }
+    let mut keys: Vec<_> = (0..RESOURCES_MAX).map(|id| (format!("a:{id}"), true)).collect();
+    assert_eq!(claims(&rules, "", &keys).verdict(), Verdict::Compare);
+    keys.push(("b:more".into(), true));
+    for _ in 0..2 {
+        assert_eq!(
+            claims(&rules, "", &keys).objection().unwrap().fault,
+            Fault::TooMany
+        );
+        keys.reverse();
+    }
+}

@@ -1,0 +1,289 @@
+//! Why a request does not go through, in texts that are the same for every protocol.
+
+use std::net::IpAddr;
+
+use crate::base::{Reason, Token};
+use crate::decide::fence::Claim;
+use crate::decide::rules::Unfit;
+use crate::decide::rules::verdict::{Claims, Objection};
+use crate::marks::keeper::{Ask, Awaited, Cut, Keeper, Refused};
+use crate::observe::statement::{Remarks, Stated};
+use crate::observe::{Metrics, events};
+
+/// The end of the text of each refusal by a floor.
+const FORGOTTEN: &str = "has no mark, but may have had one that was forgotten (forget_after)";
+
+/// A refusal, and what is known of it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// Why.
+    pub reason: Reason,
+    /// The same for people.
+    pub detail: String,
+    /// The resource that it is about.
+    pub resource: Option<String>,
+    /// The token that was presented, as the rule writes it.
+    pub token: Option<String>,
+    /// The highest token seen, as the rule writes it.
+    pub highest: Option<String>,
+    /// Which of the request's resources it is about.
+    pub index: Option<usize>,
+}
+
+impl Refusal {
+    /// A refusal that names no resource.
+    #[must_use]
+    pub fn new(reason: Reason, detail: impl Into<String>) -> Refusal {
+        Refusal {
+            reason,
+            detail: detail.into(),
+            resource: None,
+            token: None,
+            highest: None,
+            index: None,
+        }
+    }
+
+    /// For a request that its rule refuses, whatever the marks are.
+    #[must_use]
+    pub fn unfit(unfit: Unfit, asks: &[Ask<'_>]) -> Refusal {
+        let refusal = Refusal::new(unfit.reason, unfit.detail);
+        match unfit.claim {
+            Some(index) => refusal.about(asks, index),
+            None => refusal,
+        }
+    }
+
+    /// For a request to which the rules object. `claims` are the request's.
+    pub(crate) fn objected(objection: Objection, claims: &Claims) -> Refusal {
+        let claim = objection.claim.and_then(|index| claims.get(index));
+        // Another claim on the same resource may have had a token.
+        let has_token = !matches!(
+            objection.reason(),
+            Reason::MissingToken | Reason::MalformedToken | Reason::WrongLock
+        );
+        let token = claim
+            .filter(|_| has_token)
+            .and_then(|claim| Some(claim.format.show(claim.token?)));
+        Refusal {
+            resource: claim.map(|claim| claim.resource.to_owned()),
+            token: token.map(|token| token.to_string()),
+            index: objection.claim,
+            ..Refusal::new(objection.reason(), claims.detail(objection))
+        }
+    }
+
+    /// For a request that was not admitted.
+    #[must_use]
+    pub fn refused(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let refusal = Refusal::of_marks(refused, asks, keeper);
+        match refusal.reason {
+            Reason::StaleToken | Reason::MissingToken | Reason::StepTooLarge => {
+                refusal.or_by_floor(asks, keeper)
+            }
+            _ => refusal,
+        }
+    }
+
+    /// The same where no floor counts, as under a rule that only observes.
+    pub(super) fn of_marks(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        match refused {
+            Refused::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
+            Refused::Missing { index } => Refusal::missing(asks, index),
+            Refused::StepTooLarge { index, highest } => {
+                Refusal::compared(Reason::StepTooLarge, asks, index, highest)
+            }
+            Refused::Unknown { index } => {
+                let detail = format!(
+                    "this token does not hold {}; check that the job still holds a lock with this name",
+                    keeper.describe_lock(asks[index].name)
+                );
+                Refusal::new(Reason::UnknownToken, detail).about(asks, index)
+            }
+            Refused::Unconfirmed { index } => {
+                let detail = format!(
+                    "fencegate can't find out now who holds {}; try again",
+                    keeper.describe_lock(asks[index].name)
+                );
+                Refusal::new(Reason::StoreUnavailable, detail).about(asks, index)
+            }
+            Refused::Overloaded => Refusal::new(
+                Reason::Overloaded,
+                "too many requests are already waiting (max_waiting)",
+            ),
+            Refused::Unstored => {
+                let detail = "the store can't save the token now; fencegate keeps trying";
+                Refusal::new(Reason::StoreUnavailable, detail).about(asks, 0)
+            }
+            Refused::NotOwner => Refusal::not_owner(keeper),
+        }
+    }
+
+    /// For a request that was admitted, and may not go on.
+    #[must_use]
+    pub fn cut(cut: Cut, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        match cut {
+            Cut::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
+            Cut::Fenced { index } => Refusal::missing(asks, index),
+            Cut::Reset => Refusal::new(
+                Reason::Draining,
+                "an operator is resetting the mark of this resource",
+            ),
+            Cut::NotOwner => Refusal::not_owner(keeper),
+        }
+    }
+
+    /// For a request that has waited for `drain_timeout`: for older writes, or for the store of the marks.
+    #[must_use]
+    pub fn late(waits_for_the_store: bool, asks: &[Ask<'_>]) -> Refusal {
+        let (reason, detail) = match waits_for_the_store {
+            true => (Reason::StoreUnavailable, "the store has not saved the token yet"),
+            false => (
+                Reason::Draining,
+                "older writes have not settled yet; the raise continues in the background",
+            ),
+        };
+        Refusal::new(reason, detail).about(asks, 0)
+    }
+
+    /// Adds what a late request has waited for. A client learns no name of a gate, a host or a session.
+    pub(super) fn with_cause(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let mut all = asks
+            .iter()
+            .enumerate()
+            .filter(|_| self.reason == Reason::Draining);
+        let Some((index, awaited)) = all.find_map(|(index, ask)| Some((index, keeper.awaited(ask.name)?.0)))
+        else {
+            return self;
+        };
+        self.detail += match awaited {
+            Awaited::Session => ", and waits for the end of an old session at the store",
+            Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly",
+            Awaited::Gates => ", and waits for another gate",
+        };
+        self.about(asks, index)
+    }
+
+    /// This instance is not the owner, so it may not let fenced requests through.
+    #[must_use]
+    pub fn not_owner(keeper: &Keeper) -> Refusal {
+        let (reason, detail) = keeper.why_no_owner();
+        Refusal::new(reason, detail)
+    }
+
+    /// Adds the resource and the token of one of the asks.
+    #[must_use]
+    pub fn about(mut self, asks: &[Ask<'_>], index: usize) -> Refusal {
+        if let Some(ask) = asks.get(index) {
+            self.index = Some(index);
+            self.resource = Some(ask.name.to_owned());
+            self.token = match ask.claim {
+                Claim::Token(token) => Some(ask.format.show(token).to_string()),
+                Claim::Without { .. } => None,
+            };
+        }
+        self
+    }
+
+    /// For the log, and for those who listen to events. The gate adds what only its protocol knows.
+    #[must_use]
+    pub fn event<'a>(&'a self, listener: &'a str, client: IpAddr, keeper: &Keeper) -> events::Refusal<'a> {
+        let resource = self.resource.as_deref();
+        let stale = resource.filter(|_| self.reason == Reason::StaleToken);
+        events::Refusal {
+            listener,
+            resource,
+            token: self.token.as_deref(),
+            highest: self.highest.as_deref(),
+            last_raise: stale.and_then(|resource| keeper.last_raise(resource)),
+            detail: &self.detail,
+            ..events::Refusal::new(self.reason, client)
+        }
+    }
+
+    /// Whether the request with these claims would have changed the resource that the refusal is about.
+    pub(crate) fn is_of_a_write(&self, claims: &Claims) -> bool {
+        let claim = self.index.and_then(|index| claims.get(index));
+        claim.is_some_and(|claim| claim.write)
+    }
+
+    /// Whether `highest` is a floor, and not a mark.
+    pub(crate) fn is_by_floor(&self) -> bool {
+        self.detail.ends_with(FORGOTTEN)
+    }
+
+    /// Names the floor, if the refusal comes from a floor and not from a mark.
+    fn or_by_floor(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        let Some(ask) = self.index.and_then(|index| asks.get(index)) else {
+            return self;
+        };
+        let Some(floor) = keeper.floor_of(ask.name, ask.format) else {
+            return self;
+        };
+        let (resource, pattern) = (ask.name, floor.pattern);
+        let [token, highest] = [&self.token, &self.highest].map(|text| text.as_deref().unwrap_or_default());
+        let what = match self.reason {
+            Reason::StaleToken => format!("token {token} is lower than {highest}, the floor of {pattern}"),
+            Reason::StepTooLarge => {
+                format!("token {token} is more than max_step above {highest}, the floor of {pattern}")
+            }
+            _ => format!("the client sent no token, and {pattern} has a floor"),
+        };
+        self.detail = format!("{what}: {resource} {FORGOTTEN}");
+        self
+    }
+
+    fn missing(asks: &[Ask<'_>], index: usize) -> Refusal {
+        Refusal::new(
+            Reason::MissingToken,
+            "the resource is fenced, and the client sent no token",
+        )
+        .about(asks, index)
+    }
+
+    /// For a token that does not fit the highest one seen: a stale one, or one that is too far above it.
+    fn compared(reason: Reason, asks: &[Ask<'_>], index: usize, highest: Token) -> Refusal {
+        let ask = asks.get(index);
+        let mut refusal = Refusal::new(reason, "").about(asks, index);
+        refusal.highest = ask.map(|ask| ask.format.show(highest).to_string());
+        let token = refusal.token.as_deref().unwrap_or_default();
+        let highest = refusal.highest.as_deref().unwrap_or_default();
+        let resource = refusal.resource.as_deref().unwrap_or_default();
+        refusal.detail = if reason == Reason::StepTooLarge {
+            let max_step = ask.and_then(|ask| ask.max_step).unwrap_or_default();
+            format!(
+                "token {token} is more than max_step ({max_step}) above {highest}, the highest seen for {resource}; \
+                 an operator can raise it"
+            )
+        } else {
+            format!("token {token} is lower than {highest}, the highest seen for {resource}")
+        };
+        refusal
+    }
+}
+
+/// Reports a refusal in the log and at the admin address, with what the client says about itself. `write` says
+/// whether the request would have changed the refusal's resource.
+pub(crate) fn report(
+    metrics: &Metrics,
+    keeper: &Keeper,
+    stated: &Stated,
+    write: bool,
+    mut event: events::Refusal<'_>,
+) {
+    let client = stated.decoded();
+    // A rule that only observes has marks of its own, and their raises are not remembered.
+    let is_stale = event.reason == Reason::StaleToken && !event.observed;
+    let remarks = match event.resource.filter(|_| is_stale) {
+        Some(resource) => {
+            let (last_raise, remarks) = keeper.explain_stale(resource, client, write);
+            event.last_raise = last_raise;
+            remarks
+        }
+        None => Remarks {
+            client,
+            ..Remarks::default()
+        },
+    };
+    metrics.refusal_with(event, &remarks);
+}

@@ -1,0 +1,480 @@
+//! The backend's side: connecting, keeping idle connections, sending.
+//!
+//! All bytes for a backend leave by the methods of [`Conn`]. These take the [`Flight`], so that forwarding
+//! without an admission doesn't compile, and they ask the flight before each system call that could carry the
+//! last byte. A connection that is dropped is reset, so that the kernel sends nothing more of it (S6).
+//!
+//! A backend may pause reading for any time. `silence.rs` gives up one that acknowledges nothing. A stopped
+//! process resets nothing, so where another instance could take over, committed bytes must not wait in the
+//! kernel: see [`Stream::keep_to_window`].
+//!
+//! A backend can be several servers. `guide.rs` finds their primary, and `route.rs` resets the connections to an
+//! old one.
+
+mod asking;
+mod connect;
+pub(crate) mod demand;
+mod guide;
+mod pool;
+mod probe;
+mod route;
+mod silence;
+mod writable;
+
+use std::future::poll_fn;
+use std::io;
+use std::time::{Duration, Instant};
+
+use smallvec::SmallVec;
+
+pub(crate) use self::asking::{Heard, Member, Rhythm, Unheard, keep_asking};
+pub use self::connect::connect;
+pub(crate) use self::guide::{Finding, Following, Guide, Search};
+pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
+pub use self::probe::{Amiss, probe};
+pub(crate) use self::route::Route;
+use self::route::Tether;
+pub(crate) use self::writable::{Standing, Timeline, search_writable};
+// The name that the first release had for it.
+use self::silence::SilenceWatch;
+use crate::base::Buf;
+use crate::config::{Target, Upstream, Url};
+use crate::marks::keeper::{Cut, Flight};
+use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
+pub use QueuedRequest as Ride;
+
+/// One connection to the backend.
+#[derive(Debug)]
+pub struct Conn {
+    /// These two stand before the stream, so that they are dropped first.
+    silence: Option<SilenceWatch>,
+    tether: Option<Box<Tether>>,
+    stream: Stream,
+    /// How long the backend may owe an acknowledgement.
+    patience: Duration,
+    /// The present request or session has committed a write, and another instance could take over.
+    has_leased_write: bool,
+    /// Bytes that came and were not taken yet.
+    pub inbox: Buf,
+    /// How many bytes of the present request the socket took.
+    sent: u64,
+    /// It carried a request before this one.
+    reused: bool,
+    /// It belongs to one client.
+    own: bool,
+    idle_since: Instant,
+    /// After this moment it doesn't go back to the pool.
+    retires_at: Option<Instant>,
+    slot: Slot,
+}
+
+/// One of several requests that stand behind each other in one outbox: see [`Conn::send_queued`].
+#[derive(Debug)]
+pub struct QueuedRequest<'k> {
+    /// The flight of this request.
+    pub flight: Flight<'k>,
+    /// The position of its first byte among all bytes that the connection takes.
+    pub begins: u64,
+    /// The position behind its last byte; `u64::MAX` while that is not known.
+    pub ends: u64,
+}
+
+/// How many bytes of queued requests are written at once. Each request among them commits, and may then have
+/// to be in doubt.
+const QUEUED_BYTES_MAX: usize = 64 * 1024;
+
+/// After this time a connection is replaced, also if it is always busy: the backend's name may lead elsewhere
+/// by now, or its certificate may have been replaced.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// A connection that was idle for longer is checked by a system call before it is used.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// What became of an attempt to send.
+#[derive(Debug)]
+pub enum Sent {
+    /// Everything that was given has been taken.
+    All,
+    /// A part was taken; there is more to do at once.
+    Part,
+    /// The socket takes nothing now.
+    Blocked,
+    /// The flight may not send its last byte. The connection must be dropped.
+    Cut(Cut),
+    /// The connection is broken. [`Conn::sent`] says whether anything had been taken.
+    Broken(io::Error),
+}
+
+impl Sent {
+    fn of(result: io::Result<usize>, all_taken: bool) -> Sent {
+        match result {
+            Ok(_) if all_taken => Sent::All,
+            Ok(_) => Sent::Part,
+            Err(error) => match error.kind() {
+                io::ErrorKind::WouldBlock => Sent::Blocked,
+                io::ErrorKind::Interrupted => Sent::Part,
+                _ => Sent::Broken(error),
+            },
+        }
+    }
+}
+
+impl Conn {
+    /// Sends from the front of `outbox`. `last` says that the request ends with it; `first_byte` that the
+    /// request is committed from its first byte on.
+    ///
+    /// The flight commits before a system call that could carry the deciding byte. If the socket did not take
+    /// that byte, the commit is taken back right after the call: nothing is awaited in between.
+    pub fn send(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf, last: bool, first_byte: bool) -> Sent {
+        if outbox.is_empty() {
+            return Sent::All;
+        }
+        self.write_once(flight, last, first_byte, |stream| {
+            let result = stream
+                .try_write(outbox.filled())
+                .inspect(|taken| outbox.consume(*taken));
+            (result, outbox.is_empty())
+        })
+    }
+
+    /// Sends at most `len` bytes of `outbox`, which are not enough for the backend to carry out the request.
+    pub(crate) fn send_front(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf, len: usize) -> Sent {
+        self.write_once(flight, false, false, |stream| {
+            let result = stream.try_write(&outbox.filled()[..len]);
+            (result.inspect(|taken| outbox.consume(*taken)), false)
+        })
+    }
+
+    /// Takes back an early commit, because the backend can't carry out what it has got.
+    pub(crate) fn uncommit(&mut self, flight: &mut Flight<'_>) {
+        self.has_leased_write = false;
+        flight.uncommit();
+    }
+
+    /// As [`Conn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
+    pub fn send_spliced(
+        &mut self,
+        flight: &mut Flight<'_>,
+        pipe: &mut SplicePipe,
+        last: bool,
+        first_byte: bool,
+    ) -> Sent {
+        self.write_once(flight, last, first_byte, |stream| {
+            (pipe.pour(stream), pipe.is_empty())
+        })
+    }
+
+    /// `write` makes one system call, and tells whether all its bytes were taken.
+    fn write_once(
+        &mut self,
+        flight: &mut Flight<'_>,
+        last: bool,
+        first_byte: bool,
+        write: impl FnOnce(&mut Stream) -> (io::Result<usize>, bool),
+    ) -> Sent {
+        let commits = last || first_byte;
+        if commits && let Err(cut) = flight.commit() {
+            return Sent::Cut(cut);
+        }
+        self.pace(commits && flight.is_leased_write());
+        let (result, all_taken) = write(&mut self.stream);
+        self.note_write();
+        if let Ok(taken) = result {
+            // With TLS `taken` can be 0 although a part of a record has left.
+            self.sent += taken.max(1) as u64;
+        }
+        let counts = if first_byte {
+            self.sent > 0
+        } else {
+            last && all_taken
+        };
+        if commits && !counts {
+            flight.uncommit();
+        }
+        Sent::of(result, all_taken)
+    }
+
+    /// Sends from the front of `outbox`, in which these requests stand one behind the other, in this order.
+    /// Each request commits before a system call that could carry its last byte. If the socket did not take
+    /// that byte, the commit is taken back right after the call. Where a request may not commit, only the
+    /// bytes before it are sent. Once it stands at the front, the result is [`Sent::Cut`].
+    ///
+    /// With TLS, a record that the socket has taken in part can't be changed any more. If a request that ends
+    /// in it may not commit, nothing more of the record may be sent: the result is [`Sent::Cut`] too.
+    /// [`Stream::sealed`] tells whether this is the case. The connection must be dropped then.
+    pub fn send_queued<'r, 'k: 'r>(
+        &mut self,
+        requests: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
+        outbox: &mut Buf,
+    ) -> Sent {
+        if outbox.is_empty() {
+            return Sent::All;
+        }
+        let sealed = self.stream.sealed();
+        let mut len = match sealed {
+            0 => outbox.len().min(QUEUED_BYTES_MAX),
+            sealed => sealed,
+        };
+        let mut committed: SmallVec<[&mut QueuedRequest<'k>; 16]> = SmallVec::new();
+        for request in requests {
+            if request.ends > self.sent + len as u64 {
+                break;
+            }
+            match request.flight.commit() {
+                Ok(()) => committed.push(request),
+                Err(cut) if sealed > 0 || request.begins <= self.sent => {
+                    committed
+                        .into_iter()
+                        .for_each(|request| request.flight.uncommit());
+                    return Sent::Cut(cut);
+                }
+                Err(_later) => {
+                    len = usize::try_from(request.begins - self.sent).map_or(len, |before| before.min(len));
+                    break;
+                }
+            }
+        }
+        self.pace(committed.iter().any(|request| request.flight.is_leased_write()));
+        let result = self.stream.try_write(&outbox.filled()[..len]);
+        self.note_write();
+        if let Ok(taken) = result {
+            outbox.consume(taken);
+            self.sent += taken as u64;
+        }
+        for request in committed {
+            if request.ends > self.sent {
+                request.flight.uncommit();
+            }
+        }
+        Sent::of(result, outbox.is_empty())
+    }
+
+    /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That
+    /// is faster, and harmless before the commit point.
+    #[inline]
+    fn pace(&mut self, commits_leased_write: bool) {
+        // An earlier request was answered, so none of its bytes counts any more.
+        self.has_leased_write = commits_leased_write || self.has_leased_write && self.sent > 0;
+        match self.has_leased_write {
+            true => self.stream.keep_to_window(self.patience),
+            false => self.stream.leave_full_window(),
+        }
+    }
+
+    #[inline]
+    fn note_write(&self) {
+        if let Some(silence) = &self.silence {
+            silence.note_write();
+        }
+    }
+
+    /// Sends from the front of a session's `outbox`. Every byte may take effect, so the flight is asked each
+    /// time.
+    pub fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf) -> Sent {
+        if outbox.is_empty() {
+            return Sent::All;
+        }
+        match flight.go_on() {
+            Ok(()) => self.send(flight, outbox, false, true),
+            Err(cut) => Sent::Cut(cut),
+        }
+    }
+
+    /// As [`Conn::carry`], for bytes that stand in a pipe of the kernel's. A pipe that is dropped sends
+    /// nothing of them.
+    pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> Sent {
+        match flight.go_on() {
+            Ok(()) => self.send_spliced(flight, pipe, false, true),
+            Err(cut) => Sent::Cut(cut),
+        }
+    }
+
+    /// Sends a whole request, and waits while the socket takes nothing.
+    ///
+    /// # Errors
+    /// Those of the socket; also where the flight was cut. The connection must be dropped.
+    pub async fn send_whole(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf) -> io::Result<()> {
+        loop {
+            match self.send(flight, outbox, true, false) {
+                Sent::All => return Ok(()),
+                Sent::Part => {}
+                Sent::Blocked => poll_fn(|cx| self.stream.poll_write_ready(cx)).await,
+                Sent::Cut(_) => return Err(io::Error::other("a newer holder has arrived")),
+                Sent::Broken(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Waits until more has come, and reads it into the inbox.
+    ///
+    /// # Errors
+    /// Those of the socket, and `UnexpectedEof` where the backend has closed its side.
+    pub async fn read_more(&mut self) -> io::Result<()> {
+        match self.stream.read(&mut self.inbox).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads into the inbox.
+    ///
+    /// # Errors
+    /// Those of the socket, `WouldBlock` among them.
+    pub fn read(&mut self) -> io::Result<usize> {
+        self.stream.try_read(&mut self.inbox, usize::MAX)
+    }
+
+    /// Reads at most `max` bytes into another buffer. The inbox must be empty.
+    ///
+    /// # Errors
+    /// Those of the socket, `WouldBlock` among them.
+    pub fn read_into(&mut self, buf: &mut Buf, max: usize) -> io::Result<usize> {
+        debug_assert!(self.inbox.is_empty());
+        self.stream.try_read(buf, max)
+    }
+
+    /// How many bytes of the present request the socket took.
+    #[must_use]
+    pub fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Whether it carried a request before the present one. Then the backend may have closed it meanwhile.
+    #[must_use]
+    pub fn is_reused(&self) -> bool {
+        self.reused
+    }
+
+    /// The socket, for reading and for waiting.
+    #[must_use]
+    pub fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    /// The server that it leads to, if its backend can be several.
+    pub(crate) fn server(&self) -> Option<&Url> {
+        self.tether.as_ref().map(|tether| &tether.server)
+    }
+
+    /// Makes it ready for another request of the client that it belongs to. False where it can't be used any
+    /// more.
+    pub fn again(&mut self) -> bool {
+        self.sent = 0;
+        self.is_fresh(Duration::MAX)
+    }
+
+    /// From now on it belongs to one client, because the backend has authenticated the connection and not the
+    /// request.
+    pub fn bind(&mut self) {
+        self.own = true;
+    }
+
+    /// Whether it belongs to one client.
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        self.own
+    }
+
+    /// Notes that its last answer has come whole.
+    pub fn rest(&mut self, now: Instant) {
+        self.reused = true;
+        self.idle_since = now;
+    }
+
+    /// Whether an idle connection can still be used: the backend neither closed it nor sent anything.
+    fn is_fresh(&mut self, idle_max: Duration) -> bool {
+        if !self.inbox.is_empty() {
+            return false;
+        }
+        let idle = self.idle_since.elapsed();
+        // After a short pause the runtime knows whether something has come, and the check costs no system
+        // call. After a longer one the kernel is asked: a system call is cheap then, and a write on a closed
+        // connection is not.
+        idle <= idle_max && self.stream.is_silent(idle >= PAUSE)
+    }
+
+    /// Starts TLS on a connection of [`Pool::without_tls`]. The caller has to limit the time.
+    ///
+    /// # Errors
+    /// The handshake failed, or unencrypted bytes came before it. Anybody on the way could have sent those.
+    pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<Conn> {
+        if !self.inbox.is_empty() {
+            return Err(io::Error::other("unencrypted data came before the TLS handshake"));
+        }
+        // A handshake that fails closes the socket.
+        self.silence = None;
+        self.tether.iter().for_each(|tether| tether.loosen());
+        let host = self.tether.as_ref().and_then(|tether| tether.server.host());
+        self.stream = tls
+            .for_host(host.unwrap_or_default())
+            .upgrade(self.stream)
+            .await?;
+        self.tether
+            .iter()
+            .try_for_each(|tether| tether.tie(&self.stream))?;
+        self.silence = SilenceWatch::start(&self.stream, self.patience)?;
+        Ok(self)
+    }
+
+    /// `upstream` with the address that this connection has. Its name may lead to other servers too.
+    #[must_use]
+    pub fn same_server(&self, upstream: &Upstream) -> Upstream {
+        let mut server = upstream.at(self
+            .tether
+            .as_ref()
+            .map_or(&upstream.url, |tether| &tether.server));
+        if let Some(address) = self.stream.peer_address() {
+            server.url.target = Target::Tcp {
+                host: address.ip().to_string(),
+                port: address.port(),
+            };
+        }
+        server
+    }
+
+    /// Whether it is one of the connections that are reserved for fenced writes.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.slot.is_reserved
+    }
+
+    /// Ends our side of a tunnel or a session.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub fn end_writes(&mut self) -> io::Result<()> {
+        self.stream.end_writes().inspect(|()| self.note_write())
+    }
+
+    /// For a connection that stays open although its flight ends. From now on a backend that pauses reading
+    /// loses it, so that bytes which wait in the kernel don't outlast a doubt.
+    pub(crate) fn allow_no_pause(&self) {
+        self.stream.give_up_after(self.patience);
+        // The kernel looks at that limit with its next probe, and after a long pause this comes too late.
+        let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.patience / 2;
+        if let Some(socket) = self.stream.tcp_socket()
+            && self.stream.tcp_info().is_some_and(is_paused)
+        {
+            let _best_effort = rustix::net::connect_unspec(socket);
+        }
+    }
+
+    /// Whether bytes, or the end of our side, still wait in the kernel.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.stream.tcp_info().is_some_and(|info| info.unsent > 0)
+    }
+
+    /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
+    pub fn close(mut self) {
+        (self.silence, self.tether) = (None, None);
+        self.stream.give_up_after(self.patience);
+        self.stream.forgive();
+        self.stream.close();
+    }
+}
+
+/// Stays below `settle_after`, so that bytes without an acknowledgement are dropped before a doubt could end
+/// (A4). It is never zero, which the kernel would take for no limit.
+fn patience(settle_after: Duration) -> Duration {
+    (settle_after * 3 / 4).max(Duration::from_millis(1))
+}

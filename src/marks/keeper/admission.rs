@@ -1,0 +1,400 @@
+//! How a request gets a [`Flight`] if its tokens are not open: it raises, joins and waits at its fences.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Sleep, sleep};
+
+use super::active::{self, ActiveFence, SleeperId, Sleeps};
+use super::ask::{Ask, Refused};
+use super::confirmation::Confirmation;
+use super::fence_ref::FenceRef;
+use super::flight::Flight;
+use super::joining::{Begun, Joins};
+use super::lapse_waiters::LapseWaiter;
+use super::raises::{Access, Source};
+use super::{Chores, Fence, Keeper, joining};
+use crate::base::Moment;
+use crate::decide::fence::{self, Arrival, Comparison, Effects, Party, Step};
+use crate::observe::events::Actor;
+use crate::observe::statement::{Raiser, Stated, Statement};
+
+/// An admitted request.
+#[derive(Debug)]
+pub struct Admitted<'k> {
+    /// The right to send the request.
+    pub flight: Flight<'k>,
+    /// Whether the request was the first with its token.
+    pub raised: bool,
+}
+
+/// Limits how many requests of one listener wait.
+#[derive(Debug)]
+pub struct WaitLimit(Semaphore);
+
+impl WaitLimit {
+    /// Room for `waiting_max` requests.
+    #[must_use]
+    pub fn new(waiting_max: usize) -> WaitLimit {
+        WaitLimit(Semaphore::new(waiting_max.min(Semaphore::MAX_PERMITS)))
+    }
+
+    /// How many more requests may wait at this moment.
+    pub(crate) fn free(&self) -> usize {
+        self.0.available_permits()
+    }
+}
+
+impl Keeper {
+    /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` is
+    /// the origin of the request.
+    #[must_use]
+    pub fn admit<'k, 'a>(
+        self: &'k Arc<Self>,
+        asks: &'a [Ask<'a>],
+        wait_limit: &'a WaitLimit,
+        write: bool,
+        by: Actor,
+    ) -> Admission<'k, 'a> {
+        let mut waits: SmallVec<[Wait<'k>; 1]> = asks
+            .iter()
+            .enumerate()
+            .map(|(index, ask)| Wait {
+                fence: self.table.get_or_bare(self.table.key(ask.name)),
+                index,
+                access: Access::of(write || by == Actor::Operator, false),
+                sleeper: None,
+            })
+            .collect();
+        waits.sort_by_key(|wait| wait.fence.key()); // all requests take the fences' locks in this order
+        Admission {
+            keeper: self,
+            lapse: self.leased.then(|| self.lapse_waiters.enter(self.lapses())),
+            asks,
+            waits,
+            wait_limit,
+            permit: None,
+            pause: None,
+            confirmation: Confirmation::new(self.issuers().filter(|_| by != Actor::Operator), asks),
+            joins: Joins::default(),
+            raised: false,
+            write,
+            by,
+            statement: None,
+        }
+    }
+}
+
+/// A request that waits for its flight; see [`Keeper::admit`].
+#[derive(Debug)]
+pub struct Admission<'k, 'a> {
+    keeper: &'k Arc<Keeper>,
+    /// Wakes the request when ownership lapses, if it can.
+    lapse: Option<LapseWaiter>,
+    asks: &'a [Ask<'a>],
+    waits: SmallVec<[Wait<'k>; 1]>,
+    wait_limit: &'a WaitLimit,
+    /// This request's place in `wait_limit`.
+    permit: Option<SemaphorePermit<'a>>,
+    /// See [`pause_after`].
+    pause: Option<Pin<Box<Sleep>>>,
+    confirmation: Confirmation,
+    joins: Joins,
+    raised: bool,
+    write: bool,
+    by: Actor,
+    statement: Option<Arc<Statement>>,
+}
+
+#[derive(Debug)]
+struct Wait<'k> {
+    fence: Fence<'k>,
+    /// The ask of this fence.
+    index: usize,
+    access: Access,
+    sleeper: Option<SleeperId>,
+}
+
+/// Why a request has not arrived at its fences. Nothing has changed there.
+enum Early {
+    /// A floor refuses the request, or a join has failed.
+    Refused(Refused),
+    /// The gate has to join some of the resources first.
+    Away,
+    /// These asks must be confirmed first.
+    Unconfirmed(Vec<usize>),
+}
+
+impl<'k> Admission<'k, '_> {
+    /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
+    /// does with its resource.
+    pub(crate) fn described(mut self, stated: &Stated, access: impl Fn(usize) -> Access) -> Self {
+        self.statement = stated.decoded();
+        for wait in &mut self.waits {
+            wait.access = access(wait.index);
+        }
+        self
+    }
+
+    /// Arrives at the fences, for the first time or again.
+    ///
+    /// Pending means that the waker is registered with each of them, or with a pause.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Admitted<'k>, Refused>> {
+        if self.is_lapsed(cx) {
+            return Poll::Ready(Err(Refused::NotOwner));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+        }
+        self.permit = self
+            .permit
+            .take()
+            .or_else(|| self.wait_limit.0.try_acquire().ok());
+        let (arrival, chores) = loop {
+            ready!(self.confirmation.poll(cx))?;
+            match self.arrive(cx.waker()) {
+                Ok(arrived) => break arrived,
+                Err(Early::Refused(refused)) => {
+                    self.joins.start(self.keeper);
+                    return Poll::Ready(Err(refused));
+                }
+                Err(Early::Away) => {
+                    self.joins.start(self.keeper);
+                    self.pause = pause_after(self.waits.len());
+                    return Poll::Pending;
+                }
+                Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
+                Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
+            }
+        };
+        for (wait, mut chores) in self.waits.iter().zip(chores) {
+            if let Some(source) = chores.raised.take() {
+                self.keeper.remember_raise(wait.fence.key(), source);
+                self.keeper.note_raise(self.asks[wait.index].name);
+            }
+            if let Some((token, source)) = &chores.occupied {
+                self.keeper.tell_occupied(&self.asks[wait.index], *token, source);
+            }
+            self.keeper.carry_out(&wait.fence, chores);
+        }
+        let ask_of = |party: usize| self.waits[party].index;
+        Poll::Ready(Err(match arrival {
+            Arrival::Waits { raised } => {
+                self.raised |= raised;
+                self.pause = pause_after(self.waits.len());
+                return Poll::Pending;
+            }
+            Arrival::Admitted => return Poll::Ready(Ok(self.admitted())),
+            Arrival::Stale { index, highest } => Refused::Stale {
+                index: ask_of(index),
+                highest,
+            },
+            Arrival::Missing { index } => Refused::Missing { index: ask_of(index) },
+            Arrival::StepTooLarge { index, highest } => Refused::StepTooLarge {
+                index: ask_of(index),
+                highest,
+            },
+            Arrival::Overloaded => Refused::Overloaded,
+            Arrival::Unstored => Refused::Unstored,
+        }))
+    }
+
+    fn admitted(&mut self) -> Admitted<'k> {
+        self.leave();
+        self.waits.sort_by_key(|wait| wait.index);
+        let fence_refs = self
+            .waits
+            .drain(..)
+            .map(|wait| FenceRef::new(wait.fence, self.asks[wait.index].claim))
+            .collect();
+        Admitted {
+            flight: Flight::new(self.keeper, fence_refs, self.write),
+            raised: self.has_raised(),
+        }
+    }
+
+    fn is_lapsed(&mut self, cx: &mut Context<'_>) -> bool {
+        !self.keeper.is_owner()
+            || self
+                .lapse
+                .as_mut()
+                .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+    }
+
+    /// What the request has started, which goes on without it.
+    pub(crate) fn begun(&self) -> Option<Begun> {
+        self.joins.begun(self.raised)
+    }
+
+    fn has_raised(&self) -> bool {
+        self.raised || self.joins.has_raised()
+    }
+
+    /// The ask for which the request waits for a lock service, if it does.
+    #[must_use]
+    pub fn waits_for_confirmation(&self) -> Option<usize> {
+        self.confirmation.waits_for()
+    }
+
+    /// Whether the request waits for the ledger, and not for older flights.
+    #[must_use]
+    pub fn waits_for_the_store(&self) -> bool {
+        self.waits.iter().any(|wait| {
+            let step = wait.fence.active().as_ref().map(|active| active.core.step());
+            match step {
+                Some(Step::Committing(_)) => {
+                    self.keeper.waits_for_gates(self.asks[wait.index].name).is_none()
+                }
+                Some(Step::Unstored { .. }) => true,
+                Some(Step::Open) => wait.fence.door.is_away(),
+                Some(Step::Draining) | None => false,
+            }
+        })
+    }
+
+    /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
+    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Early> {
+        let now = self.keeper.clock.now();
+        let mut locked: SmallVec<[_; 1]> = SmallVec::new();
+        for wait in &mut self.waits {
+            let ask = &self.asks[wait.index];
+            wait.fence.door.touch();
+            let mut slot = wait.fence.active();
+            active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
+            locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.sleeper));
+        }
+        // A gate alone knows all marks, and a raise joins by itself. So it joins only for an admission.
+        let is_equal = |slot: &Option<Box<ActiveFence>>, index: usize| {
+            let (core, ask) = (&slot.as_deref().expect("opened above").core, &self.asks[index]);
+            let is_below = core.highest().is_none() && self.keeper.floor_refusal(ask, index).is_some();
+            core.compare(ask.claim) == Comparison::Equal && !is_below
+        };
+        if locked
+            .iter()
+            .any(|(slot, fence, ..)| joining::is_away(fence, slot.as_deref()))
+            && (self.keeper.is_one_of_several
+                || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
+        {
+            let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
+            let mut early = Early::Away;
+            for (slot, fence, index, access, sleeper) in &mut locked {
+                let active = slot.as_deref_mut().expect("opened above");
+                let source =
+                    may_offer.then(|| source(self.keeper, self.statement.as_ref(), self.by, *access));
+                let is_operator = self.by == Actor::Operator;
+                if !self
+                    .joins
+                    .note(fence, active, &self.asks[*index], source, is_operator)
+                {
+                    early = Early::Refused(Refused::Unstored);
+                }
+                active.sleep(sleeper, Sleeps::Waiting, waker);
+            }
+            return Err(early);
+        }
+        let holds = locked
+            .iter()
+            .map(|(_, fence, index, ..)| self.keeper.hold_of_change(fence, self.asks[*index].name));
+        let holds: SmallVec<[Moment; 2]> = holds.collect();
+        let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, ..)| *index).collect();
+        let mut parties: SmallVec<[Party<'_>; 1]> = locked
+            .iter_mut()
+            .map(|(slot, fence, index, ..)| Party {
+                core: &mut slot.as_deref_mut().expect("opened above").core,
+                door: &fence.door,
+                claim: self.asks[*index].claim,
+                max_step: self.asks[*index].max_step,
+                effects: Effects::default(),
+            })
+            .collect();
+        let mut unmarked = parties
+            .iter()
+            .zip(&indexes)
+            .filter(|(party, _)| party.core.highest().is_none());
+        let below = unmarked.find_map(|(_, index)| self.keeper.floor_refusal(&self.asks[*index], *index));
+        let early = below.map(Early::Refused).or_else(|| {
+            let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
+            (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
+        });
+        if let Some(early) = early {
+            drop(parties);
+            locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
+            return Err(early);
+        }
+        let arrival = fence::arrive_held(&mut parties, self.permit.is_some(), now, |at| holds[at]);
+        let is_accepted = matches!(
+            arrival,
+            Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
+        );
+        let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
+        let mut chores = SmallVec::new();
+        for (at, (slot, fence, index, access, sleeper)) in locked.iter_mut().enumerate() {
+            let active = slot.as_deref_mut().expect("opened above");
+            let source = || source(self.keeper, self.statement.as_ref(), self.by, *access);
+            // An arrival wakes others only by a raise.
+            let raised = effects[at].wake.then(source);
+            if raised.is_some() {
+                active.since.get_or_insert(now);
+                active.raised_by.clone_from(&raised);
+            }
+            let has_highest = is_accepted && !self.asks[*index].is_bare();
+            let occupant = (has_highest && fence.door.is_vacant()).then(source);
+            if raised.is_some() || occupant.is_some() || has_highest && *access != Access::Read {
+                fence.set_only_read(*access == Access::Read);
+            }
+            let occupied = occupant.and_then(|source| Some((active.occupy(&fence.door, &source)?, source)));
+            // Before this request registers itself, since it need not wake itself.
+            let mut own = active.chores(effects[at]);
+            (own.raised, own.occupied) = (raised, occupied);
+            chores.push(own);
+            match arrival {
+                Arrival::Waits { .. } => active.sleep(sleeper, Sleeps::Waiting, waker),
+                Arrival::Stale { index, .. }
+                | Arrival::Missing { index }
+                | Arrival::StepTooLarge { index, .. } => active.refused += u64::from(index == at),
+                Arrival::Admitted | Arrival::Overloaded | Arrival::Unstored => {}
+            }
+            active::rest(slot);
+        }
+        Ok((arrival, chores))
+    }
+
+    /// Frees the place in `wait_limit` and the places in the fences' lists of sleepers.
+    fn leave(&mut self) {
+        self.permit = None;
+        for wait in &mut self.waits {
+            if let Some(id) = wait.sleeper.take() {
+                active::forget(&wait.fence, id);
+            }
+        }
+    }
+}
+
+impl Drop for Admission<'_, '_> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+/// What a raise remembers of its request.
+fn source(keeper: &Keeper, statement: Option<&Arc<Statement>>, by: Actor, access: Access) -> Source {
+    let kept = statement.map(|statement| keeper.statements.keep(statement));
+    let raiser = Raiser {
+        statement: kept.unwrap_or_default(),
+        read: access != Access::Write,
+    };
+    Source { by, raiser }
+}
+
+/// The least time until a request with many fences arrives again. Each fence wakes the request, and each
+/// arrival locks all fences. Without a pause, that would keep the core and the ledger's thread busy for
+/// seconds (`.ci/bad-days 60 many_fences`).
+fn pause_after(fences: usize) -> Option<Pin<Box<Sleep>>> {
+    const FEW: usize = 64;
+    const MICROS_PER_FENCE: u64 = 3;
+    (fences > FEW).then(|| Box::pin(sleep(Duration::from_micros(MICROS_PER_FENCE * fences as u64))))
+}

@@ -1,0 +1,252 @@
+//! What a transition of a fence asks for, and the way of a raise or a reset to the ledger and back.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
+use std::time::Duration;
+
+use super::active::{self, ActiveFence};
+use super::raises::Source;
+use super::{Fence, Keeper};
+use crate::base::clock::wall_ms;
+use crate::base::{Moment, Token, TokenFormat};
+use crate::decide::crew::{Level, Own, Standing};
+use crate::decide::fence::{Effects, Key, Persist, Step};
+use crate::marks::ledger::{Audit, Change, Mark, Presence, StoreError, Tidings};
+use crate::observe::events::{Actor, Happening, Text};
+use crate::observe::recent::Cause;
+use crate::observe::{events, record};
+
+/// What a transition asked for. It is collected under the fence's lock and done without it.
+#[derive(Default)]
+pub(super) struct Chores {
+    /// With the change, unless that is another gate's.
+    persist: Option<(Persist, Arc<str>, Option<Change>)>,
+    /// A higher token that can't go to the ledger yet.
+    announce: Option<(Arc<str>, Token, TokenFormat)>,
+    timer: Option<Moment>,
+    wake: Vec<Waker>,
+    /// The request, if it has brought a higher token.
+    pub raised: Option<Source>,
+    /// The mark of a vacant fence, if the request is the first one with this token.
+    pub occupied: Option<(Token, Source)>,
+}
+
+impl ActiveFence {
+    pub(super) fn chores(&mut self, effects: Effects) -> Chores {
+        if effects.persist.is_some() {
+            self.storing_for.clone_from(&self.raised_by);
+        }
+        let waits =
+            matches!(self.core.step(), Step::Draining | Step::Committing(_)) && effects.persist.is_none();
+        let is_own_raise = effects.wake && self.raised_by.is_some() && !self.core.is_resetting();
+        let announced = self.core.highest().filter(|_| waits && is_own_raise);
+        Chores {
+            raised: None,
+            occupied: None,
+            persist: effects
+                .persist
+                .map(|persist| (persist, self.named(), self.change(persist))),
+            announce: announced.map(|token| (self.named(), token, self.format)),
+            timer: effects.timer,
+            wake: if effects.wake {
+                self.take_wakers()
+            } else {
+                Vec::new()
+            },
+        }
+    }
+
+    /// The name of a fence that is being raised or reset.
+    pub(super) fn named(&self) -> Arc<str> {
+        Arc::clone(
+            self.name
+                .as_ref()
+                .expect("a fence gets its name before it is raised or reset"),
+        )
+    }
+
+    fn change(&self, persist: Persist) -> Option<Change> {
+        let name = self.named();
+        let mark = Mark {
+            token: persist.token,
+            format: self.format,
+            raised_at_ms: wall_ms(),
+        };
+        match (&self.reset, persist.reset) {
+            (Some(reset), true) => Some(Change::Reset {
+                name,
+                mark,
+                audit: reset.audit.clone(),
+            }),
+            (None, true) => None,
+            (_, false) => self.raised_by.is_some().then_some(Change::Raise { name, mark }),
+        }
+    }
+}
+
+impl Keeper {
+    /// The ledger's answer to a persist.
+    fn durable(self: &Arc<Self>, key: Key, persist: Persist, answer: &Result<Standing, StoreError>) {
+        let fence = &self.table.get(key).expect("a shut fence stays in the table");
+        let now = self.clock.now();
+        let mut slot = fence.active();
+        let active = slot
+            .as_deref_mut()
+            .expect("a fence that commits keeps its active state");
+        let was_unstored = std::mem::replace(&mut active.unstored, answer.is_err());
+        let before = active.core.mark();
+        let (name, format, hold) = (active.named(), active.format, self.hold_of(fence, active));
+        let was_away = fence.door.is_away();
+        let effects = match answer {
+            Ok(standing) => {
+                let mark = standing.mark.map(|mark| mark.token);
+                active.stands(&fence.door, standing);
+                active
+                    .core
+                    .conclude(&fence.door, mark, standing.is_joined, now, hold)
+            }
+            Err(_) => active.core.durable(&fence.door, false, now, hold),
+        };
+        let has_risen = answer.is_ok() && !persist.reset && active.core.mark() >= Some(persist.token);
+        let is_own = active.storing_for.is_some();
+        let source = active.storing_for.clone().unwrap_or(Actor::Operator.into());
+        let raise = (has_risen && is_own).then(|| events::Raise {
+            resource: &name,
+            token: persist.token,
+            before,
+            highest: active.core.highest(),
+            format,
+            drained: active.since.map_or(Duration::ZERO, |since| now.since(since)),
+            by: source.by,
+        });
+        if active.core.step() == Step::Open
+            && let Some(since) = active.since.take()
+        {
+            self.metrics.drain_seconds.observe(now.since(since));
+        }
+        let reset = (persist.reset && answer.is_ok())
+            .then(|| active.reset_is_durable())
+            .flatten();
+        let chores = active.chores(effects);
+        active::rest(&mut slot);
+        drop(slot);
+        if was_away && answer.is_ok() {
+            self.note_use(key, &name);
+        }
+        if answer.is_ok() && (before.is_none() || persist.reset) {
+            self.sweeper.note(&name, format);
+        }
+        if let Some(raise) = raise {
+            self.metrics.raise_by(raise, &source.raiser);
+        }
+        if let Some(audit) = reset {
+            fence.set_only_read(false);
+            self.tell_reset(&name, persist.token, format, &audit);
+        }
+        self.note_store(&name, was_unstored, answer);
+        self.carry_out(fence, chores);
+    }
+
+    /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
+    /// log escapes the operator's words.
+    fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
+        let Audit { from, reason, by } = audit;
+        tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
+        let cause = Cause::Reset {
+            by: Text::of(by),
+            reason: Text::of(reason),
+        };
+        let (mark, before) = (
+            Text::of(format.show(token)),
+            (!from.is_empty()).then(|| Text::of(from)),
+        );
+        self.metrics.recent.note_hand_over(name, mark, before, cause);
+        self.metrics.events.tell(|| Happening::Reset {
+            resource: Text::of(name),
+            token: Text::of(format.show(token)),
+            before: Text::of(from),
+            reason: Text::of(reason),
+            by: Text::of(by),
+        });
+    }
+
+    fn note_store(&self, name: &str, was_unstored: bool, answer: &Result<Standing, StoreError>) {
+        match (was_unstored, answer) {
+            (false, Err(error)) => {
+                // Only for the first of several raises that fail together.
+                // The end of a tenure has its own line in the log.
+                if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner)
+                {
+                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
+                }
+            }
+            (true, Ok(_)) => {
+                if self.unstored.fetch_sub(1, Ordering::AcqRel) == 1 {
+                    tracing::info!("the store can save marks again");
+                }
+            }
+            (false, Ok(_)) | (true, Err(_)) => {}
+        }
+    }
+
+    /// Does what a transition asked for. The caller holds no lock.
+    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, chores: Chores) {
+        for waker in chores.wake {
+            waker.wake();
+        }
+        // Only a finding ends a wait without a time.
+        if let Some(at) = chores.timer.filter(|at| at.0 < u64::MAX) {
+            self.timer.at(at, fence.key());
+        }
+        if let Some((name, token, format)) = chores.announce
+            && let Presence::Shared(crew) = self.ledger.footprint().presence
+        {
+            crew.announce(name, level(fence, token, format));
+        }
+        if let Some((persist, name, change)) = chores.persist {
+            self.persist(fence, persist, name, change);
+        }
+    }
+
+    fn persist(
+        self: &Arc<Self>,
+        fence: &Fence<'_>,
+        persist: Persist,
+        name: Arc<str>,
+        change: Option<Change>,
+    ) {
+        let (keeper, key) = (Arc::clone(self), fence.key());
+        let done = move |answer: Result<Standing, StoreError>| keeper.durable(key, persist, &answer);
+        self.floors.let_deletions_pass();
+        let own = change
+            .as_ref()
+            .map(|change| level(fence, persist.token, change.mark().format));
+        if let Presence::Shared(crew) = self.ledger.footprint().presence {
+            let audit = change.as_ref().and_then(Change::audit).cloned();
+            let own = own.map(if persist.reset { Own::Reset } else { Own::Raise });
+            let told = move |answer: Result<Tidings, _>| done(answer.map(|tidings| tidings.standing));
+            self.share_sessions_of(key);
+            return crew.conclude(name, own, audit, Box::new(told));
+        }
+        let standing = Standing {
+            is_joined: true,
+            mark: own.map(|own| Level {
+                is_vacant: false,
+                ..own
+            }),
+            want: None,
+        };
+        let change = change.expect("only a shared ledger tells of other gates' changes");
+        self.ledger
+            .submit(change, Box::new(move |answer| done(answer.map(|()| standing))));
+    }
+}
+
+fn level(fence: &Fence<'_>, token: Token, format: TokenFormat) -> Level {
+    Level {
+        token,
+        format,
+        is_vacant: fence.door.is_vacant(),
+    }
+}

@@ -1,0 +1,350 @@
+//! The writes that may still take effect although nobody waits for their answers: those in doubt, and those of a
+//! run that has crashed. Time settles them, or proof does. A session that is seen alive outlasts the time.
+
+mod interrupted;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+
+use self::interrupted::Interrupted;
+use super::active::{self, ActiveFence};
+use super::{Fence, Keeper};
+use crate::base::Moment;
+use crate::decide::fence::{Key, Step};
+use crate::decide::proof::{Case, Docket, Finding, Left, Legacy, Wait};
+use crate::marks::ledger::Presence;
+
+#[derive(Debug, Default)]
+pub(super) struct Doubts {
+    pub(super) docket: Docket,
+    /// The ends of the doubts. Past ones are removed when the list is read.
+    ends: Mutex<Vec<Moment>>,
+    legacy: ArcSwapOption<Legacy>,
+    lost: Mutex<Vec<LostSession>>,
+    /// Whether `lost` may have an entry with doubts.
+    has_lost: AtomicBool,
+    /// The fences that a finding may let go on.
+    held: Mutex<HashSet<Key>>,
+    interrupted: Interrupted,
+    pub(super) next_session: AtomicU64,
+}
+
+/// A session of this run that has not ended in good order.
+#[derive(Debug)]
+pub(super) struct LostSession {
+    pub(super) number: u64,
+    pub(super) case: Arc<Case>,
+    /// The fences of its doubts, each with the doubt's end.
+    pub(super) doubts: Vec<(Key, Moment)>,
+    /// The end of each doubt.
+    pub(super) ends: Vec<Moment>,
+    /// Whether other gates were asked to look for it.
+    pub(super) is_shared: bool,
+}
+
+/// What a change of a mark can wait for, besides answers and this gate's store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    Session,
+    EarlierRun,
+    Gates,
+}
+
+impl Doubts {
+    /// For a keeper whose raises may have to wait for `hold` from `begun` on.
+    pub(super) fn after(left: Option<Left>, begun: Instant, hold: Duration) -> Doubts {
+        let doubts = Doubts::default();
+        let left = left.unwrap_or_default();
+        if !hold.is_zero() || !left.sessions.is_empty() {
+            let legacy = Legacy::new(left, begun + hold, hold.max(OUT_OF_SIGHT_MIN), &doubts.docket);
+            doubts.legacy.store(Some(Arc::new(legacy)));
+        }
+        doubts
+    }
+}
+
+impl Keeper {
+    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report`].
+    pub(crate) fn docket(&self) -> &Docket {
+        &self.doubts.docket
+    }
+
+    /// How many writes may still take effect though their answer is lost.
+    #[must_use]
+    pub fn in_doubt(&self) -> usize {
+        let now = self.clock.now();
+        let lost = self.doubts.lost.lock();
+        let outlasting = lost.iter().filter(|lost| self.outlasts(lost));
+        let late = outlasting
+            .flat_map(|lost| &lost.ends)
+            .filter(|end| **end <= now)
+            .count();
+        drop(lost);
+        let mut ends = self.doubts.ends.lock();
+        ends.retain(|until| *until > now);
+        ends.len() + late
+    }
+
+    /// How much of the wait after a crash is left at most. While it waits for proof, this is at least a second.
+    #[must_use]
+    pub fn hold_left(&self) -> Duration {
+        let (legacy, now) = (self.doubts.legacy.load(), Instant::now());
+        let Some(legacy) = &*legacy else {
+            return Duration::ZERO;
+        };
+        match legacy.wait(None, self.docket(), now) {
+            Wait::Over | Wait::Unlooked => Duration::ZERO,
+            Wait::Until(until) => until - now,
+            Wait::Proof => legacy
+                .until()
+                .saturating_duration_since(now)
+                .max(Duration::from_secs(1)),
+        }
+    }
+
+    /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.
+    pub(crate) fn settles_in(&self) -> Duration {
+        let last_doubt = self.doubts.ends.lock().iter().copied().max().unwrap_or_default();
+        last_doubt.since(self.clock.now()).max(self.hold_left())
+    }
+
+    /// What a change of this resource waits for, besides answers and this gate's store. For people.
+    pub(crate) fn why_waiting(&self, resource: &str) -> Option<String> {
+        self.awaited(resource).map(|(_, why)| why)
+    }
+
+    /// The same with its kind. The text names hosts, so it is not for clients.
+    pub(crate) fn awaited(&self, resource: &str) -> Option<(Awaited, String)> {
+        let (key, now) = (self.table.key(resource), Instant::now());
+        let of_lost = || {
+            let lost = self.doubts.lost.lock();
+            let mut of_key = lost
+                .iter()
+                .filter(|lost| lost.doubts.iter().any(|doubt| doubt.0 == key));
+            let lost = of_key.find(|lost| lost.case.wait(self.docket(), now) > Wait::Unlooked)?;
+            Some(format!("an answer was lost, and {}", lost.case.why()))
+        };
+        let of_legacy = || {
+            let legacy = self.doubts.legacy.load_full()?;
+            let why = legacy.why(Some(resource), self.docket(), now);
+            let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
+            let waits = legacy.wait(Some(resource), self.docket(), now) > Wait::Unlooked;
+            waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
+        };
+        let session = of_lost()
+            .or_else(|| self.doubts.interrupted.why(key, now))
+            .map(|why| (Awaited::Session, why));
+        session
+            .or_else(|| Some((Awaited::EarlierRun, of_legacy()?)))
+            .or_else(|| Some((Awaited::Gates, self.waits_for_gates(resource)?)))
+    }
+
+    /// Takes what looks at a store have shown, and lets the raises go on that have waited for it.
+    pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
+        let now = Instant::now();
+        let is_news = |(case, finding): (Arc<Case>, Finding)| {
+            if case
+                .finding()
+                .is_none_or(|known| known != finding && known != Finding::Gone)
+            {
+                self.metrics.count_finding(&finding);
+            }
+            case.note(finding, now)
+        };
+        if findings
+            .into_iter()
+            .map(is_news)
+            .fold(false, |one, other| one | other)
+        {
+            self.close_cases();
+        }
+    }
+
+    /// Ends the doubts that have proof, lets held fences go on, and drops what nothing waits for any more.
+    pub(crate) fn close_cases(self: &Arc<Self>) {
+        let (footprint, now) = (self.ledger.footprint(), Instant::now());
+        let mut lost = self.doubts.lost.lock();
+        let is_over = |lost: &mut LostSession| match lost.case.wait(self.docket(), now) {
+            Wait::Over => true,
+            Wait::Unlooked => lost.doubts.is_empty(),
+            Wait::Until(_) | Wait::Proof => false,
+        };
+        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
+        lost.iter_mut().for_each(|lost| self.share(lost));
+        let has_lost = lost.iter().any(|lost| !lost.doubts.is_empty());
+        self.doubts.has_lost.store(has_lost, Ordering::SeqCst);
+        drop(lost);
+        for lost in closed {
+            if lost.case.finding() == Some(Finding::Gone) {
+                self.end_doubts(&lost);
+            }
+            footprint.sessions.inspect(|sessions| sessions.erase(lost.number));
+        }
+        let legacy = self.doubts.legacy.load_full();
+        if legacy.is_some_and(|legacy| legacy.wait(None, self.docket(), now) == Wait::Over) {
+            self.doubts.legacy.store(None);
+            footprint.sessions.inspect(|sessions| sessions.drop_left());
+        }
+        let held = std::mem::take(&mut *self.doubts.held.lock());
+        for fence in held.into_iter().filter_map(|key| self.table.get(key)) {
+            self.advance(&fence);
+        }
+        if let Presence::Shared(crew) = footprint.presence {
+            crew.reconsider();
+        }
+    }
+
+    fn end_doubts(self: &Arc<Self>, lost: &LostSession) {
+        let mut ends = self.doubts.ends.lock();
+        ends.sort_unstable();
+        for end in lost.ends.iter().rev() {
+            if let Ok(at) = ends.binary_search(end) {
+                ends.remove(at);
+            }
+        }
+        drop(ends);
+        for (key, until) in lost.doubts.iter().rev() {
+            let Some(fence) = self.table.get(*key) else {
+                continue;
+            };
+            let mut slot = fence.active();
+            let Some(active) = slot.as_deref_mut() else {
+                continue;
+            };
+            let hold = self.hold_of(&fence, active);
+            let effects = active.core.prove(&fence.door, *until, self.clock.now(), hold);
+            let chores = active.chores(effects);
+            active::rest(&mut slot);
+            drop(slot);
+            self.carry_out(&fence, chores);
+        }
+    }
+
+    pub(super) fn add_doubt(&self, until: Moment) {
+        let now = self.clock.now();
+        let mut ends = self.doubts.ends.lock();
+        // Only when the list is full, and not each time: a lost connection may add thousands of doubts, one
+        // by one.
+        if ends.len() == ends.capacity() {
+            ends.retain(|until| *until > now);
+        }
+        ends.push(until);
+    }
+
+    /// Whether a session that may have had writes under way was never seen to end.
+    pub(super) fn has_open_cases(&self) -> bool {
+        let (legacy, now) = (self.doubts.legacy.load(), Instant::now());
+        let is_open =
+            |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(self.docket(), now) != Wait::Over;
+        legacy
+            .as_ref()
+            .is_some_and(|legacy| legacy.wait(None, self.docket(), now) != Wait::Over)
+            || self.doubts.lost.lock().iter().any(is_open)
+    }
+
+    /// Asks the other gates to look for a session, if this one can't.
+    fn share(&self, lost: &mut LostSession) {
+        if let Wait::Until(_) | Wait::Unlooked = lost.case.wait(self.docket(), Instant::now()) {
+            self.publish(lost);
+        }
+    }
+
+    /// Comes before the gate leaves a resource: its use has told the others of these sessions until then.
+    pub(super) fn share_sessions_of(&self, key: Key) {
+        if !self.is_one_of_several || !self.doubts.has_lost.load(Ordering::SeqCst) {
+            return;
+        }
+        for lost in self.doubts.lost.lock().iter_mut() {
+            if lost.doubts.iter().any(|doubt| doubt.0 == key) && lost.case.finding() != Some(Finding::Gone) {
+                self.publish(lost);
+            }
+        }
+    }
+
+    fn publish(&self, lost: &mut LostSession) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence
+            && !lost.is_shared
+            && !lost.doubts.is_empty()
+            && lost.case.session.identity.is_some()
+        {
+            lost.is_shared = true;
+            let resources = self.ids_of(lost.doubts.iter().map(|(key, _)| *key));
+            crew.lose(lost.number, lost.case.session.clone(), resources);
+        }
+    }
+
+    pub(super) fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
+        let lost = self.doubts.lost.lock();
+        lost.iter()
+            .find(|lost| lost.number == number)
+            .map(|lost| Arc::clone(&lost.case))
+    }
+
+    pub(super) fn add_lost(&self, mut session: LostSession) {
+        self.share(&mut session);
+        let mut lost = self.doubts.lost.lock();
+        self.doubts
+            .has_lost
+            .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
+        lost.push(session);
+        drop(lost);
+        self.docket().opened.notify_waiters();
+    }
+
+    /// Whether a lost session keeps the resource from settling, whatever the time is.
+    pub(super) fn is_held(&self, key: Key) -> bool {
+        let holds =
+            |lost: &LostSession| lost.doubts.iter().any(|doubt| doubt.0 == key) && self.outlasts(lost);
+        self.doubts.has_lost.load(Ordering::SeqCst) && self.doubts.lost.lock().iter().any(holds)
+    }
+
+    fn outlasts(&self, lost: &LostSession) -> bool {
+        lost.case.wait(self.docket(), Instant::now()) > Wait::Unlooked
+    }
+
+    /// The moment before which the change that is under way at this fence must not go to the ledger.
+    pub(super) fn hold_of(&self, fence: &Fence<'_>, active: &ActiveFence) -> Moment {
+        match active.core.step() {
+            Step::Open => Moment::default(),
+            Step::Draining | Step::Committing(_) | Step::Unstored { .. } => {
+                self.hold_of_change(fence, &active.named())
+            }
+        }
+    }
+
+    /// The same for a change that may begin now.
+    pub(super) fn hold_of_change(&self, fence: &Fence<'_>, name: &str) -> Moment {
+        let legacy = self.doubts.legacy.load();
+        if legacy.is_none() && !self.doubts.has_lost.load(Ordering::SeqCst) {
+            return Moment::default();
+        }
+        // Before the findings are read, so that no later one is missed.
+        self.doubts.held.lock().insert(fence.key());
+        let now = Instant::now();
+        let lost = self.doubts.lost.lock();
+        let of_key = lost
+            .iter()
+            .filter(|lost| lost.doubts.iter().any(|doubt| doubt.0 == fence.key()));
+        let waits = of_key.map(|lost| lost.case.wait(self.docket(), now));
+        match waits
+            .chain(
+                legacy
+                    .as_ref()
+                    .map(|legacy| legacy.wait(Some(name), self.docket(), now)),
+            )
+            .max()
+        {
+            None | Some(Wait::Over | Wait::Unlooked) => Moment::default(),
+            Some(Wait::Until(until)) => self.clock.now().plus(until - now),
+            Some(Wait::Proof) => Moment(u64::MAX),
+        }
+    }
+}
+
+/// How long a session of an earlier run counts after it was last seen alive, even if that run has stopped cleanly.
+const OUT_OF_SIGHT_MIN: Duration = Duration::from_secs(1);

@@ -1,0 +1,113 @@
+//! The references from a flight to its fences.
+
+use std::ops::Deref;
+use std::slice;
+
+use smallvec::SmallVec;
+
+use super::Fence;
+use super::active::ActiveFence;
+use crate::decide::fence::{Claim, Generation, Key, Table};
+
+/// One fence that a request is bound to.
+#[derive(Clone, Debug)]
+pub(super) struct FenceRef<'k> {
+    pub fence: Fence<'k>,
+    /// What the request has presented for the fence.
+    pub claim: Claim,
+    /// The door's generation at the admission. Any later raise cuts the request, also one without a token, and
+    /// so does the end of a fence that the request has not pinned.
+    generation: Generation,
+    /// The tag of the fence's key.
+    tag: u32,
+}
+
+impl<'k> FenceRef<'k> {
+    /// For a request that is admitted now, and has pinned its fence.
+    #[inline]
+    pub fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
+        FenceRef {
+            generation: fence.door.generation(),
+            tag: fence.key().tag(),
+            fence,
+            claim,
+        }
+    }
+
+    /// For a fence with a mark, without a lock. `None` proves nothing.
+    #[inline]
+    pub fn at_a_glance(table: &'k Table<ActiveFence>, key: Key, claim: Claim) -> Option<FenceRef<'k>> {
+        let (fence, generation) = table.glance(key)?;
+        Some(FenceRef {
+            fence,
+            claim,
+            generation,
+            tag: key.tag(),
+        })
+    }
+
+    /// For another request with the same claim.
+    #[inline]
+    pub fn again(&self) -> FenceRef<'k> {
+        FenceRef {
+            fence: self.fence.loosely(),
+            ..*self
+        }
+    }
+
+    /// Whether the fence was forgotten. Exact only under its lock.
+    pub fn has_left(&self) -> bool {
+        self.fence.has_left(self.tag)
+    }
+
+    /// The commit point at this fence. If this returns false, the request must not go on.
+    #[inline]
+    pub fn commit(&self) -> bool {
+        self.fence.door.commit_in(self.claim, Some(self.generation))
+    }
+
+    /// Whether the request could commit at this moment.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.fence.door.admits_in(self.claim, Some(self.generation))
+    }
+
+    /// Whether the request may take the fast path.
+    #[inline]
+    pub fn is_open_at_once(&self) -> bool {
+        self.is_open() && !self.fence.door.is_vacant()
+    }
+}
+
+/// The fences of a flight, in the order of its asks.
+#[derive(Debug)]
+pub(super) enum FenceRefs<'k> {
+    None,
+    /// The usual case. A variant of its own, so that the compiler builds a flight in its final place and
+    /// doesn't move it.
+    One(FenceRef<'k>),
+    Several(Vec<FenceRef<'k>>),
+}
+
+impl<'k> Deref for FenceRefs<'k> {
+    type Target = [FenceRef<'k>];
+
+    #[inline]
+    fn deref(&self) -> &[FenceRef<'k>] {
+        match self {
+            FenceRefs::None => &[],
+            FenceRefs::One(fence_ref) => slice::from_ref(fence_ref),
+            FenceRefs::Several(fence_refs) => fence_refs,
+        }
+    }
+}
+
+impl<'k> FromIterator<FenceRef<'k>> for FenceRefs<'k> {
+    fn from_iter<I: IntoIterator<Item = FenceRef<'k>>>(fence_refs: I) -> FenceRefs<'k> {
+        let mut fence_refs: SmallVec<[FenceRef<'k>; 1]> = fence_refs.into_iter().collect();
+        match fence_refs.len() {
+            0 | 1 => fence_refs.pop().map_or(FenceRefs::None, FenceRefs::One),
+            _ => FenceRefs::Several(fence_refs.into_vec()),
+        }
+    }
+}

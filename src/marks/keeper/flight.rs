@@ -1,0 +1,436 @@
+//! A flight: an admitted request until it is settled.
+//!
+//! Forwarding takes a flight, so that sending without an admission doesn't compile. A flight may be dropped
+//! at any time: before its commit point it is then cut, and after that point it leaves a doubt.
+
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use self::watch::Watch;
+use super::Keeper;
+use super::active::{self, Sleeps};
+use super::fence_ref::{FenceRef, FenceRefs};
+use super::lapse_waiters::LapseWaiter;
+use super::sessions::Recorded;
+use super::tally::{Counted, Work};
+use crate::base::clock::wall_ms;
+use crate::base::{Moment, Token, TokenFormat};
+use crate::decide::fence::Claim;
+use crate::observe::events::{Doubt, Happening, Text};
+
+/// An admitted request that may be sent.
+#[derive(Debug)]
+pub struct Flight<'k> {
+    /// `None` if no fence binds the request.
+    keeper: Option<&'k Arc<Keeper>>,
+    /// How often ownership had lapsed when the request was admitted.
+    born: u64,
+    fence_refs: FenceRefs<'k>,
+    kind: Kind,
+    /// Where the keeper counts the flight, if it is a write.
+    counted: Option<Counted>,
+    committed: bool,
+    /// In nanoseconds. The largest number means for ever.
+    settle_after: u64,
+}
+
+/// Decides whether a raise waits for the flight, and whether the flight needs ownership.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    /// No fence binds the request.
+    Free,
+    /// The request is admitted like a write, but a raise never waits for it (S11).
+    Read,
+    Write,
+}
+
+/// Why a flight may not commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cut {
+    /// A higher token came for the resource of ask `index`.
+    Stale {
+        /// Which of the asks, in the order of the flight's fences.
+        index: usize,
+        /// The highest token seen.
+        highest: Token,
+    },
+    /// The flight is a write without a token, and a token came for its resource.
+    Fenced {
+        /// Which of the asks.
+        index: usize,
+    },
+    /// An operator's reset is under way, or the mark was forgotten since the admission.
+    Reset,
+    /// This instance does not own the fences any more.
+    NotOwner,
+}
+
+/// What only the gate knows of a flight whose answer is lost. It is only for the event: no decision depends
+/// on it.
+#[derive(Clone, Copy)]
+pub struct Lost<'a> {
+    /// Why the answer is lost.
+    pub reason: &'static str,
+    /// The listener's name.
+    pub listener: &'a str,
+    /// The rule's name.
+    pub rule: Option<&'a str>,
+    /// The resource of each ask, and how its tokens are written.
+    pub resource: &'a dyn Fn(usize) -> Option<(&'a str, TokenFormat)>,
+}
+
+impl<'k> Flight<'k> {
+    pub(super) fn new(keeper: &'k Arc<Keeper>, fence_refs: FenceRefs<'k>, write: bool) -> Flight<'k> {
+        let kind = match (fence_refs.is_empty(), write) {
+            (true, _) => Kind::Free,
+            (false, false) => Kind::Read,
+            (false, true) => Kind::Write,
+        };
+        Flight::of(Some(keeper), kind, fence_refs)
+    }
+
+    /// For a read whose tokens are open. It is not registered at any fence.
+    pub(super) fn read(keeper: &'k Arc<Keeper>) -> Flight<'k> {
+        Flight::of(Some(keeper), Kind::Read, FenceRefs::None)
+    }
+
+    /// For a write that is bound to one fence.
+    #[inline(always)]
+    pub(super) fn of_one(keeper: &'k Arc<Keeper>, fence_ref: FenceRef<'k>) -> Flight<'k> {
+        Flight::of(Some(keeper), Kind::Write, FenceRefs::One(fence_ref))
+    }
+
+    #[inline(always)]
+    fn of(keeper: Option<&'k Arc<Keeper>>, kind: Kind, fence_refs: FenceRefs<'k>) -> Flight<'k> {
+        let counts = keeper.filter(|_| kind == Kind::Write);
+        Flight {
+            keeper,
+            born: keeper.map_or(0, |keeper| keeper.lapses()),
+            fence_refs,
+            kind,
+            counted: counts.map(|keeper| keeper.tally.begin(Work::Write)),
+            committed: false,
+            settle_after: u64::MAX,
+        }
+    }
+
+    /// For a request that no rule binds to a fence. It can always commit and leaves no doubt.
+    #[must_use]
+    pub fn unfenced() -> Flight<'k> {
+        Flight::of(None, Kind::Free, FenceRefs::None)
+    }
+
+    /// Sets how long a doubt lasts if the answer of this flight is lost (A4).
+    #[inline(always)]
+    #[must_use]
+    pub fn settles_after(mut self, settle_after: Duration) -> Flight<'k> {
+        self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
+        self
+    }
+
+    /// Tells a stop which kind of write this is from now on.
+    #[inline]
+    pub(crate) fn count_as(&mut self, work: Work) {
+        debug_assert!(Work::WRITES.contains(&work), "a write stays in flight");
+        if let (Some(keeper), Some(counted)) = (self.keeper, &mut self.counted)
+            && counted.work != work
+        {
+            // The new count begins first, so that the write is never missing.
+            let before = std::mem::replace(counted, keeper.tally.begin(work));
+            keeper.tally.end(before);
+        }
+    }
+
+    /// Notes at its fences that their highest token is used for writing, for a flight from the fast path.
+    /// `writes` says for each ask whether the request may change its resource.
+    #[inline]
+    pub(crate) fn note_writes(&self, writes: impl Fn(usize) -> bool) {
+        for (index, fence_ref) in self.fence_refs.iter().enumerate() {
+            let has_highest = || matches!(fence_ref.claim, Claim::Token(_)) && fence_ref.is_open();
+            if fence_ref.fence.is_only_read() && writes(index) && has_highest() {
+                fence_ref.fence.set_only_read(false);
+            }
+        }
+    }
+
+    /// Whether this is a write that is bound to a fence.
+    #[inline]
+    #[must_use]
+    pub fn is_fenced_write(&self) -> bool {
+        self.kind == Kind::Write
+    }
+
+    /// The reference to the fence, if this is a write that is bound to exactly one.
+    #[inline]
+    pub(super) fn only_fence_ref(&self) -> Option<&FenceRef<'k>> {
+        match (&self.fence_refs[..], self.kind) {
+            ([fence_ref], Kind::Write) => Some(fence_ref),
+            (_, Kind::Free | Kind::Read | Kind::Write) => None,
+        }
+    }
+
+    /// Whether the flight is past its commit point.
+    #[must_use]
+    pub fn is_committed(&self) -> bool {
+        self.committed
+    }
+
+    /// The commit point (S5). Call it right before each system call that could send the last byte, and call
+    /// [`Flight::uncommit`] if the system did not take that byte. It compares the token again, and checks the
+    /// ownership.
+    ///
+    /// # Errors
+    /// [`Cut`]: the last byte must not go out.
+    pub fn commit(&mut self) -> Result<(), Cut> {
+        if self.kind == Kind::Free || self.committed {
+            return Ok(());
+        }
+        if !self.may_go_on() {
+            return Err(Cut::NotOwner);
+        }
+        if self.kind == Kind::Read {
+            return Ok(());
+        }
+        if let Some(at) = self.fence_refs.iter().position(|fence_ref| !fence_ref.commit()) {
+            self.release(at);
+            return Err(self.why_cut(at));
+        }
+        self.committed = true;
+        #[cfg(fence_mistakes)]
+        if crate::mistakes::makes("leave-without-draining") {
+            self.uncommit();
+        }
+        Ok(())
+    }
+
+    /// For a session, where every byte can have an effect. Call it before each system call that sends some
+    /// bytes. The first call is the commit point. From then on a raise waits for the session, and the session
+    /// may not send anything more once a raise has begun.
+    ///
+    /// # Errors
+    /// [`Cut`]: nothing more may go out.
+    pub fn go_on(&mut self) -> Result<(), Cut> {
+        self.count_as(Work::SessionWrite);
+        match self.committed {
+            true => self.check(),
+            false => self.commit(),
+        }
+    }
+
+    /// Whether a session may go on, before or after its commit point. This changes nothing.
+    ///
+    /// # Errors
+    /// [`Cut`]: the session may not go on.
+    pub fn check(&self) -> Result<(), Cut> {
+        match (self.may_go_on(), self.is_current()) {
+            (false, _) => Err(Cut::NotOwner),
+            (true, false) => Err(self.cut()),
+            (true, true) => Ok(()),
+        }
+    }
+
+    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
+    /// of a stop, only writes past their commit point go on.
+    pub(crate) fn may_go_on(&self) -> bool {
+        let sure = |keeper: &Keeper| keeper.lapses() == self.born && keeper.is_owner();
+        let is_late = |keeper: &Keeper| keeper.is_sealed() && self.kind == Kind::Write && !self.committed;
+        self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
+    }
+
+    /// Whether this is a write after which another instance could take over, even while this process is stopped.
+    #[inline]
+    pub(crate) fn is_leased_write(&self) -> bool {
+        self.kind == Kind::Write && self.keeper.is_some_and(|keeper| keeper.leased)
+    }
+
+    /// A waiter that is ready when ownership lapses. `None` if that can't happen, or doesn't matter for this
+    /// flight.
+    #[must_use]
+    pub fn lapse_waiter(&self) -> Option<LapseWaiter> {
+        let keeper = self.keeper.filter(|keeper| keeper.leased)?;
+        (self.kind != Kind::Free).then(|| keeper.lapse_waiters.enter(self.born))
+    }
+
+    /// The socket did not take the last byte: undoes [`Flight::commit`].
+    pub fn uncommit(&mut self) {
+        if std::mem::take(&mut self.committed) {
+            self.release(self.fence_refs.len());
+        }
+    }
+
+    /// Ends the flight: the whole answer has come, or the flight was cut before its commit point.
+    #[inline]
+    pub fn settle(mut self) {
+        self.uncommit();
+    }
+
+    /// The same for a flight that is dropped later. It then leaves no doubt.
+    #[inline]
+    pub fn settle_here(&mut self) {
+        self.uncommit();
+    }
+
+    /// The answer is lost. After its commit point the flight is in doubt from now on (S6), before that point
+    /// it is cut.
+    pub fn lose(self) {
+        drop(self);
+    }
+
+    /// The same, with what the gate knows for the event.
+    pub fn lose_known(mut self, lost: &Lost<'_>) {
+        if let Some(keeper) = self.keeper
+            && std::mem::take(&mut self.committed)
+        {
+            self.leave_doubt(keeper, Some(lost));
+        }
+    }
+
+    /// The same for a flight of a recorded session. Proof can end its doubt early, once `session` is dropped.
+    pub(crate) fn lose_in(mut self, session: &mut Recorded, lost: &Lost<'_>) {
+        if let Some(keeper) = self.keeper
+            && std::mem::take(&mut self.committed)
+        {
+            let until = self.leave_doubt(keeper, Some(lost));
+            session.has_lost(
+                keeper,
+                self.fence_refs.iter().map(|fence_ref| fence_ref.fence.key()),
+                until,
+            );
+        }
+    }
+
+    /// Whether the flight could commit at this moment. This changes nothing.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.fence_refs.iter().all(FenceRef::is_open) && self.may_go_on()
+    }
+
+    /// A registration with the fences, which wakes the task when one of them shuts. It counts as a flight
+    /// before or after its commit point, as the flight is now.
+    #[must_use]
+    pub fn watch(&self) -> Watch<'k> {
+        let posts = self
+            .fence_refs
+            .iter()
+            .map(|fence_ref| (fence_ref.clone(), None))
+            .collect();
+        let kind = match self.committed {
+            true => Sleeps::Committed,
+            false => Sleeps::Uncommitted,
+        };
+        Watch {
+            posts,
+            kind,
+            keeper: self.keeper,
+        }
+    }
+
+    /// Why this flight is cut, for its answer. [`Cut::Reset`] if there is no other reason.
+    #[must_use]
+    pub fn cut(&self) -> Cut {
+        if self.fence_refs.is_empty() || !self.may_go_on() {
+            return Cut::NotOwner;
+        }
+        let at = self
+            .fence_refs
+            .iter()
+            .position(|fence_ref| !fence_ref.is_open())
+            .unwrap_or(0);
+        self.why_cut(at)
+    }
+
+    fn why_cut(&self, at: usize) -> Cut {
+        why_cut(&self.fence_refs[at], at)
+    }
+
+    /// Removes the flight from the counts of its first `n` fences, and advances a raise that waited for the
+    /// last flight.
+    fn release(&mut self, n: usize) {
+        let Some(keeper) = self.keeper else { return };
+        for fence_ref in &self.fence_refs[..n] {
+            if fence_ref.fence.door.settle() {
+                keeper.advance(&fence_ref.fence);
+            }
+        }
+    }
+
+    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) -> Moment {
+        let now = keeper.clock.now();
+        let until = now.plus(Duration::from_nanos(self.settle_after));
+        #[cfg(fence_mistakes)]
+        let until = crate::mistakes::instead("leave-during-doubt", now, until);
+        keeper.add_doubt(until);
+        for fence_ref in self.fence_refs.iter() {
+            let mut slot = fence_ref.fence.active();
+            let active = active::open(&mut slot, &fence_ref.fence);
+            let hold = keeper.hold_of(&fence_ref.fence, active);
+            let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
+            let chores = active.chores(effects);
+            drop(slot);
+            keeper.carry_out(&fence_ref.fence, chores);
+        }
+        // The event comes last, since no decision depends on it.
+        if keeper.metrics.events.wanted() {
+            for (index, fence_ref) in self.fence_refs.iter().enumerate() {
+                self.tell_doubt(keeper, index, fence_ref, lost);
+            }
+        }
+        until
+    }
+
+    /// The gate always knows the resource's name. A fence knows it only while something is under way there.
+    fn tell_doubt(&self, keeper: &Keeper, index: usize, fence_ref: &FenceRef, lost: Option<&Lost<'_>>) {
+        let slot = fence_ref.fence.active();
+        let of_fence = slot
+            .as_deref()
+            .and_then(|active| Some((active.name.clone()?, active.format)));
+        drop(slot);
+        let named = lost
+            .and_then(|lost| (lost.resource)(index))
+            .or_else(|| of_fence.as_ref().map(|(name, format)| (&**name, *format)));
+        let doubt = Doubt {
+            listener: lost.map(|lost| Text::of(lost.listener)),
+            rule: lost.and_then(|lost| lost.rule).map(Text::of),
+            resource: named.map(|(name, _)| Text::of(name)),
+            token: match (fence_ref.claim, named) {
+                (Claim::Token(token), Some((_, format))) => Some(Text::of(format.show(token))),
+                (Claim::Token(_), None) | (Claim::Without { .. }, _) => None,
+            },
+            reason: lost.map_or("given-up", |lost| lost.reason),
+            until_ms: wall_ms().saturating_add(self.settle_after / 1_000_000),
+        };
+        let events = &keeper.metrics.events;
+        events.tell(|| Happening::InDoubt(Box::new(doubt)));
+    }
+}
+
+impl Drop for Flight<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let Some(keeper) = self.keeper else { return };
+        if std::mem::take(&mut self.committed) {
+            self.leave_doubt(keeper, None);
+        }
+        if let Some(counted) = self.counted {
+            keeper.tally.end(counted);
+        }
+    }
+}
+
+/// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
+fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> Cut {
+    let mut slot = fence_ref.fence.active();
+    if fence_ref.has_left() {
+        return Cut::Reset;
+    }
+    let active = active::open(&mut slot, &fence_ref.fence);
+    active.refused += 1;
+    let highest = active.core.highest();
+    match (fence_ref.claim, highest) {
+        (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
+        (Claim::Token(_), _) => Cut::Reset,
+        (Claim::Without { .. }, _) => Cut::Fenced { index: at },
+    }
+}

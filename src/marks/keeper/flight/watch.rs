@@ -1,0 +1,73 @@
+//! Wakes a flight's task when a newer holder comes.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use smallvec::SmallVec;
+
+use super::{Cut, why_cut};
+use crate::marks::keeper::Keeper;
+use crate::marks::keeper::active::{self, SleeperId, Sleeps};
+use crate::marks::keeper::fence_ref::FenceRef;
+
+/// A flight's registration with its fences; see [`super::Flight::watch`].
+#[derive(Debug)]
+pub struct Watch<'k> {
+    pub(super) posts: SmallVec<[(FenceRef<'k>, Option<SleeperId>); 1]>,
+    pub(super) kind: Sleeps,
+    pub(super) keeper: Option<&'k Arc<Keeper>>,
+}
+
+impl<'k> Watch<'k> {
+    /// The same registration, which doesn't count as a flight.
+    pub(in crate::marks::keeper) fn uncounted(mut self) -> Watch<'k> {
+        self.kind = Sleeps::Session;
+        self
+    }
+
+    /// The same registration for a flight that has committed early, and that the end of a stop can still cut.
+    pub(crate) fn of_exposed(mut self) -> Watch<'k> {
+        self.kind = Sleeps::Exposed;
+        self
+    }
+
+    /// Why [`Watch::poll_shut`] was ready.
+    pub(in crate::marks::keeper) fn cut(&self) -> Cut {
+        let at = self.first_shut().unwrap_or(0);
+        let (fence_ref, _) = &self.posts[at];
+        why_cut(fence_ref, at)
+    }
+
+    /// The first fence at which the flight could not commit now.
+    pub(in crate::marks::keeper) fn first_shut(&self) -> Option<usize> {
+        self.posts.iter().position(|(fence_ref, _)| !fence_ref.is_open())
+    }
+
+    /// Ready when one of the fences has shut, or was raised since the admission. A flight that has not committed is
+    /// then cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
+    pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        for (fence_ref, sleeper) in &mut self.posts {
+            let fence = &fence_ref.fence;
+            // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
+            // missed.
+            let mut slot = fence.active();
+            let is_late = matches!(self.kind, Sleeps::Uncommitted | Sleeps::Exposed)
+                && self.keeper.is_some_and(|keeper| keeper.is_sealed());
+            if is_late || !fence_ref.is_open() {
+                return Poll::Ready(());
+            }
+            active::open(&mut slot, fence).sleep(sleeper, self.kind, cx.waker());
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        for (fence_ref, sleeper) in self.posts.drain(..) {
+            if let Some(id) = sleeper {
+                active::forget(&fence_ref.fence, id);
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! What the keeper needs from the lock services that issue tokens, and what it does with their news.
+//!
+//! A fence is *vacant* while no known holder has its highest token. Requests with that token then leave the
+//! fast path, so that they can be confirmed.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::raises::Source;
+use super::{Ask, Keeper, active};
+use crate::base::{Token, TokenFormat};
+use crate::decide::crew::Level;
+use crate::decide::fence::{Claim, Comparison};
+use crate::marks::ledger::Presence;
+use crate::observe::events::{Actor, Raise};
+
+/// The lock services of the configuration. No call waits.
+pub trait Issuers: Debug + Send + Sync {
+    /// Whether only the present holder's token may raise this resource.
+    fn must_confirm(&self, resource: &str) -> bool;
+
+    /// Asks whether the token is the present holder's. The sender is dropped if the service can't tell.
+    fn confirm(&self, resource: &str, token: Token) -> oneshot::Receiver<bool>;
+
+    /// Names the resource's lock for people.
+    fn describe_lock(&self, resource: &str) -> Option<String>;
+
+    /// The resource has seen a higher token, perhaps its first.
+    fn note_raise(&self, resource: &str);
+
+    /// The resource has no mark any more.
+    fn note_forgotten(&self, _resource: &str) {}
+
+    /// Whether the resource's lock was free at the first look, and has had no holder since.
+    fn is_unheld(&self, _resource: &str) -> bool {
+        false
+    }
+}
+
+/// What a lock service has said about the lock of a resource.
+#[derive(Clone, Copy, Debug)]
+pub struct LockNews {
+    /// The present holder's token.
+    pub holder: Option<Token>,
+    /// The holder of this token is certainly gone. Every successor has a higher one.
+    pub gone: Option<Token>,
+    /// This is the first news of the lock. The mark may be one that an earlier run has raised like this.
+    pub is_first: bool,
+}
+
+impl LockNews {
+    /// The mark that shuts out the holders that are gone. It is never above a successor's token.
+    fn mark(self, highest: Token, is_vacant: bool) -> Option<Token> {
+        let is_overtaken = !is_vacant && self.holder.is_some_and(|holder| holder > highest);
+        let gone = self.gone.max(is_overtaken.then_some(highest))?;
+        gone.0.checked_add(1).map(Token)
+    }
+}
+
+impl Keeper {
+    /// Names the lock of a resource, for a refusal.
+    #[must_use]
+    pub fn describe_lock(&self, resource: &str) -> String {
+        self.issuers()
+            .and_then(|issuers| issuers.describe_lock(resource))
+            .unwrap_or_else(|| "the lock".to_owned())
+    }
+
+    pub(super) fn issuers(&self) -> Option<Arc<dyn Issuers>> {
+        self.issuers.lock().clone()
+    }
+
+    pub(super) fn note_raise(&self, resource: &str) {
+        if let Some(issuers) = self.issuers() {
+            issuers.note_raise(resource);
+        }
+    }
+
+    pub(crate) fn note_forgotten(&self, resource: &str) {
+        let Some(issuers) = self.issuers() else { return };
+        issuers.note_forgotten(resource);
+        // The resource may have come back meanwhile.
+        if self.table.get(self.table.key(resource)).is_some() {
+            issuers.note_raise(resource);
+        }
+    }
+
+    /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
+    /// log and the page have to know of it.
+    pub(super) fn tell_occupied(&self, ask: &Ask<'_>, token: Token, source: &Source) {
+        self.remember_raise(self.table.key(ask.name), source.clone());
+        let raise = Raise {
+            resource: ask.name,
+            token,
+            before: Some(token),
+            highest: Some(token),
+            format: ask.format,
+            drained: Duration::ZERO,
+            by: source.by,
+        };
+        self.metrics.raise_by(raise, &source.raiser);
+    }
+
+    /// Whether other gates are active too, so that marks come and go without this one.
+    pub(crate) fn is_one_of_several(&self) -> bool {
+        self.is_one_of_several
+    }
+
+    /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
+    /// store, but doesn't wait.
+    pub(crate) fn shut_out_afar(&self, resource: &str, news: LockNews) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence
+            && self.is_away(resource)
+        {
+            let lift = move |highest: Level| {
+                let token = news.mark(highest.token, highest.is_vacant)?;
+                Some(Level {
+                    token,
+                    is_vacant: true,
+                    ..highest
+                })
+            };
+            crew.lift(resource.into(), Box::new(lift));
+        }
+    }
+
+    /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.
+    pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, news: LockNews) {
+        let key = self.table.key(resource);
+        let Some(fence) = self.table.get(key) else { return };
+        let mut slot = fence.active();
+        let active = active::open(&mut slot, &fence);
+        if self.is_unknown(&fence, active) {
+            return active::rest(&mut slot);
+        }
+        let highest = active.core.highest();
+        let mark = highest.and_then(|highest| news.mark(highest, fence.door.is_vacant()));
+        let Some(mark) = mark.filter(|mark| active.core.compare(Claim::Token(*mark)) == Comparison::Raise)
+        else {
+            if news.is_first && highest.is_some() && news.holder.is_none() {
+                fence.door.set_vacant(true);
+            }
+            return active::rest(&mut slot);
+        };
+        let now = self.clock.now();
+        fence.door.set_vacant(true);
+        active.is_named(resource, format);
+        active.since.get_or_insert(now);
+        active.raised_by = Some(Actor::Watch.into());
+        let hold = self.hold_of_change(&fence, resource);
+        let effects = active.core.raise(&fence.door, mark, now, hold);
+        let chores = active.chores(effects);
+        drop(slot);
+        self.remember_raise(key, Actor::Watch.into());
+        self.carry_out(&fence, chores);
+    }
+}

@@ -1,0 +1,372 @@
+//! The operations of an operator on the fences: list, show, raise, reset.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::active::{PendingReset, Sleeps};
+use super::joining::{Knowing, is_away};
+use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
+use crate::base::{Token, TokenFormat};
+use crate::decide::fence::{Claim, Step};
+use crate::marks::ledger::{Audit, AuditEntry, Mark, StoreError};
+use crate::observe::events::Actor;
+
+/// How many marks a search reads at a time. Raises go on between two batches.
+const SEARCH_BATCH: usize = 1000;
+/// How many batches one search reads.
+const SEARCH_BATCHES_MAX: usize = 200;
+
+/// One fence as the admin address shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FenceView {
+    /// The resource's name.
+    pub resource: String,
+    /// The highest token seen; `None` if all writes came without a token.
+    pub highest: Option<Token>,
+    /// The durable mark. It is lower than `highest` while a raise is under way.
+    pub mark: Option<Token>,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// Writes past their commit point, and uploads before it that wait for more of their body.
+    pub in_flight: u64,
+    /// Writes whose answer is lost.
+    pub in_doubt: u64,
+    /// Requests that wait for a raise.
+    pub waiting: u64,
+    /// When the durable mark was raised, in milliseconds since 1970; `None` before that.
+    pub raised_at_ms: Option<u64>,
+    /// Requests refused here since the start.
+    pub refused: u64,
+}
+
+/// Some fences in the order of their names' bytes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Page {
+    /// The fences.
+    pub fences: Vec<FenceView>,
+    /// The argument `after` for the next page; `None` if this is the last page.
+    pub next: Option<String>,
+}
+
+/// An operator's order to set a mark, also down.
+#[derive(Clone, Debug)]
+pub struct Reset {
+    /// The resource's name.
+    pub resource: String,
+    /// The new mark.
+    pub token: Token,
+    /// How the resource's tokens are written from now on.
+    pub format: TokenFormat,
+    /// How they were written so far, for the audit trail.
+    pub was: TokenFormat,
+    /// The operator's words.
+    pub reason: String,
+    /// The operator's address.
+    pub by: String,
+}
+
+/// Why an operator's request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum OperatorError {
+    /// The token to raise to is lower than the highest seen.
+    #[error("the token is lower than {highest:?}, the highest seen")]
+    Stale {
+        /// That token.
+        highest: Token,
+    },
+    /// Another reset of the resource is under way.
+    #[error("another reset of this resource is under way")]
+    ResetUnderWay,
+    /// The store has not taken the change yet. The keeper tries again by itself.
+    #[error("the store can't save the change now; fencegate keeps trying")]
+    Unstored,
+    /// This instance does not own the fences. Another one may.
+    #[error("this instance does not own the fences; ask the one that is active")]
+    NotOwner,
+    /// The store can't be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Keeper {
+    /// Up to `limit` fences whose names start with `prefix` and come after `after`, in the order of their
+    /// bytes. It blocks the thread while it reads the ledger.
+    ///
+    /// # Errors
+    /// The ledger can't be read.
+    pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, StoreError> {
+        // Only the table knows fences that are not durable yet. It is read before the ledger: a raise that
+        // becomes durable in between is then in both, and not in neither.
+        let names = self.slow_names(prefix, after, limit + 1);
+        let marks = self.ledger.scan(prefix, after, limit + 1)?;
+        // The first `limit + 1` of both together are also among the first `limit + 1` of each.
+        let mut found: BTreeMap<String, Option<Mark>> =
+            names.into_iter().map(|name| (name.to_string(), None)).collect();
+        found.extend(marks.into_iter().map(|(name, mark)| (name, Some(mark))));
+        let more = found.len() > limit;
+        let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect();
+        // The last name that was read, also if it is filtered out below: so no name is skipped or listed
+        // twice.
+        let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
+        let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
+        let mut fences = views.collect::<Result<Vec<_>, _>>()?;
+        fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
+        Ok(Page { fences, next })
+    }
+
+    /// Up to `limit` fences with a durable mark whose names contain `text`, in upper or lower case. It reads
+    /// a bounded number of names, so a page can be empty and still have a `next`. It blocks the thread.
+    ///
+    /// # Errors
+    /// The ledger can't be read.
+    pub fn search(&self, text: &str, after: Option<String>, limit: usize) -> Result<Page, StoreError> {
+        let text = text.to_lowercase();
+        let (mut fences, mut next) = (Vec::new(), after);
+        for _ in 0..SEARCH_BATCHES_MAX {
+            let marks = self.ledger.scan("", next.as_deref(), SEARCH_BATCH)?;
+            if marks.is_empty() {
+                return Ok(Page { fences, next: None });
+            }
+            for (name, mark) in marks {
+                if name.to_lowercase().contains(&text) {
+                    if fences.len() == limit {
+                        return Ok(Page { fences, next });
+                    }
+                    fences.push(self.present_view(name.clone(), Some(mark))?);
+                }
+                next = Some(name);
+            }
+        }
+        Ok(Page { fences, next })
+    }
+
+    /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
+    /// answers while the store is away.
+    #[must_use]
+    pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
+        let mut names = BTreeSet::new();
+        self.table.each_active(|_, active| {
+            if active.core.step() != Step::Open && names.len() < limit {
+                names.extend(active.name.clone());
+            }
+        });
+        let views = names.iter().map(|name| self.view(name.to_string(), None));
+        // A fence that has come to rest meanwhile shows no token without the ledger.
+        views.filter(|view| view.highest.is_some()).collect()
+    }
+
+    /// The first `limit` names of fences that may not be in the ledger yet.
+    fn slow_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
+        let mut names = BTreeSet::new();
+        for fence in self
+            .table
+            .bare_keys()
+            .into_iter()
+            .filter_map(|key| self.table.get(key))
+        {
+            let name = fence.active().as_ref().and_then(|active| active.name.clone());
+            if let Some(name) = name
+                && name.starts_with(prefix)
+                && after.is_none_or(|after| &*name > after)
+            {
+                names.insert(name);
+                if names.len() > limit {
+                    names.pop_last();
+                }
+            }
+        }
+        names
+    }
+
+    /// The latest `limit` resets, the newest first.
+    ///
+    /// # Errors
+    /// The ledger can't be read.
+    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+        self.ledger.audit_trail(limit)
+    }
+
+    /// One fence, if its resource was ever seen.
+    ///
+    /// # Errors
+    /// The ledger can't be read.
+    pub fn show(&self, resource: &str) -> Result<Option<FenceView>, StoreError> {
+        let mark = self.mark_of(resource)?;
+        if mark.is_none() && self.table.get(self.table.key(resource)).is_none() {
+            return Ok(None);
+        }
+        self.present_view(resource.to_owned(), mark).map(Some)
+    }
+
+    /// Raises a fence as a request with this token does: drains, commits, then returns.
+    ///
+    /// # Errors
+    /// [`OperatorError::Stale`], [`OperatorError::Unstored`] and [`OperatorError::NotOwner`].
+    pub async fn raise(
+        self: &Arc<Self>,
+        resource: &str,
+        token: Token,
+        format: TokenFormat,
+    ) -> Result<(), OperatorError> {
+        let wait_limit = WaitLimit::new(1);
+        let asks = [Ask {
+            name: resource,
+            claim: Claim::Token(token),
+            format,
+            max_step: None, // an operator may raise by any step
+        }];
+        let mut admission = self.admit(&asks, &wait_limit, false, Actor::Operator);
+        match poll_fn(|cx| admission.poll(cx)).await {
+            Ok(_flight) => Ok(()),
+            Err(Refused::Stale { highest, .. }) => Err(OperatorError::Stale { highest }),
+            Err(Refused::Unstored) => Err(OperatorError::Unstored),
+            Err(Refused::NotOwner) => Err(OperatorError::NotOwner),
+            Err(
+                Refused::Missing { .. }
+                | Refused::StepTooLarge { .. }
+                | Refused::Unknown { .. }
+                | Refused::Unconfirmed { .. }
+                | Refused::Overloaded,
+            ) => {
+                unreachable!(
+                    "an operator presents a token, may leap, needs no confirmation, and has a place to wait"
+                )
+            }
+        }
+    }
+
+    /// Sets a mark, also to a lower token. It cuts the flights that have not committed, drains all others
+    /// whatever their token, commits the mark with its audit record, and then returns the highest token seen
+    /// before.
+    ///
+    /// # Errors
+    /// [`OperatorError::ResetUnderWay`] and [`OperatorError::NotOwner`].
+    pub async fn reset(self: &Arc<Self>, order: Reset) -> Result<Option<Token>, OperatorError> {
+        if !self.is_owner() {
+            return Err(OperatorError::NotOwner);
+        }
+        let mut place = self.lapse_waiters.enter(self.lapses());
+        let fence = self.table.get_or_bare(self.table.key(&order.resource));
+        let (done, durable) = oneshot::channel();
+        let (before, chores) = loop {
+            self.know(&fence, &order.resource, order.format).await?;
+            let mut slot = fence.active();
+            let active = active::open(&mut slot, &fence);
+            if self.is_unknown(&fence, active) {
+                continue;
+            }
+            if active.core.is_resetting() {
+                return Err(OperatorError::ResetUnderWay);
+            }
+            active.is_named(&order.resource, order.format);
+            active.format = order.format;
+            let before = active.core.highest();
+            let from = before.map_or_else(String::new, |t| order.was.show(t).to_string());
+            let audit = Audit {
+                from,
+                reason: order.reason,
+                by: order.by,
+            };
+            active.reset = Some(PendingReset { audit, done });
+            let now = self.clock.now();
+            active.since.get_or_insert(now);
+            fence.door.set_vacant(false);
+            let hold = self.hold_of_change(&fence, &order.resource);
+            let effects = active.core.reset(&fence.door, order.token, now, hold);
+            break (before, active.chores(effects));
+        };
+        self.note_raise(&order.resource);
+        self.carry_out(&fence, chores);
+        tokio::select! {
+            done = durable => match done {
+                Ok(()) => Ok(before),
+                Err(_closed) => Err(OperatorError::Unstored),
+            },
+            () = poll_fn(|cx| place.poll_lapsed(cx)) => Err(OperatorError::NotOwner),
+        }
+    }
+
+    /// Waits until the fence has the store's mark, which other gates may have changed.
+    async fn know(
+        self: &Arc<Self>,
+        fence: &Fence<'_>,
+        resource: &str,
+        format: TokenFormat,
+    ) -> Result<(), OperatorError> {
+        let mut knowing = Knowing::new(self, fence, resource, format);
+        poll_fn(|cx| knowing.poll(cx))
+            .await
+            .map_err(|refused| match refused {
+                Refused::NotOwner => OperatorError::NotOwner,
+                _ => StoreError::Away("the mark can't be read; nothing was changed".to_owned()).into(),
+            })
+    }
+
+    /// The durable mark of a resource.
+    fn mark_of(&self, resource: &str) -> Result<Option<Mark>, StoreError> {
+        let page = self.ledger.scan(resource, None, 1)?;
+        Ok(page
+            .into_iter()
+            .find(|(name, _)| name == resource)
+            .map(|(_, mark)| mark))
+    }
+
+    /// The view for a mark that was read a moment ago. A change that was saved since may have left only its token in
+    /// the table, so the ledger is read again then.
+    fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, StoreError> {
+        let view = self.view(resource, mark);
+        // After the view, because a change that is missing there has ended before it.
+        if view.highest != view.mark || !self.has_changed(&view.resource, mark.map(|mark| mark.token)) {
+            return Ok(view);
+        }
+        let mark = self.mark_of(&view.resource)?;
+        Ok(self.view(view.resource, mark))
+    }
+
+    /// Whether the table knows a later mark than this one.
+    fn has_changed(&self, resource: &str, read: Option<Token>) -> bool {
+        self.table.get(self.table.key(resource)).is_some_and(|fence| {
+            let slot = fence.active();
+            match self.is_one_of_several && is_away(&fence, slot.as_deref()) {
+                true => fence.door.mark() > read,
+                false => fence.door.mark() != read,
+            }
+        })
+    }
+
+    fn view(&self, resource: String, mark: Option<Mark>) -> FenceView {
+        let mut view = FenceView {
+            resource,
+            highest: mark.map(|m| m.token),
+            mark: mark.map(|m| m.token),
+            format: mark.map_or(TokenFormat::Integer, |m| m.format),
+            in_flight: 0,
+            in_doubt: 0,
+            waiting: 0,
+            raised_at_ms: mark.map(|m| m.raised_at_ms),
+            refused: 0,
+        };
+        let Some(fence) = self.table.get(self.table.key(&view.resource)) else {
+            return view;
+        };
+        view.in_flight = fence.door.committed();
+        let slot = fence.active();
+        if let Some(active) = slot.as_deref() {
+            if !self.is_unknown(&fence, active) {
+                view.highest = active.core.highest();
+                view.mark = active.core.mark();
+            }
+            if mark.is_none() {
+                view.format = active.format;
+            }
+            view.in_flight += active.count(Sleeps::Uncommitted) as u64;
+            view.in_doubt = active.core.in_doubt(self.clock.now()) as u64;
+            view.waiting = active.count(Sleeps::Waiting) as u64;
+            view.refused = active.refused;
+        }
+        view
+    }
+}

@@ -1,0 +1,69 @@
+//! A map with the latest values of some resources. It forgets the oldest entries, so that clients can't fill
+//! the memory with new names.
+
+use std::collections::HashMap;
+
+use crate::decide::fence::Key;
+
+/// A map of at most `entries_max` entries. It always has at least the latest half of that number.
+#[derive(Debug)]
+pub(super) struct Recent<V> {
+    /// The entries since `old` was last replaced.
+    young: HashMap<Key, V>,
+    old: HashMap<Key, V>,
+    entries_max: usize,
+}
+
+impl<V: Clone> Recent<V> {
+    pub(super) fn new(entries_max: usize) -> Recent<V> {
+        Recent {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            entries_max,
+        }
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<V> {
+        self.young.get(&key).or_else(|| self.old.get(&key)).cloned()
+    }
+
+    /// Sets a value. When half of the room is used, the older half is forgotten.
+    pub(super) fn put(&mut self, key: Key, value: V) {
+        if self.young.insert(key, value).is_none() {
+            self.old.remove(&key);
+        }
+        if self.young.len() >= self.entries_max / 2 {
+            self.old = std::mem::take(&mut self.young);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: Key) {
+        self.young.remove(&key);
+        self.old.remove(&key);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.young.len() + self.old.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Recent;
+    use crate::decide::fence::TableBuilder;
+
+    #[test]
+    fn the_oldest_entries_are_forgotten_and_used_ones_are_kept() {
+        let table = TableBuilder::<()>::default().build();
+        let mut recent = Recent::new(100);
+        let used = table.key("used");
+        for n in 0..1_000 {
+            recent.put(table.key(&format!("r{n}")), 1);
+            recent.put(used, 7);
+            assert!(recent.len() <= 100);
+        }
+        assert_eq!(recent.get(used), Some(7));
+        assert_eq!(recent.get(table.key("r0")), None);
+        assert_eq!(recent.get(table.key("r999")), Some(1));
+    }
+}

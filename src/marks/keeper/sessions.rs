@@ -1,0 +1,121 @@
+//! The record of this gate's sessions at its backends. With it, this gate or another one can end them later.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use super::Keeper;
+use super::doubts::LostSession;
+use crate::base::Moment;
+use crate::decide::fence::Key;
+use crate::decide::proof::{Reach, Session};
+use crate::marks::ledger::StoreError;
+
+/// A session that may carry fenced writes of one keeper.
+///
+/// Drop it only after the connection is closed. Unless [`Recorded::ended`] was called, the session is a case from
+/// then on.
+#[derive(Debug)]
+pub(crate) struct Recorded {
+    keeper: Arc<Keeper>,
+    number: u64,
+    /// `None` once all is known to have settled.
+    session: Option<Session>,
+    settle_after: Duration,
+    doubts: Vec<(Key, Moment)>,
+    ends: Vec<Moment>,
+}
+
+impl Keeper {
+    /// Records the backends of a configuration, before its listeners serve. It may wait for the ledger.
+    ///
+    /// # Errors
+    /// The ledger has failed, so the configuration must not be used.
+    pub(crate) fn describe(&self, reaches: &[Reach]) -> Result<(), StoreError> {
+        let sessions = self.ledger.footprint().sessions;
+        sessions.map_or(Ok(()), |sessions| sessions.describe(reaches))
+    }
+
+    /// Records a session. No fenced write may go out on its connection before this has returned.
+    ///
+    /// # Errors
+    /// The ledger has failed, so the session must not write.
+    pub(crate) async fn record(
+        self: &Arc<Self>,
+        session: Session,
+        settle_after: Duration,
+    ) -> Result<Recorded, StoreError> {
+        let number = self.doubts.next_session.fetch_add(1, Ordering::Relaxed);
+        // Without a session, a drop only erases the record.
+        let mut recorded = Recorded {
+            keeper: Arc::clone(self),
+            number,
+            session: None,
+            settle_after,
+            doubts: Vec::new(),
+            ends: Vec::new(),
+        };
+        if let Some(sessions) = self.ledger.footprint().sessions {
+            let (tell, answer) = oneshot::channel();
+            sessions.record(
+                number,
+                session.clone(),
+                Box::new(move |result| drop(tell.send(result))),
+            );
+            answer.await.unwrap_or(Err(StoreError::Closed))?;
+        }
+        recorded.session = Some(session);
+        Ok(recorded)
+    }
+}
+
+impl Recorded {
+    /// Whether the session may carry this keeper's flights. Another keeper needs a record of its own.
+    #[inline]
+    pub(crate) fn is_for(&self, keeper: &Arc<Keeper>) -> bool {
+        Arc::ptr_eq(&self.keeper, keeper)
+    }
+
+    /// No more writes go out on the connection, and each one was answered, or given to [`super::Flight::lose_in`].
+    pub(crate) fn ended(mut self) {
+        if self.doubts.is_empty() {
+            self.session = None;
+        }
+    }
+
+    pub(super) fn has_lost(
+        &mut self,
+        keeper: &Arc<Keeper>,
+        fences: impl Iterator<Item = Key>,
+        until: Moment,
+    ) {
+        if self.is_for(keeper) {
+            self.doubts.extend(fences.map(|key| (key, until)));
+            self.ends.push(until);
+        }
+    }
+}
+
+impl Drop for Recorded {
+    fn drop(&mut self) {
+        let (keeper, number) = (&self.keeper, self.number);
+        let Some(session) = self.session.take() else {
+            keeper
+                .ledger
+                .footprint()
+                .sessions
+                .inspect(|sessions| sessions.erase(number));
+            return;
+        };
+        let until = Instant::now() + self.settle_after;
+        keeper.add_lost(LostSession {
+            number,
+            case: keeper.docket().open(session, until, self.settle_after),
+            doubts: std::mem::take(&mut self.doubts),
+            ends: std::mem::take(&mut self.ends),
+            is_shared: false,
+        });
+    }
+}

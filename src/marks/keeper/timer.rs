@@ -1,0 +1,112 @@
+//! A thread that advances a fence at a given moment: at the end of a doubt, at the end of the wait after a
+//! crash, or for the next try of the ledger. It may come late, but never early. It also tidies up from time to time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::Keeper;
+use crate::base::{Clock, Moment};
+use crate::decide::fence::Key;
+
+/// The moments that are still to come.
+#[derive(Debug)]
+pub struct Timer {
+    clock: Clock,
+    agenda: Mutex<Agenda>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Agenda {
+    /// Fences by their moment. The number keeps entries of the same moment apart.
+    due: BTreeMap<(Moment, u64), Key>,
+    next_number: u64,
+    stopped: bool,
+}
+
+impl Timer {
+    /// A timer whose thread is not running yet; see [`Timer::start`].
+    pub fn new(clock: Clock) -> Timer {
+        Timer {
+            clock,
+            agenda: Mutex::default(),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// Starts the thread of the timer of `keeper`. It ends with [`Timer::stop`] or with the keeper.
+    pub fn start(keeper: &Arc<Keeper>) {
+        let weak = Arc::downgrade(keeper);
+        std::thread::Builder::new()
+            .name("fencegate-timer".into())
+            .spawn(move || run(&weak))
+            .expect("a thread can be started at the start of the process");
+    }
+
+    /// Advances the fence of `key` at `at`.
+    pub fn at(&self, at: Moment, key: Key) {
+        let mut agenda = self.agenda.lock();
+        let number = agenda.next_number;
+        agenda.next_number += 1;
+        agenda.due.insert((at, number), key);
+        drop(agenda);
+        self.changed.notify_one();
+    }
+
+    /// Ends the thread.
+    pub fn stop(&self) {
+        self.agenda.lock().stopped = true;
+        self.changed.notify_one();
+    }
+
+    /// Waits for the next fence, but at most a second, so that the thread notices when the keeper is gone.
+    fn next(&self) -> Next {
+        let mut agenda = self.agenda.lock();
+        if agenda.stopped {
+            return Next::Stopped;
+        }
+        let now = self.clock.now();
+        let latest = now.plus(PATIENCE);
+        let until = match agenda.due.first_entry() {
+            Some(first) if first.key().0 <= now => return Next::Due(first.remove()),
+            Some(first) => first.key().0.min(latest),
+            None => latest,
+        };
+        self.changed.wait_until(&mut agenda, self.clock.instant(until));
+        Next::Nothing
+    }
+}
+
+enum Next {
+    Due(Key),
+    Nothing,
+    Stopped,
+}
+
+/// The gate leaves a resource at the second look without a use.
+const TIDY_AFTER: Duration = Duration::from_secs(4);
+const PATIENCE: Duration = Duration::from_secs(1);
+
+fn run(keeper: &Weak<Keeper>) {
+    let mut tidied_at = Moment::default();
+    while let Some(keeper) = keeper.upgrade() {
+        if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
+            keeper.close_cases();
+            keeper.leave_unused();
+            tidied_at = keeper.clock.now();
+        }
+        match keeper.timer.next() {
+            Next::Due(key) => {
+                // A fence that has left the table has nothing to continue.
+                if let Some(fence) = keeper.table.get(key) {
+                    keeper.advance(&fence);
+                }
+            }
+            Next::Nothing => {}
+            Next::Stopped => return,
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! How a gate enters the crew, and how a prefix changes between one active instance and several.
+//!
+//! The marker's format says which mode a prefix is in. Both an election and an entry compare the marker, so the two
+//! modes never run at the same time. Each mode takes over what the other one has to wait for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{GetOptions, PutOptions, Txn, TxnOp};
+
+use super::link::{Board, Declared};
+use super::roster::Roster;
+use super::values::{
+    self, ABOUT, ALIVE, AboutValue, EMPTY, GATE, GateValue, SESSION, State, TURN, USE, WATCHED, delete_below,
+    none_below, none_newer, revision_is,
+};
+use crate::base::clock::{boot_now, wall_ms};
+use crate::decide::crew::GateId;
+use crate::decide::owner::{Marker, Overlap, Revision, Validity};
+use crate::marks::ledger::Floors;
+use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read, ranges_read};
+use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::floors::HeldFloors;
+use crate::marks::ledger::etcd::leases::{Leases, revoke};
+use crate::marks::ledger::etcd::pages::{Unread, all_below};
+use crate::marks::ledger::etcd::standby::{Seen, unchanged};
+use crate::marks::ledger::etcd::tenure::{Lease, Tenure};
+use crate::marks::ledger::etcd::values::{FORMAT_ALL, IdentityValue, Keys, MarkerValue, json, random_number};
+
+/// This gate is a member.
+pub(in crate::marks::ledger::etcd) struct Entered {
+    pub(super) id: GateId,
+    pub(super) tenure: Arc<Tenure>,
+    pub(super) validity: Validity,
+    pub(super) gate: GateValue,
+    pub(super) about: AboutValue,
+    pub(in crate::marks::ledger::etcd) floors: Floors,
+    pub(super) floors_revision: Revision,
+}
+
+/// Why this gate is no member, or no owner.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::marks::ledger::etcd) enum Unentered {
+    /// Another try may succeed.
+    #[error("the prefix has changed meanwhile")]
+    Late,
+    /// Another gate is in the way.
+    #[error("{0}")]
+    Barred(String),
+    #[error(transparent)]
+    Failure(#[from] Failure),
+    #[error(transparent)]
+    Fatal(#[from] OpenError),
+}
+
+impl From<Unread> for Unentered {
+    fn from(unread: Unread) -> Unentered {
+        match unread {
+            Unread::Failure(failure) => failure.into(),
+            Unread::Fatal(error) => error.into(),
+        }
+    }
+}
+
+/// The gates and whether they are alive, at one revision.
+async fn gates(cluster: &Cluster) -> Result<Roster, Unread> {
+    let get = |folder| TxnOp::get(cluster.keys.at(folder), Some(GetOptions::new().with_prefix()));
+    let answer = cluster
+        .transact(&Txn::new().and_then([GATE, ALIVE].map(get)))
+        .await?;
+    let mut roster = Roster::default();
+    let all: Vec<_> = ranges_read(&answer).flatten().collect();
+    roster.list(&cluster.keys, &all, answer.origin()?.revision)?;
+    Ok(roster)
+}
+
+/// Compares these rules with those of all gates that may write. Gives a revision after which none was read.
+pub(super) async fn compare_rules(
+    cluster: &Cluster,
+    own: &Declared,
+    me: Option<GateId>,
+) -> Result<i64, Unentered> {
+    let (roster, keys) = (gates(cluster).await?, &cluster.keys);
+    for kv in all_below(cluster, &keys.at(ABOUT)).await? {
+        let id = keys
+            .inside(ABOUT, kv.key())
+            .and_then(GateId::parse)
+            .filter(|id| Some(*id) != me);
+        let Some((id, gate)) = id.and_then(|id| roster.gates.get_key_value(&id)) else {
+            continue;
+        };
+        // A gate that has died is retired by a running one. Without any, nobody would ever do that.
+        let may_write =
+            gate.value.state == State::Active && (roster.alive.contains(id) || !roster.running().is_empty());
+        if may_write && let Some(why) = (own.objection)(&values::read::<AboutValue>(&kv)?.rules) {
+            return Err(Unentered::Barred(format!(
+                "gate {id} ({}) has other rules: {why}",
+                gate.value.who
+            )));
+        }
+    }
+    Ok(roster.listed_at)
+}
+
+/// Tries to enter the crew of a prefix that has no owner. If the prefix is of the other mode, that changes it.
+pub(in crate::marks::ledger::etcd) async fn enter(
+    cluster: &Cluster,
+    board: &Board,
+    seen: &Seen,
+    leases: &Leases,
+) -> Result<Entered, Unentered> {
+    let declared = board.declared.lock().0.clone().ok_or(Unentered::Late)?;
+    let (keys, settings) = (&cluster.keys, &cluster.settings);
+    let compared_at = compare_rules(cluster, &declared, None).await?;
+    if seen.marker.is_none() {
+        refuse_stray_marks(cluster).await?;
+    }
+    let floors = HeldFloors::read(cluster, 0).await?;
+    let lease = grant(cluster).await?;
+    let id = GateId(random_number());
+    let gate = GateValue::new(
+        &settings.instance,
+        settings.owner_ttl,
+        settings.settle_after.get(),
+    );
+    let about = AboutValue {
+        format: FORMAT_ALL,
+        rules: declared.rules,
+        reaches: Vec::new(),
+    };
+    let identity = seen.identity.as_ref().map(|identity| identity.value.clone());
+    let identity = identity.unwrap_or_else(|| IdentityValue::new(seen.origin.cluster, wall_ms()));
+    let mut writes = vec![
+        TxnOp::put(keys.of_gate(GATE, id), json(&gate), None),
+        TxnOp::put(keys.of_gate(ABOUT, id), json(&about), None),
+        TxnOp::put(keys.of_gate(TURN, id), EMPTY, None),
+        TxnOp::put(
+            keys.of_gate(ALIVE, id),
+            EMPTY,
+            Some(PutOptions::new().with_lease(lease.id)),
+        ),
+    ];
+    writes.extend(
+        seen.identity
+            .is_none()
+            .then(|| TxnOp::put(keys.identity(), json(&identity), None)),
+    );
+    let converts = !seen.are_all_active();
+    if converts {
+        writes.extend(conversion(cluster, seen, leases, id));
+    }
+    let entry = Txn::new()
+        .when([
+            revision_is(keys.owner(), 0),
+            revision_is(keys.of_gate(GATE, id), 0),
+            unchanged(keys.marker(), seen.marker.as_ref()),
+            unchanged(keys.identity(), seen.identity.as_ref()),
+            none_newer(keys.at(ABOUT), compared_at),
+        ])
+        .and_then(writes)
+        .or_else([TxnOp::get(keys.of_gate(TURN, id), None)]);
+    let validity = Validity::granted(boot_now(), settings.owner_ttl);
+    let answer = cluster.transact(&entry).await?;
+    // The first copy of the transaction may have landed without an answer.
+    let revision = match keys_read(&answer).next() {
+        None => answer.origin()?.revision,
+        Some(Some(turn)) => turn.mod_revision(),
+        Some(None) => {
+            revoke(cluster, lease.id).await;
+            return Err(Unentered::Late);
+        }
+    };
+    cluster.history.lock().belongs_to(&identity);
+    if converts && seen.marker.is_some() {
+        tracing::warn!(
+            "the prefix now has store.active: all; versions up to 0.4.0 refuse it until it is turned back"
+        );
+    }
+    let tenure = Tenure::new(
+        id.to_string(),
+        lease,
+        Revision(revision),
+        validity.until(),
+        Duration::ZERO,
+    );
+    Ok(Entered {
+        id,
+        tenure: Arc::new(tenure),
+        validity,
+        gate,
+        about,
+        floors: floors.floors,
+        floors_revision: floors.revision,
+    })
+}
+
+/// A lease for the key `all:alive/ID`.
+pub(super) async fn grant(cluster: &Cluster) -> Result<Lease, Failure> {
+    let seconds = cluster.settings.ttl_seconds().min(ALIVE_SECONDS);
+    let granted = cluster
+        .ask(async |mut client| client.lease_grant(seconds, None).await)
+        .await?;
+    Ok(Lease {
+        id: granted.id(),
+        ttl: Duration::from_secs(granted.ttl().unsigned_abs()),
+    })
+}
+
+/// Marks without a marker are the rest of something else.
+async fn refuse_stray_marks(cluster: &Cluster) -> Result<(), Unentered> {
+    let keys = &cluster.keys;
+    let first = GetOptions::new().with_prefix().with_limit(1).with_keys_only();
+    let reading = Txn::new().when([revision_is(keys.marker(), 0)]);
+    let answer = cluster
+        .transact(&reading.and_then([TxnOp::get(keys.mark(""), Some(first))]))
+        .await?;
+    match keys_read(&answer).next().flatten() {
+        None => Ok(()),
+        Some(kv) => Err(Unentered::Fatal(OpenError::Incomplete {
+            key: keys.marker(),
+            beside: String::from_utf8_lossy(kv.key()).into_owned(),
+        })),
+    }
+}
+
+/// Changes the marker. If the last owner has not stopped cleanly, or has left sessions that it never saw end, a record
+/// stands for it from now on.
+fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Vec<TxnOp> {
+    let (keys, settings) = (&cluster.keys, &cluster.settings);
+    let unclean = Marker {
+        clean: false,
+        settle_after: settings.settle_after.get(),
+    };
+    let marker = MarkerValue {
+        format: FORMAT_ALL,
+        ..MarkerValue::new(unclean, settings.owner_ttl, &by.to_string(), wall_ms())
+    };
+    let found = seen
+        .marker
+        .as_ref()
+        .map(|found| &found.value)
+        .filter(|found| !found.clean);
+    let record = |state, overlap, settle_after| {
+        let owner = GateValue {
+            state,
+            uses_all: true,
+            version: String::new(),
+            ..GateValue::new("the instance that was active alone", overlap, settle_after)
+        };
+        TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
+    };
+    let legacy = found.map_or_else(
+        || {
+            let has_no_sessions = Txn::new().when([none_below(keys.at(SESSION))]);
+            TxnOp::txn(has_no_sessions.or_else([record(State::Ended, Duration::ZERO, Duration::ZERO)]))
+        },
+        |found| {
+            let observed = leases.longest_observed();
+            let overlap = Overlap::length(
+                Some(found.marker()),
+                found.owner_ttl(),
+                observed,
+                settings.owner_ttl,
+            );
+            let settle_after = found.marker().settle_after.max(unclean.settle_after);
+            record(State::Retired, overlap, settle_after)
+        },
+    );
+    vec![TxnOp::put(keys.marker(), json(&marker), None), legacy]
+}
+
+/// The gates that run, in words, and what an instance of the other mode would find.
+pub(in crate::marks::ledger::etcd) async fn others_running(
+    cluster: &Cluster,
+) -> Result<(Option<String>, Marker), Unread> {
+    let roster = gates(cluster).await?;
+    Ok((who_runs(&roster), marker_after(&roster).0))
+}
+
+fn who_runs(roster: &Roster) -> Option<String> {
+    let names: Vec<&str> = roster
+        .running()
+        .iter()
+        .map(|id| &*roster.gates[id].value.who)
+        .collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// The marker for the next owner, and how long these gates may still send.
+fn marker_after(roster: &Roster) -> (Marker, Duration) {
+    let unsettled = || {
+        roster
+            .gates
+            .values()
+            .map(|gate| &gate.value)
+            .filter(|gate| gate.state != State::Stopped)
+    };
+    let marker = Marker {
+        clean: unsettled().next().is_none(),
+        settle_after: unsettled().map(GateValue::settle_after).max().unwrap_or_default(),
+    };
+    (
+        marker,
+        unsettled().map(GateValue::overlap).max().unwrap_or_default(),
+    )
+}
+
+/// Deletes the keys of this mode, which retires all its gates. The sessions stay for the next owner.
+pub(in crate::marks::ledger::etcd) fn leftovers(keys: &Keys) -> [TxnOp; 4] {
+    [WATCHED, ABOUT, TURN, USE].map(|folder| delete_below(keys.at(folder)))
+}
+
+/// Makes a prefix of this mode one for a single active instance, unless a gate still runs.
+pub(in crate::marks::ledger::etcd) async fn turn_back(
+    cluster: &Cluster,
+    seen: &Seen,
+) -> Result<(), Unentered> {
+    let (roster, keys) = (gates(cluster).await?, &cluster.keys);
+    if let Some(who) = who_runs(&roster) {
+        return Err(Unentered::Barred(format!(
+            "instances with store.active: all serve this prefix ({who}); set it here too, or stop them all"
+        )));
+    }
+    let (marker, overlap) = marker_after(&roster);
+    let marker = MarkerValue::new(marker, overlap, "", wall_ms());
+    let mut writes = vec![TxnOp::put(keys.marker(), json(&marker), None)];
+    writes.extend(leftovers(keys));
+    let change = Txn::new().when([
+        unchanged(keys.marker(), seen.marker.as_ref()),
+        none_newer(keys.at(GATE), roster.listed_at),
+        none_below(keys.at(ALIVE)),
+    ]);
+    if cluster.transact(&change.and_then(writes)).await?.succeeded() {
+        tracing::warn!("the prefix now has store.active: one");
+    }
+    Ok(())
+}
+
+/// After so long without a sign of life, the others retire a gate.
+const ALIVE_SECONDS: i64 = 5;

@@ -1,0 +1,245 @@
+//! Keeps the membership valid, shows the others that this gate lives, and follows what they do.
+//!
+//! Only the *listing* matters for safety: a request through etcd's log, and then a read that finds `turn:ID`. It lets
+//! this gate send for `owner_ttl`, counted from before both. The lease of `all:alive/ID` and the watch only make things
+//! quick. If the watch misses something, the next listing has it.
+
+use std::time::Duration;
+
+use etcd_client::{
+    Client, Compare, CompareOp, EventType, GetOptions, KeyValue, LeaseKeepAliveStream, LeaseKeeper,
+    PutOptions, Txn, TxnOp, WatchOptions, WatchResponse, WatchStream,
+};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::entering::grant;
+use super::membership::Membership;
+use super::turn::RETIRED;
+use super::values::{ALIVE, EMPTY, FLOORS, TURN, WATCHED};
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+use crate::decide::owner::{Turn, Validity};
+use crate::marks::ledger::etcd::cluster::{Answer, ranges_read};
+use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::standby::{Unseen, look};
+use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
+
+/// Runs until the membership is over, and gives the reason.
+pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(Turn)) -> String {
+    let mut watch = Watch {
+        tenure: &member.tenure,
+        validity,
+        tell,
+    };
+    let mut heart = Heart {
+        member,
+        lease: member.tenure.lease,
+        order: member.cluster.order().collect(),
+        streams: None,
+        next_listing: Instant::now(),
+        next_beat: Instant::now(),
+    };
+    loop {
+        match watch.while_looking(heart.step()).await {
+            Ok(Some(sent_at)) => watch.renewed(sent_at, member.cluster.settings.owner_ttl),
+            Ok(None) => {}
+            Err(Missed::Over(reason)) => return reason,
+            Err(Missed::Failure(failure)) => {
+                tracing::debug!(%failure, "the next member of etcd is asked for news");
+                #[cfg(fence_mistakes)]
+                if crate::mistakes::makes("no-renewal") {
+                    watch.renewed(boot_now(), member.cluster.settings.owner_ttl);
+                }
+                if boot_now() > watch.validity.until() {
+                    member.cluster.unanswered(&failure);
+                }
+                if let Some(reason) = watch.while_looking(heart.recover(&failure)).await {
+                    return reason;
+                }
+            }
+        }
+    }
+}
+
+struct Heart<'m> {
+    member: &'m Membership,
+    lease: Lease,
+    /// The first member of etcd is the one in use.
+    order: Vec<usize>,
+    streams: Option<(WatchStream, LeaseKeeper, LeaseKeepAliveStream)>,
+    next_listing: Instant,
+    next_beat: Instant,
+}
+
+impl Heart<'_> {
+    /// Does what is due next. After a listing, it gives the moment before that was sent.
+    async fn step(&mut self) -> Result<Option<Moment>, Missed> {
+        if self.next_listing <= Instant::now() {
+            return self.list().await.map(Some);
+        }
+        if !self.member.roster.borrow().alive.contains(&self.member.id) {
+            self.revive().await.map_err(Missed::Failure)?;
+            return Ok(None);
+        }
+        let Some((news, ..)) = &mut self.streams else {
+            self.connect().await.map_err(Missed::Failure)?;
+            return Ok(None);
+        };
+        tokio::select! {
+            biased;
+            () = sleep_until(self.next_beat) => self.beat().await.map_err(Missed::Failure)?,
+            () = sleep_until(self.next_listing) => {}
+            news = news.message() => match news {
+                Ok(Some(news)) if !news.canceled() => self.hear(&news)?,
+                Ok(_) => return Err(Missed::Failure(Failure::Away("the watch has ended".to_owned()))),
+                Err(error) => return Err(Missed::Failure(Failure::of(&error))),
+            },
+        }
+        Ok(None)
+    }
+
+    async fn list(&mut self) -> Result<Moment, Missed> {
+        let (member, cluster, keys) = (self.member, &self.member.cluster, &self.member.cluster.keys);
+        let reading = Txn::new().and_then([
+            TxnOp::get(keys.of_gate(TURN, member.id), None),
+            TxnOp::get(keys.floors(), Some(GetOptions::new().with_keys_only())),
+            TxnOp::get(keys.at(WATCHED), Some(GetOptions::new().with_prefix())),
+        ]);
+        let read = async |client: Client| {
+            let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
+            client.txn(reading.clone()).await
+        };
+        let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
+        cluster
+            .catch_up_at(self.order[0], deadline)
+            .await
+            .map_err(Missed::Failure)?;
+        let answer = cluster.ask_at(self.order[0], deadline, read).await;
+        let answer = answer.map_err(Missed::Failure)?;
+        cluster.answered(self.order[0]);
+        let mut found = ranges_read(&answer);
+        let mut next = || found.next().unwrap_or_default();
+        if next().is_empty() {
+            return Err(Missed::Over(RETIRED.to_owned()));
+        }
+        member
+            .floors_listed
+            .set(next().first().map_or(0, KeyValue::mod_revision));
+        let revision = answer.origin().map_err(Missed::Failure)?.revision;
+        let is_first = member.roster.borrow().listed_at == 0;
+        let listed = member.roster.borrow_mut().list(keys, &next(), revision);
+        listed.map_err(|error| Missed::Over(error.to_string()))?;
+        member
+            .has_to_reconsider
+            .set(member.has_to_reconsider.get() || is_first);
+        member.bell.notify_one();
+        self.next_listing = Instant::now() + (cluster.settings.owner_ttl / 3).min(LISTING_PAUSE_MAX);
+        Ok(sent_at)
+    }
+
+    /// Watches from the latest listing on, and renews the lease.
+    async fn connect(&mut self) -> Result<(), Failure> {
+        let (cluster, lease) = (&self.member.cluster, self.lease.id);
+        let from = self.member.roster.borrow().listed_at + 1;
+        let open = async |mut client: Client| {
+            let (keeper, answers) = client.lease_keep_alive(lease).await?;
+            let options = WatchOptions::new().with_prefix().with_start_revision(from);
+            let mut watcher = client.watch_client().max_decoding_message_size(ANSWER_BYTES_MAX);
+            Ok((
+                watcher.watch(cluster.keys.at(WATCHED), Some(options)).await?,
+                keeper,
+                answers,
+            ))
+        };
+        self.streams = Some(cluster.on(self.order[0], self.deadline(), open).await?);
+        self.next_beat = Instant::now() + self.lease.ttl / BEATS;
+        Ok(())
+    }
+
+    async fn beat(&mut self) -> Result<(), Failure> {
+        let deadline = self.deadline();
+        let Some((_, keeper, answers)) = &mut self.streams else {
+            return Ok(());
+        };
+        self.next_beat = Instant::now() + self.lease.ttl / BEATS;
+        let answer = timeout(deadline, async {
+            keeper.keep_alive().await?;
+            answers.message().await
+        });
+        match answer.await {
+            Ok(Ok(Some(answer))) if answer.ttl() > 0 => Ok(()),
+            Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
+            Ok(Err(error)) => Err(Failure::of(&error)),
+            Ok(Ok(None)) | Err(_) => Err(Failure::Away("a sign of life had no answer in time".to_owned())),
+        }
+    }
+
+    fn hear(&mut self, news: &WatchResponse) -> Result<(), Missed> {
+        let (member, keys) = (self.member, &self.member.cluster.keys);
+        let mut roster = member.roster.borrow_mut();
+        for event in news.events() {
+            let Some(kv) = event.kv().filter(|kv| kv.mod_revision() > roster.listed_at) else {
+                continue;
+            };
+            match event.event_type() {
+                EventType::Put if keys.inside(FLOORS, kv.key()).is_some() => {
+                    member.floors_listed.set(kv.mod_revision())
+                }
+                EventType::Put => roster
+                    .put(keys, kv)
+                    .map_err(|error| Missed::Over(error.to_string()))?,
+                EventType::Delete => roster.delete(keys, kv.key()),
+            }
+        }
+        member.bell.notify_one();
+        if roster.has_ended(member.id) || !roster.gates.contains_key(&member.id) {
+            self.next_listing = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// The lease has ended. Takes a new one, unless the others have retired this gate already.
+    async fn revive(&mut self) -> Result<(), Failure> {
+        let (cluster, keys, me) = (&self.member.cluster, &self.member.cluster.keys, self.member.id);
+        self.lease = grant(cluster).await?;
+        let leased = PutOptions::new().with_lease(self.lease.id);
+        let is_member = Txn::new().when([Compare::create_revision(
+            keys.of_gate(TURN, me),
+            CompareOp::Greater,
+            0,
+        )]);
+        let alive = TxnOp::put(keys.of_gate(ALIVE, me), EMPTY, Some(leased));
+        cluster.transact(&is_member.and_then([alive])).await?;
+        (self.streams, self.next_listing) = (None, Instant::now());
+        Ok(())
+    }
+
+    /// Turns to the next member of etcd. Gives a reason if the membership can't go on with any.
+    async fn recover(&mut self, failure: &Failure) -> Option<String> {
+        self.order.rotate_left(1);
+        (self.streams, self.next_listing) = (None, Instant::now());
+        if matches!(failure, Failure::Foreign(_))
+            && let Err(unseen @ (Unseen::Doubtful(_) | Unseen::Fatal(_))) = look(&self.member.cluster).await
+        {
+            return Some(unseen.to_string());
+        }
+        sleep(if failure.is_of_the_cluster() {
+            4 * PAUSE
+        } else {
+            PAUSE
+        })
+        .await;
+        None
+    }
+
+    /// So short that another member can be asked before the lease ends.
+    fn deadline(&self) -> Duration {
+        self.lease.ttl / BEATS
+    }
+}
+
+/// How many signs of life fit into one lease.
+const BEATS: u32 = 4;
+const PAUSE: Duration = Duration::from_millis(50);
+const LISTING_PAUSE_MAX: Duration = Duration::from_secs(10);
+const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;

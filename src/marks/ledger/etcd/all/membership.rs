@@ -1,0 +1,106 @@
+//! What the tasks of one membership share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use tokio::sync::{Notify, Semaphore};
+
+use super::link::Board;
+use super::roster::{Gate, Roster};
+use super::values::{LostValue, State};
+use crate::decide::crew::GateId;
+use crate::decide::proof::{Case, Wait};
+use crate::decide::rules::Forgetting;
+use crate::marks::ledger::Resident;
+use crate::marks::ledger::etcd::cluster::Cluster;
+use crate::marks::ledger::etcd::tenure::Tenure;
+
+pub(super) struct Membership {
+    pub cluster: Arc<Cluster>,
+    pub board: Arc<Board>,
+    pub id: GateId,
+    pub tenure: Arc<Tenure>,
+    pub roster: RefCell<Roster>,
+    pub resident: RefCell<Option<Weak<dyn Resident>>>,
+    /// This gate's cases for the lost sessions of others.
+    pub lost_cases: RefCell<HashMap<(GateId, u64), Arc<Case>>>,
+    /// This gate's lost sessions that the others are to look for, by their numbers.
+    pub own_lost: RefCell<HashMap<u64, LostValue>>,
+    pub forgetting: RefCell<Arc<Forgetting>>,
+    /// The revision of the floors in the latest listing.
+    pub floors_listed: Cell<i64>,
+    /// A wait for another gate may have ended.
+    pub has_to_reconsider: Cell<bool>,
+    /// Wakes the desk.
+    pub bell: Notify,
+    /// Limits the transactions beside the desk's.
+    pub room: Semaphore,
+}
+
+impl Membership {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        board: &Arc<Board>,
+        id: GateId,
+        tenure: &Arc<Tenure>,
+    ) -> Membership {
+        Membership {
+            cluster: Arc::clone(cluster),
+            board: Arc::clone(board),
+            id,
+            tenure: Arc::clone(tenure),
+            roster: RefCell::default(),
+            resident: RefCell::default(),
+            lost_cases: RefCell::default(),
+            own_lost: RefCell::default(),
+            forgetting: RefCell::default(),
+            floors_listed: Cell::new(0),
+            has_to_reconsider: Cell::new(false),
+            bell: Notify::new(),
+            room: Semaphore::new(16),
+        }
+    }
+
+    pub(super) fn resident(&self) -> Option<Arc<dyn Resident>> {
+        self.resident.borrow().as_ref()?.upgrade()
+    }
+
+    pub(super) fn reconsider(&self) {
+        self.has_to_reconsider.set(true);
+        self.bell.notify_one();
+    }
+
+    /// How many running gates are older than this one. The oldest does the work that one gate is enough for.
+    pub(super) fn rank(&self) -> Option<usize> {
+        self.roster
+            .borrow()
+            .running()
+            .iter()
+            .position(|id| *id == self.id)
+    }
+
+    /// How long a change of a resource has to wait for a gate that has ended. `None` while it runs.
+    pub(super) fn wait_for(&self, gate: &Gate, name: Option<&str>) -> Option<Wait> {
+        match (gate.value.state, gate.legacy.as_ref().zip(self.resident())) {
+            (State::Active, _) => None,
+            #[cfg(fence_mistakes)]
+            (State::Retired, _) if crate::mistakes::makes("no-wait-after-retiring") => Some(Wait::Over),
+            (State::Stopped, _) => Some(Wait::Over),
+            (State::Ended | State::Retired, None) => Some(Wait::Proof),
+            (State::Ended | State::Retired, Some((legacy, resident))) => {
+                Some(legacy.wait(name, resident.docket(), Instant::now()))
+            }
+        }
+    }
+
+    /// Whether an owner that was active alone, and so has no recorded uses, may still write this resource.
+    /// A wait up to `bearable` counts as over.
+    pub(super) fn is_held(&self, name: Option<&str>, bearable: Wait) -> bool {
+        let roster = self.roster.borrow();
+        let mut owners = roster.gates.values().filter(|gate| gate.value.uses_all);
+        roster.listed_at == 0
+            || owners.any(|gate| self.wait_for(gate, name).is_none_or(|wait| wait > bearable))
+    }
+}

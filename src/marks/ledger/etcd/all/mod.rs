@@ -1,0 +1,108 @@
+//! The ledger in etcd if all instances are active. [`crate::decide::crew`] has the protocol.
+//!
+//! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
+//! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `desk.rs` carries out
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
+//! `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
+
+mod acts;
+mod desk;
+mod entering;
+mod forgetting;
+mod heartbeat;
+mod link;
+mod lost;
+mod membership;
+mod news;
+mod outside;
+mod pending;
+mod record;
+mod retiring;
+mod roster;
+mod seats;
+mod turn;
+mod unpublished;
+mod values;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use self::desk::Desk;
+pub(super) use self::entering::{Entered, Unentered, enter, leftovers, others_running, turn_back};
+pub(super) use self::link::{Board, Link};
+pub(crate) use self::link::{Member, MemberState, Objection, Pending};
+use self::membership::Membership;
+use super::cluster::Cluster;
+use super::tenure::Tenure;
+use super::writer::{Job, Written};
+use crate::decide::owner::Turn;
+
+/// One membership that is ready to serve.
+pub(super) struct Service {
+    member: Rc<Membership>,
+    desk: Desk,
+    entered: Entered,
+}
+
+impl Service {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        board: &Arc<Board>,
+        entered: Entered,
+        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
+    ) -> (Service, Link) {
+        let member = Rc::new(Membership::new(cluster, board, entered.id, &entered.tenure));
+        let (orders, queue) = unbounded_channel();
+        let link = Link::new(board, orders);
+        let desk = Desk::new(Rc::clone(&member), &entered, queue, on_commit);
+        (
+            Service {
+                member,
+                desk,
+                entered,
+            },
+            link,
+        )
+    }
+
+    pub(super) fn tenure(&self) -> &Arc<Tenure> {
+        &self.entered.tenure
+    }
+
+    /// Serves until the membership is over or the ledger is closed.
+    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> Written {
+        let renewing = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell));
+        tokio::select! {
+            reason = self.member.tenure.lost_by(renewing) => Written::Over(reason),
+            written = Box::pin(self.desk.run(jobs)) => written,
+            never = Box::pin(retiring::run(&self.member)) => never,
+            never = Box::pin(lost::run(&self.member)) => never,
+            never = Box::pin(news::run(&self.member)) => never,
+            never = Box::pin(forgetting::run(&self.member)) => never,
+        }
+    }
+
+    /// For a membership that is over while the process goes on: spares the others their wait, once it can.
+    pub(super) fn absolve(&self) {
+        if let Some(resident) = self.member.resident() {
+            tokio::task::spawn_local(outside::absolve(Rc::clone(&self.member), resident));
+        }
+    }
+
+    /// False if a reload has come while this gate entered.
+    pub(super) fn has_latest_rules(&self) -> bool {
+        let declared = self.member.board.declared.lock();
+        declared
+            .0
+            .as_ref()
+            .is_some_and(|declared| declared.rules == self.entered.about.rules)
+    }
+
+    /// Tells the others that this gate sends nothing any more. Unless `clean`, writes may be in doubt.
+    pub(super) async fn resign(&mut self, clean: bool) {
+        let _known = self.desk.resign(clean).await;
+    }
+}

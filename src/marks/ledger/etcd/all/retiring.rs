@@ -1,0 +1,265 @@
+//! Deals with gates that have ended: retires one without a sign of life, waits for what it has left, and then deletes
+//! its keys.
+//!
+//! Retiring a gate that still runs is safe. Its transactions fail from then on, and its wait begins only when this
+//! gate has seen the retirement, so it outlasts that gate's last renewal.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use etcd_client::{KeyValue, Txn, TxnOp};
+use tokio::time::sleep;
+
+use super::link::{Member, MemberState};
+use super::membership::Membership;
+use super::outside;
+use super::roster::Gate;
+use super::values::{
+    self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, SESSION, State, TURN, USE, delete_below,
+    revision_is,
+};
+use crate::decide::crew::{GateId, Want};
+use crate::decide::proof::{Left, Legacy, Wait};
+use crate::marks::ledger::etcd::pages::{Unread, all_below};
+use crate::marks::ledger::etcd::values::{json, read_session};
+use crate::marks::ledger::etcd::writer::Written;
+use crate::observe::paced;
+
+/// Never returns.
+pub(super) async fn run(member: &Membership) -> Written {
+    let watching = async {
+        let mut silent_since = HashMap::new();
+        loop {
+            if let Err(error) = watch(member, &mut silent_since).await {
+                paced!(debug, %error, "a gate that has ended can't be dealt with now");
+            }
+            sleep(TICK).await;
+        }
+    };
+    // Apart, because it can take long.
+    let clearing = async {
+        let mut settled_since = HashMap::new();
+        loop {
+            if let Err(error) = clear_up(member, &mut settled_since).await {
+                paced!(debug, %error, "the keys of a gate that has ended can't be deleted now");
+            }
+            sleep(5 * TICK).await;
+        }
+    };
+    let showing = async {
+        let mut waits = Vec::new();
+        loop {
+            show(member, &mut waits);
+            sleep(TICK).await;
+        }
+    };
+    tokio::select! {
+        never = watching => never,
+        never = clearing => never,
+        never = showing => never,
+    }
+}
+
+/// The gates for which `test` has held for `wait`.
+fn lasting(
+    member: &Membership,
+    since: &mut HashMap<GateId, Instant>,
+    wait: Duration,
+    test: impl Fn(GateId, &Gate) -> bool,
+) -> Vec<(GateId, GateValue, i64)> {
+    let roster = member.roster.borrow();
+    since.retain(|id, _| roster.gates.get(id).is_some_and(|gate| test(*id, gate)));
+    let gates = roster.gates.iter().filter(|(id, gate)| test(**id, gate));
+    let due = gates.filter(|(id, _)| since.entry(**id).or_insert_with(Instant::now).elapsed() >= wait);
+    due.map(|(id, gate)| (*id, gate.value.clone(), gate.revision))
+        .collect()
+}
+
+async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), Unread> {
+    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+    // etcd can end all leases at once by mistake. So a gate first mends its own, and leaves the others time for that.
+    let alive = member.roster.borrow().alive.clone();
+    let is_silent = |id, gate: &Gate| {
+        gate.value.state == State::Active && alive.contains(&member.id) && !alive.contains(&id)
+    };
+    for (id, gate, revision) in lasting(member, silent_since, GRACE, is_silent) {
+        let unchanged = [
+            revision_is(keys.of_gate(GATE, id), revision),
+            revision_is(keys.of_gate(ALIVE, id), 0),
+        ];
+        let retirement = Txn::new().when(unchanged).and_then([
+            TxnOp::put(
+                keys.of_gate(GATE, id),
+                json(&gate.with_state(State::Retired)),
+                None,
+            ),
+            TxnOp::delete(keys.of_gate(TURN, id), None),
+        ]);
+        cluster.transact(&retirement).await?;
+        silent_since.remove(&id);
+    }
+    let is_unread =
+        |_, gate: &Gate| matches!(gate.value.state, State::Ended | State::Retired) && gate.legacy.is_none();
+    for (id, gate, revision) in lasting(member, &mut HashMap::new(), Duration::ZERO, is_unread) {
+        let Some(resident) = member.resident() else { break };
+        let left = left_by(member, id, &gate, revision).await?;
+        if let Some(known) = member.roster.borrow_mut().gates.get_mut(&id) {
+            let wait = gate.overlap() + gate.settle_after();
+            tracing::warn!(
+                gate = %id,
+                who = gate.who,
+                ?wait,
+                "another gate has not stopped cleanly: new holders of the resources that it used wait, unless there is proof"
+            );
+            known.legacy = Some(Legacy::new(
+                left,
+                known.seen_at + wait,
+                // A clean stop records no time, but a session that is seen alive can get out of sight again.
+                match gate.settle_after() {
+                    Duration::ZERO => cluster.settings.settle_after.get(),
+                    recorded => recorded,
+                },
+                resident.docket(),
+            ));
+        }
+        member.reconsider();
+    }
+    Ok(())
+}
+
+/// The keys of a gate's sessions. `revision` is that of its record.
+async fn sessions_of(
+    member: &Membership,
+    id: GateId,
+    gate: &GateValue,
+    revision: i64,
+) -> Result<Vec<KeyValue>, Unread> {
+    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+    if !gate.uses_all {
+        return Ok(all_below(cluster, &keys.sessions_of(id)).await?);
+    }
+    let mut all = all_below(cluster, &keys.at(SESSION)).await?;
+    all.retain(|kv| kv.mod_revision() < revision);
+    Ok(all)
+}
+
+/// Reads what an ended gate has recorded. Another gate may be deleting that, but only when all has settled.
+async fn left_by(member: &Membership, id: GateId, gate: &GateValue, revision: i64) -> Result<Left, Unread> {
+    // The news of its end may have come from a watch, and a stale read could lack its last sessions.
+    member.cluster.catch_up().await?;
+    let stored = sessions_of(member, id, gate, revision).await?;
+    let sessions: Vec<_> = stored
+        .iter()
+        .filter_map(|kv| read_session(kv.value()).ok())
+        .collect();
+    let about = member
+        .cluster
+        .get(member.cluster.keys.of_gate(ABOUT, id), None)
+        .await?;
+    let about = about
+        .kvs()
+        .first()
+        .and_then(|kv| values::read::<AboutValue>(kv).ok());
+    Ok(Left {
+        used: None,
+        is_complete: about.is_some() && sessions.len() == stored.len(),
+        reaches: about.map(|about| about.reaches).unwrap_or_default(),
+        sessions,
+    })
+}
+
+/// Deletes the keys of the gates that nothing waits for. The record goes last, because it explains the others.
+async fn clear_up(member: &Membership, settled_since: &mut HashMap<GateId, Instant>) -> Result<(), Unread> {
+    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+    let Some(rank) = member.rank() else { return Ok(()) };
+    let patience = OTHERS_FIRST * u32::try_from(rank).unwrap_or(u32::MAX).min(30);
+    let is_settled = |_, gate: &Gate| member.wait_for(gate, None) == Some(Wait::Over);
+    for (id, gate, revision) in lasting(member, settled_since, patience, is_settled) {
+        let mut own = all_below(cluster, &keys.at(USE)).await?;
+        own.retain(|kv| keys.read_use(kv.key()).is_some_and(|(_, user)| user == id));
+        if gate.uses_all {
+            own.extend(sessions_of(member, id, &gate, revision).await?);
+        }
+        let mut deletions: Vec<TxnOp> = own.iter().map(|kv| TxnOp::delete(kv.key(), None)).collect();
+        for (name, wanted) in &member.roster.borrow().wants {
+            if matches!(wanted.want, Want::Reset(_, by) if by == id) {
+                let unchanged = Txn::new().when([revision_is(keys.want(*name), wanted.revision.0)]);
+                deletions.push(TxnOp::txn(
+                    unchanged.and_then([TxnOp::delete(keys.want(*name), None)]),
+                ));
+            }
+        }
+        deletions.extend([keys.sessions_of(id), keys.of_gate(LOST, id)].map(delete_below));
+        deletions.extend([ABOUT, GATE].map(|folder| TxnOp::delete(keys.of_gate(folder, id), None)));
+        for part in deletions.chunks(DELETIONS_MAX) {
+            cluster.transact(&Txn::new().and_then(part)).await?;
+        }
+        if gate.state != State::Stopped {
+            tracing::info!(gate = %id, who = gate.who, "all writes of the gate that has ended have settled");
+        }
+        member.reconsider();
+    }
+    if rank == 0 {
+        finish_orphans(member).await?;
+    }
+    Ok(())
+}
+
+/// Finishes raises that no gate attends to any more.
+async fn finish_orphans(member: &Membership) -> Result<(), Unread> {
+    let mut names = Vec::new();
+    for wanted in member.roster.borrow_mut().wants.values_mut() {
+        if wanted.seen_at.elapsed() > ORPHAN_AFTER && names.len() < DELETIONS_MAX {
+            wanted.seen_at = Instant::now();
+            names.push(wanted.resource.clone());
+        }
+    }
+    for name in names {
+        outside::lift(member, &name, &|_| None).await?;
+    }
+    Ok(())
+}
+
+/// Shows the gates to the other threads, and tells the desk when a wait has changed.
+fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
+    let (roster, resident, now) = (member.roster.borrow(), member.resident(), Instant::now());
+    let is_timely = |gate: &Gate| gate.legacy.as_ref().map(|legacy| now < legacy.until());
+    let ended = roster.gates.iter().filter(|(id, _)| roster.has_ended(**id));
+    let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect();
+    if std::mem::replace(waits, present) != *waits {
+        member.reconsider();
+    }
+    let shown = |(id, gate): (&GateId, &Gate)| {
+        let until = gate.seen_at + gate.value.overlap() + gate.value.settle_after();
+        let legacy = gate.legacy.as_ref().zip(resident.as_ref());
+        let state = match (gate.value.state, member.wait_for(gate, None)) {
+            (State::Active, _) => MemberState::Active,
+            (State::Stopped, _) => MemberState::Stopped,
+            (State::Ended | State::Retired, wait) => MemberState::Retired {
+                wait_left: match wait {
+                    None | Some(Wait::Over | Wait::Unlooked) => Duration::ZERO,
+                    Some(Wait::Until(until)) => until.saturating_duration_since(now),
+                    Some(Wait::Proof) => until.saturating_duration_since(now),
+                },
+                why: legacy.and_then(|(legacy, resident)| legacy.why(None, resident.docket(), now)),
+            },
+        };
+        Member {
+            id: *id,
+            who: gate.value.who.clone(),
+            version: gate.value.version.clone(),
+            since_ms: gate.value.since_ms,
+            is_this: *id == member.id,
+            state,
+        }
+    };
+    *member.board.members.lock() = roster.gates.iter().map(shown).collect();
+}
+
+const TICK: Duration = Duration::from_millis(100);
+const GRACE: Duration = Duration::from_millis(400);
+/// How long a gate leaves the clearing up to each older one.
+const OTHERS_FIRST: Duration = Duration::from_secs(2);
+const ORPHAN_AFTER: Duration = Duration::from_secs(10);
+/// It fits also the least limit of operations that this mode works with.
+const DELETIONS_MAX: usize = 24;

@@ -1,0 +1,389 @@
+//! This gate's seats, and when each of them is due. Nothing here talks to etcd.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::link::Teller;
+use super::lost;
+use super::membership::Membership;
+use super::values::State;
+use crate::base::TokenFormat;
+use crate::decide::crew::{Act, Around, GateId, Level, Offer, Own, Plan, Seat, View, Want};
+use crate::decide::owner::Revision;
+use crate::decide::proof::{NameId, Wait};
+use crate::marks::ledger::{Audit, Floors, StoreError, Tidings};
+
+pub(super) struct Seats {
+    member: Rc<Membership>,
+    pub floors: Floors,
+    places: HashMap<NameId, Place>,
+    agenda: BTreeSet<(Instant, NameId)>,
+    /// The seats that leave. Nobody waits for them, so they come last.
+    leaving: BTreeSet<NameId>,
+    waiting: BTreeSet<NameId>,
+}
+
+pub(super) struct Place {
+    pub name: Arc<str>,
+    pub audit: Option<Audit>,
+    seat: Seat,
+    /// The format of this gate's own token, for its floor.
+    format: TokenFormat,
+    offer: Option<Offer>,
+    teller: Option<Teller>,
+    due: Option<Instant>,
+    /// How long the seat waits before it reads its view again.
+    pause: Duration,
+}
+
+impl Place {
+    pub(super) fn want(&self) -> Option<Want> {
+        self.seat.view().want.map(|(want, _)| want)
+    }
+}
+
+impl Seats {
+    pub(super) fn new(member: Rc<Membership>, floors: Floors) -> Seats {
+        Seats {
+            member,
+            floors,
+            places: HashMap::new(),
+            agenda: BTreeSet::new(),
+            leaving: BTreeSet::new(),
+            waiting: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn place(&self, id: NameId) -> &Place {
+        &self.places[&id]
+    }
+
+    pub(super) fn join(&mut self, name: Arc<str>, offer: Option<Offer>, teller: Teller) {
+        let (id, place) = self.ask(name, offer.map(|offer| offer.level), teller);
+        place.offer = offer;
+        place.seat.join(offer);
+        self.schedule(id, Duration::ZERO);
+    }
+
+    pub(super) fn conclude(
+        &mut self,
+        name: Arc<str>,
+        own: Option<Own>,
+        audit: Option<Audit>,
+        teller: Teller,
+    ) {
+        let level = own.map(|(Own::Raise(level) | Own::Reset(level))| level);
+        let (id, place) = self.ask(name, level, teller);
+        place.audit = audit.or(place.audit.take());
+        place.seat.conclude(own);
+        self.schedule(id, Duration::ZERO);
+    }
+
+    fn ask(&mut self, name: Arc<str>, level: Option<Level>, teller: Teller) -> (NameId, &mut Place) {
+        let id = NameId::of(&name);
+        self.leaving.remove(&id);
+        let place = self.places.entry(id).or_insert_with(|| Place {
+            name,
+            audit: None,
+            seat: Seat::default(),
+            format: TokenFormat::Integer,
+            offer: None,
+            teller: None,
+            due: None,
+            pause: PAUSE_MIN,
+        });
+        place.format = level.map_or(place.format, |level| level.format);
+        (place.teller, place.offer, place.pause) = (Some(teller), None, PAUSE_MIN);
+        (id, place)
+    }
+
+    pub(super) fn announce(&mut self, name: &str, level: Level) {
+        let id = NameId::of(name);
+        let Some(place) = self.places.get_mut(&id) else {
+            return;
+        };
+        place.seat.announce(level);
+        place.format = level.format;
+        // Most drains are so short that one transaction does it all.
+        let wait = if place.seat.is_here() {
+            DRAIN_USUAL
+        } else {
+            Duration::ZERO
+        };
+        self.schedule(id, wait);
+    }
+
+    pub(super) fn leave(&mut self, id: NameId) {
+        if let Some(place) = self.places.get_mut(&id).filter(|place| place.seat.is_here()) {
+            place.seat.leave();
+            self.leaving.insert(id);
+        }
+    }
+
+    /// Takes the news of the other tasks.
+    pub(super) fn listen(&mut self) {
+        let news = std::mem::take(&mut self.member.roster.borrow_mut().news);
+        for id in news {
+            self.hear(id);
+            let is_over = !self.member.roster.borrow().wants.contains_key(&id);
+            if is_over && self.waiting.contains(&id) {
+                self.schedule(id, Duration::ZERO);
+            }
+        }
+        if self.member.has_to_reconsider.take() {
+            for id in self.waiting.clone() {
+                self.schedule(id, Duration::ZERO);
+            }
+        }
+    }
+
+    /// Tells the seat and its fence of the latest want.
+    fn hear(&mut self, id: NameId) {
+        let Some(place) = self.places.get_mut(&id) else {
+            return;
+        };
+        let heard = self
+            .member
+            .roster
+            .borrow()
+            .wants
+            .get(&id)
+            .map(|wanted| (wanted.want, wanted.revision));
+        let is_news = heard.is_some_and(|(want, revision)| place.seat.hear(want, revision));
+        if let Some((want, _)) = place.seat.view().want.filter(|_| is_news || place.seat.is_here())
+            && let Some(resident) = self.member.resident()
+        {
+            resident.wanted(&place.name, want);
+        }
+    }
+
+    fn schedule(&mut self, id: NameId, wait: Duration) {
+        let (Some(place), at) = (self.places.get_mut(&id), Instant::now() + wait) else {
+            return;
+        };
+        if place.due.is_none_or(|due| at < due) {
+            if let Some(due) = place.due.replace(at) {
+                self.agenda.remove(&(due, id));
+            }
+            self.agenda.insert((at, id));
+        }
+    }
+
+    /// When the next seat is due that somebody waits for.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.agenda.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn has_leaving(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
+    /// Takes the next seat that is due, with its acts. Without acts it only reads. The caller must answer with
+    /// [`Seats::see`], [`Seats::again`] or [`Seats::fail`] before anything else changes the seat.
+    pub(super) fn next(&mut self, now: Instant, with_leaving: bool) -> Option<(NameId, Vec<Act>)> {
+        loop {
+            let id = match self.agenda.first() {
+                Some((at, id)) if *at <= now => *id,
+                _ => *self.leaving.first().filter(|_| with_leaving)?,
+            };
+            self.leaving.remove(&id);
+            if let Some(due) = self.places.get_mut(&id).and_then(|place| place.due.take()) {
+                self.agenda.remove(&(due, id));
+            }
+            match self.with(id, |seat, around| seat.plan(around)) {
+                Plan::Do(acts) => return Some((id, acts)),
+                Plan::Wait => return Some((id, Vec::new())),
+                Plan::Rest => self.drop_if_empty(id),
+            }
+        }
+    }
+
+    /// The seat's acts had no effect.
+    pub(super) fn again(&mut self, id: NameId) {
+        self.schedule(id, Duration::ZERO);
+    }
+
+    /// Takes the view after the transaction of this revision. `before` is the mark before it, which it may have written.
+    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, revision: Revision) {
+        let has_written = view.mark.is_some_and(|(_, at)| at == revision);
+        if view.want.is_none()
+            && let Entry::Occupied(heard) = self.member.roster.borrow_mut().wants.entry(id)
+            && heard.get().revision <= revision
+        {
+            heard.remove();
+        }
+        let standing = self.with(id, |seat, around| seat.see(view, around));
+        if let Some(standing) = standing {
+            let offer = self.places.get_mut(&id).and_then(|place| place.offer.take());
+            let tidings = Tidings {
+                standing,
+                has_raised: has_written && offer.is_some(),
+                before: before.map(|level| level.token),
+            };
+            self.tell(id, Ok(tidings));
+        }
+        self.hear(id);
+        match self.with(id, |seat, around| seat.plan(around)) {
+            Plan::Do(_) => self.schedule(id, Duration::ZERO),
+            Plan::Wait => self.wait(id),
+            Plan::Rest => self.drop_if_empty(id),
+        }
+    }
+
+    /// Nothing is known of the seat's acts.
+    pub(super) fn fail(&mut self, id: NameId, error: &StoreError) {
+        let Some(place) = self.places.get_mut(&id) else {
+            return;
+        };
+        place.seat.fail();
+        if place.seat.is_here() {
+            self.schedule(id, PAUSE_MAX);
+        } else {
+            self.leaving.insert(id);
+        }
+        self.tell(id, Err(error.clone()));
+    }
+
+    /// The seat's acts were carried out, but its view can't be read.
+    pub(super) fn fail_for_good(&mut self, id: NameId, error: &StoreError) {
+        if self
+            .places
+            .get(&id)
+            .is_some_and(|place| place.teller.is_none() && !place.seat.is_here())
+        {
+            // It has left.
+            self.places.remove(&id);
+        } else {
+            self.fail(id, error);
+        }
+    }
+
+    fn tell(&mut self, id: NameId, answer: Result<Tidings, StoreError>) {
+        let Some(place) = self.places.get_mut(&id) else {
+            return;
+        };
+        if self.waiting.remove(&id) {
+            self.member.board.waits.lock().remove(&place.name);
+        }
+        if let Some(told) = place.teller.take().and_then(|mut teller| teller.0.take()) {
+            told(answer);
+        }
+    }
+
+    /// News usually ends the wait. The view is read again in case none comes.
+    fn wait(&mut self, id: NameId) {
+        let Some(place) = self.places.get_mut(&id) else {
+            return;
+        };
+        let pause = if place.seat.has_own() {
+            place.pause
+        } else {
+            PAUSE_MAX
+        };
+        place.pause = (2 * pause).min(PAUSE_MAX);
+        let why = why_waiting(&self.member, &place.name, place.seat.view());
+        self.member
+            .board
+            .waits
+            .lock()
+            .insert(Arc::clone(&place.name), why);
+        self.waiting.insert(id);
+        self.schedule(id, pause);
+    }
+
+    fn drop_if_empty(&mut self, id: NameId) {
+        if self.places.get(&id).is_some_and(|place| place.seat.is_empty())
+            && let Some(due) = self.places.remove(&id).and_then(|place| place.due)
+        {
+            self.agenda.remove(&(due, id));
+        }
+    }
+
+    fn with<T>(&mut self, id: NameId, work: impl FnOnce(&mut Seat, &Around<'_>) -> T) -> T {
+        let (member, place) = (
+            &*self.member,
+            self.places
+                .get_mut(&id)
+                .expect("a seat that is due has its place"),
+        );
+        let (name, has_own) = (&*place.name, place.seat.has_own() || place.offer.is_some());
+        // The new holder's login looks for old sessions. A gate that only waits with it must not be faster.
+        let bearable = || match has_own
+            || member
+                .resident()
+                .is_some_and(|resident| resident.has_waiters(name))
+        {
+            true => Wait::Unlooked,
+            false => Wait::Over,
+        };
+        let is_settled = |id: GateId| {
+            let wait = member
+                .roster
+                .borrow()
+                .gates
+                .get(&id)
+                .and_then(|gate| member.wait_for(gate, Some(name)));
+            wait.is_some_and(|wait| wait <= bearable())
+        };
+        let around = Around {
+            me: member.id,
+            floor: self.floors.over(name, place.format).map(|floor| floor.mark.token),
+            is_held: lost::is_held(member, name, Wait::Over) && lost::is_held(member, name, bearable()),
+            is_retired: &|id| member.roster.borrow().has_ended(id),
+            is_settled: &is_settled,
+        };
+        work(&mut place.seat, &around)
+    }
+}
+
+/// The gates that a change waits for, in words.
+pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> String {
+    const SHOWN_MAX: usize = 3;
+    let roster = member.roster.borrow();
+    let owners = roster
+        .gates
+        .iter()
+        .filter(|(_, gate)| gate.value.uses_all)
+        .map(|(id, _)| *id);
+    let resetter = view.want.and_then(|(want, _)| match want {
+        Want::Reset(_, by) if by != member.id && view.others.is_empty() => Some(by),
+        Want::Reset(..) | Want::Raise(_) => None,
+    });
+    let gates: Vec<GateId> = view
+        .others
+        .iter()
+        .copied()
+        .chain(owners)
+        .chain(resetter)
+        .collect();
+    let describe = |id: &GateId| {
+        let Some(gate) = roster.gates.get(id) else {
+            return format!("gate {id}");
+        };
+        let legacy = gate.legacy.as_ref().zip(member.resident());
+        let why =
+            legacy.and_then(|(legacy, resident)| legacy.why(Some(name), resident.docket(), Instant::now()));
+        let state = match gate.value.state {
+            State::Active if Some(*id) == resetter => "resets the resource".to_owned(),
+            State::Active | State::Stopped => "has not finished its older writes".to_owned(),
+            State::Ended | State::Retired => format!(
+                "has not stopped cleanly, and {}",
+                why.as_deref().unwrap_or("its writes may still take effect")
+            ),
+        };
+        format!("gate {id} ({}) {state}", gate.value.who)
+    };
+    let mut parts: Vec<String> = gates.iter().take(SHOWN_MAX).map(describe).collect();
+    if gates.len() > SHOWN_MAX {
+        parts.push(format!("{} more gates", gates.len() - SHOWN_MAX));
+    }
+    parts.extend(lost::wait_for(member, name).map(|(_, why)| why));
+    parts.join("; ")
+}
+
+const DRAIN_USUAL: Duration = Duration::from_millis(50);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);

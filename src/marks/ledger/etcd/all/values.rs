@@ -1,0 +1,303 @@
+//! The keys and values that exist only while all instances are active. `docs/store-etcd.md` describes them.
+
+use std::time::Duration;
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, KeyValue, TxnOp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::Token;
+use crate::base::TokenFormat;
+use crate::base::clock::wall_ms;
+use crate::decide::crew::{GateId, Level, Want};
+use crate::decide::proof::{NameId, Reach, Session};
+use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::values::{self, FORMAT_ALL, Flaw, Keys};
+use crate::marks::ledger::{Mark, ms_up};
+
+// The colon keeps these folders apart from other stores whose prefixes begin with this one.
+/// What all gates watch.
+pub(super) const WATCHED: &str = "all:";
+pub(super) const GATE: &str = "all:gate/";
+pub(super) const ALIVE: &str = "all:alive/";
+pub(super) const WANT: &str = "all:want/";
+pub(super) const LOST: &str = "all:lost/";
+/// Written with each reset of a floor, so that the others hear of it.
+pub(super) const FLOORS: &str = "all:floors";
+pub(super) const ABOUT: &str = "about:";
+pub(super) const TURN: &str = "turn:";
+pub(super) const USE: &str = "use:";
+pub(super) const SESSION: &str = "session:";
+/// The value of a key that only has to exist.
+pub(super) const EMPTY: &[u8] = br#"{"format":3}"#;
+
+impl Keys {
+    /// The key of a gate in one of the folders above.
+    pub(super) fn of_gate(&self, folder: &str, gate: GateId) -> String {
+        self.at(&format!("{folder}{gate}"))
+    }
+
+    pub(super) fn want(&self, name: NameId) -> String {
+        self.at(&format!("{WANT}{name}"))
+    }
+
+    /// What the keys of all uses of a resource begin with.
+    pub(super) fn uses(&self, name: NameId) -> String {
+        self.at(&format!("{USE}{name}/"))
+    }
+
+    pub(super) fn used_by(&self, name: NameId, gate: GateId) -> String {
+        format!("{}{gate}", self.uses(name))
+    }
+
+    pub(super) fn sessions_of(&self, gate: GateId) -> String {
+        self.at(&format!("{SESSION}{gate}/"))
+    }
+
+    pub(super) fn session(&self, gate: GateId, number: u64) -> String {
+        format!("{}{number}", self.sessions_of(gate))
+    }
+
+    pub(super) fn lost(&self, gate: GateId, number: u64) -> String {
+        format!("{}/{number}", self.of_gate(LOST, gate))
+    }
+
+    /// The gate and the number in the key of a lost session.
+    pub(super) fn read_lost(&self, key: &[u8]) -> Option<(GateId, u64)> {
+        let (gate, number) = self.inside(LOST, key)?.split_once('/')?;
+        GateId::parse(gate).zip(number.parse().ok())
+    }
+
+    /// The rest of a key that lies in this folder.
+    pub(super) fn inside<'k>(&self, folder: &str, key: &'k [u8]) -> Option<&'k str> {
+        std::str::from_utf8(key).ok()?.strip_prefix(&self.at(folder))
+    }
+
+    /// The resource and the gate in the key of a use.
+    pub(super) fn read_use(&self, key: &[u8]) -> Option<(NameId, GateId)> {
+        let (name, gate) = self.inside(USE, key)?.split_once('/')?;
+        NameId::parse(name).zip(GateId::parse(gate))
+    }
+}
+
+pub(super) fn revision_is(key: String, revision: i64) -> Compare {
+    Compare::mod_revision(key, CompareOp::Equal, revision)
+}
+
+/// Holds if no key begins with `prefix`.
+pub(super) fn none_below(prefix: String) -> Compare {
+    revision_is(prefix, 0).with_prefix()
+}
+
+/// Holds if no key that begins with `prefix` was written after `revision`.
+pub(super) fn none_newer(prefix: String, revision: i64) -> Compare {
+    Compare::mod_revision(prefix, CompareOp::Less, revision + 1).with_prefix()
+}
+
+pub(super) fn delete_below(prefix: String) -> TxnOp {
+    TxnOp::delete(prefix, Some(DeleteOptions::new().with_prefix()))
+}
+
+/// The value of `all:gate/ID`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub(super) struct GateValue {
+    pub format: u32,
+    pub state: State,
+    pub who: String,
+    pub version: String,
+    pub since_ms: u64,
+    pub owner_ttl_ms: u64,
+    pub settle_after_ms: u64,
+    /// The record stands for an owner that was active alone, and has recorded no uses.
+    #[serde(default)]
+    pub uses_all: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    Active,
+    /// It has stopped, and all its writes have settled.
+    Stopped,
+    /// It has said that it sends nothing any more.
+    Ended,
+    /// Another gate has taken it for dead. It may send until its `owner_ttl` is over.
+    Retired,
+}
+
+impl GateValue {
+    pub(super) fn new(who: &str, owner_ttl: Duration, settle_after: Duration) -> GateValue {
+        GateValue {
+            format: FORMAT_ALL,
+            state: State::Active,
+            who: who.to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            since_ms: wall_ms(),
+            owner_ttl_ms: ms_up(owner_ttl),
+            settle_after_ms: ms_up(settle_after),
+            uses_all: false,
+        }
+    }
+
+    pub(super) fn with_state(&self, state: State) -> GateValue {
+        GateValue {
+            state,
+            ..self.clone()
+        }
+    }
+
+    /// How long the gate may still send after its key `turn:ID` has gone.
+    pub(super) fn overlap(&self) -> Duration {
+        match self.state {
+            State::Active | State::Retired => Duration::from_millis(self.owner_ttl_ms),
+            State::Stopped | State::Ended => Duration::ZERO,
+        }
+    }
+
+    pub(super) fn settle_after(&self) -> Duration {
+        Duration::from_millis(self.settle_after_ms)
+    }
+}
+
+/// The value of `about:ID`. It can be large, so nobody watches it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub(super) struct AboutValue {
+    pub format: u32,
+    /// How the gate names resources, for other gates to compare.
+    pub rules: String,
+    pub reaches: Vec<Reach>,
+}
+
+/// The value of `all:lost/ID/NUMBER`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub(super) struct LostValue {
+    pub format: u32,
+    pub session: Session,
+    /// The hashes of the resources that its writes were for.
+    pub resources: Vec<String>,
+    pub sighting: Option<Sighting>,
+}
+
+/// What another gate has last seen of a lost session.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Sighting {
+    Gone,
+    Alive,
+    OutOfSight,
+}
+
+/// The value of `all:want/HASH`.
+#[derive(Serialize, Deserialize)]
+struct WantValue {
+    format: u32,
+    resource: String,
+    token: String,
+    token_format: String,
+    vacant: bool,
+    /// The gate at which an operator has ordered a reset.
+    reset_by: Option<String>,
+}
+
+pub(super) fn write_want(resource: &str, want: Want) -> Vec<u8> {
+    let (level, reset_by) = match want {
+        Want::Raise(level) => (level, None),
+        Want::Reset(level, gate) => (level, Some(gate.to_string())),
+    };
+    values::json(&WantValue {
+        format: FORMAT_ALL,
+        resource: resource.to_owned(),
+        token: level.format.show(level.token).to_string(),
+        token_format: level.format.as_str().to_owned(),
+        vacant: level.is_vacant,
+        reset_by,
+    })
+}
+
+/// The want, and the name of its resource.
+pub(super) fn read_want(kv: &KeyValue) -> Result<(Want, String), OpenError> {
+    values::read_key(kv, |value| {
+        let value: WantValue = values::read_up_to(FORMAT_ALL, value)?;
+        let level = level_of(
+            values::mark_of(&value.token, &value.token_format, 0)?,
+            value.vacant,
+        );
+        let want = match value.reset_by.as_deref().map(GateId::parse) {
+            None => Want::Raise(level),
+            Some(Some(gate)) => Want::Reset(level, gate),
+            Some(None) => return Err(Flaw::Unreadable("reset_by is not the id of a gate".to_owned())),
+        };
+        Ok((want, value.resource))
+    })
+}
+
+/// What a mark's value has in addition in this mode. Other readers ignore it.
+#[derive(Deserialize)]
+struct MarkExtras {
+    #[serde(default)]
+    vacant: bool,
+}
+
+pub(super) fn mark_of(level: Level) -> Mark {
+    Mark {
+        token: level.token,
+        format: level.format,
+        raised_at_ms: wall_ms(),
+    }
+}
+
+/// The usual value of a mark, but with a beginning whose bytes have the order of the tokens. So etcd can compare a
+/// token with it.
+pub(super) fn write_level(level: Level) -> Vec<u8> {
+    let vacant = if level.is_vacant { r#""vacant":true,"# } else { "" };
+    let head = format!(r#"{}",{vacant}"#, order(level.format, level.token));
+    [head.as_bytes(), &values::write_mark(&mark_of(level))[1..]].concat()
+}
+
+/// Sorts before the value of a mark with this token, and after all with lower ones.
+pub(super) fn order(format: TokenFormat, token: Token) -> String {
+    let kind = if format == TokenFormat::Pair { 'p' } else { 'n' };
+    format!(r#"{{"order":"{kind}{:032x}"#, { token.0 })
+}
+
+pub(super) fn read_level(kv: &KeyValue) -> Result<Level, OpenError> {
+    let mark = values::read_key(kv, values::read_mark)?;
+    Ok(level_of(mark, read::<MarkExtras>(kv)?.vacant))
+}
+
+fn level_of(mark: Mark, is_vacant: bool) -> Level {
+    Level {
+        token: mark.token,
+        format: mark.format,
+        is_vacant,
+    }
+}
+
+pub(super) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, OpenError> {
+    values::read_key(kv, |value| values::read_up_to(FORMAT_ALL, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Level, Token, TokenFormat, order, values, write_level};
+
+    #[test]
+    fn marks_sort_like_their_tokens_and_the_other_mode_reads_them() {
+        let format = TokenFormat::Integer;
+        for token in [0, 9, 10, 255, 256, u128::from(u64::MAX) - 1].map(Token) {
+            for is_vacant in [false, true] {
+                let value = write_level(Level {
+                    token,
+                    format,
+                    is_vacant,
+                });
+                assert!(order(format, token).as_bytes() < &value[..]);
+                assert!(&value[..] < order(format, Token(token.0 + 1)).as_bytes());
+                assert!(&value[..] < order(TokenFormat::Pair, Token(0)).as_bytes());
+                let mark = values::read_mark(&value).unwrap();
+                assert_eq!(mark.token, token);
+                assert!(&values::write_mark(&mark)[..] < order(format, Token(0)).as_bytes());
+            }
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The changes on their way into one transaction, and what this owner knows of each mark. Nothing here talks
+//! to etcd.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
+use siphasher::sip128::{Hasher128, SipHasher13};
+
+use super::OpenError;
+use super::values::{self, Keys};
+use crate::decide::owner::{Attempt, Revision, StoredMark};
+use crate::marks::ledger::{Change, Done, StoreError};
+
+/// A caller that waits for an answer. If it is dropped without one, the answer is that this instance is not
+/// the owner any more; its change may be durable or not.
+pub(super) struct Caller(Option<Done>);
+
+impl Caller {
+    pub(super) fn new(done: Done) -> Caller {
+        Caller(Some(done))
+    }
+
+    pub(super) fn tell(&mut self, result: Result<(), StoreError>) {
+        if let Some(done) = self.0.take()
+            && catch_unwind(AssertUnwindSafe(|| done(result))).is_err()
+        {
+            tracing::error!("a callback of the ledger panicked; this is a bug");
+        }
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.tell(Err(StoreError::NotOwner));
+    }
+}
+
+/// A change with its caller.
+pub(super) struct Pending {
+    pub(super) change: Change,
+    caller: Caller,
+}
+
+impl Pending {
+    pub(super) fn new(change: Change, done: Done) -> Pending {
+        let caller = Caller::new(done);
+        Pending { change, caller }
+    }
+
+    /// The value that this change adds to the audit trail, if any.
+    pub(super) fn record(&self) -> Option<Vec<u8>> {
+        let audit = self.change.audit()?;
+        Some(values::write_reset(self.change.name(), self.change.mark(), audit))
+    }
+
+    pub(super) fn answer(mut self, result: Result<(), StoreError>) {
+        self.caller.tell(result);
+    }
+
+    /// About how many bytes this change adds to a request. The name is in the comparison, in the write and in
+    /// the read.
+    fn bytes(&self) -> usize {
+        let audit = self.change.audit();
+        let audit = audit.map_or(0, |audit| audit.from.len() + audit.reason.len() + audit.by.len());
+        3 * self.change.name().len() + audit + OVERHEAD_BYTES
+    }
+}
+
+/// The largest transaction that the server takes. If it refuses one, the bounds shrink, and stay so.
+#[derive(Debug)]
+pub(super) struct Bounds {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
+}
+
+impl Bounds {
+    /// By default, etcd takes 128 operations and 1.5 MiB. Two comparisons are for the owner and the floors.
+    pub(super) const USUAL: Bounds = Bounds {
+        count: 126,
+        bytes: 1024 * 1024,
+    };
+
+    /// How many of these names fit into one transaction: at least one.
+    pub(super) fn fit<'n>(&self, names: impl Iterator<Item = &'n str>) -> usize {
+        let mut bytes = 0;
+        let fits = |name: &&str| {
+            bytes += 3 * name.len() + OVERHEAD_BYTES;
+            bytes <= self.bytes
+        };
+        names.take(self.count).take_while(fits).count().max(1)
+    }
+
+    /// Takes the next changes that fit into one transaction. It can change each mark only once, and a change
+    /// that adds to the audit trail has a transaction of its own.
+    pub(super) fn take(&self, queue: &mut VecDeque<Pending>) -> Vec<Pending> {
+        let mut batch: Vec<Pending> = Vec::new();
+        let mut names = HashSet::new();
+        let mut bytes = 0;
+        while let Some(next) = queue.front() {
+            let records = |pending: &Pending| pending.change.audit().is_some();
+            let alone = records(next) || batch.first().is_some_and(records);
+            bytes += next.bytes();
+            let fits = batch.len() < self.count && bytes <= self.bytes && !alone;
+            if !batch.is_empty() && (!fits || names.contains(next.change.name())) {
+                break;
+            }
+            names.insert(next.change.name().clone());
+            batch.extend(queue.pop_front());
+        }
+        batch
+    }
+}
+
+/// The marks as etcd holds them, as far as this owner knows. To save memory, the keys are random hashes of
+/// the names. If two names had the same hash, a comparison would fail, and the mark would be read again.
+pub(super) struct Marks {
+    known: HashMap<[u64; 2], StoredMark>,
+    keys: (u64, u64),
+}
+
+impl Marks {
+    pub(super) fn new() -> Marks {
+        let draw = |n: u8| RandomState::new().hash_one(n);
+        Marks {
+            known: HashMap::new(),
+            keys: (draw(1), draw(2)),
+        }
+    }
+
+    pub(super) fn learn(&mut self, name: &str, mark: StoredMark) {
+        self.known.insert(self.place(name), mark);
+    }
+
+    pub(super) fn forget(&mut self, name: &str) {
+        self.known.remove(&self.place(name));
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<StoredMark> {
+        self.known.get(&self.place(name)).copied()
+    }
+
+    fn place(&self, name: &str) -> [u64; 2] {
+        let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
+        hasher.write(name.as_bytes());
+        let hash = hasher.finish128();
+        [hash.h1, hash.h2]
+    }
+
+    /// What a transaction with this change would attempt now.
+    pub(super) fn attempt(&self, change: &Change) -> Attempt {
+        let known = self.get(change.name());
+        Attempt {
+            token: change.mark().token,
+            reset: change.is_reset(),
+            known: known.map_or(Revision(0), |known| known.revision),
+        }
+    }
+
+    /// Whether the transaction has to write the mark. If the mark is high enough already, the transaction
+    /// only verifies that it is still there.
+    pub(super) fn writes(&self, change: &Change) -> bool {
+        change.sets_mark(self.get(change.name()).map(|known| known.token))
+    }
+
+    /// One transaction. It takes effect only if the keys of `guards` and each mark are as this owner knows
+    /// them; otherwise it reads them.
+    pub(super) fn transaction(
+        &self,
+        keys: &Keys,
+        guards: (Vec<Compare>, Vec<TxnOp>),
+        batch: &[Pending],
+        audit: u64,
+    ) -> Txn {
+        let (mut when, mut otherwise) = guards;
+        let mut then = Vec::new();
+        for pending in batch {
+            let change = &pending.change;
+            if !change.is_note() {
+                let key = keys.mark(change.name());
+                let known = self.attempt(change).known;
+                when.push(Compare::mod_revision(key.clone(), CompareOp::Equal, known.0));
+                if self.writes(change) {
+                    then.push(TxnOp::put(key.clone(), values::write_mark(change.mark()), None));
+                }
+                otherwise.push(TxnOp::get(key, None));
+            }
+            if let Some(record) = pending.record() {
+                let key = keys.audit(audit);
+                when.push(Compare::create_revision(key.clone(), CompareOp::Equal, 0));
+                then.push(TxnOp::put(key.clone(), record, None));
+                otherwise.push(TxnOp::get(key, None));
+            }
+        }
+        Txn::new().when(when).and_then(then).or_else(otherwise)
+    }
+}
+
+/// A mark that a refused transaction has read.
+pub(super) fn held(kv: &KeyValue) -> Result<StoredMark, OpenError> {
+    Ok(StoredMark {
+        token: values::read_key(kv, values::read_mark)?.token,
+        revision: Revision(kv.mod_revision()),
+    })
+}
+
+/// The bytes of a change beside its texts: the prefixes of the keys, the values, and what the protocol adds.
+const OVERHEAD_BYTES: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::Arc;
+    use std::sync::mpsc::channel;
+
+    use super::{Bounds, Marks, Pending};
+    use crate::base::{Token, TokenFormat};
+    use crate::decide::owner::{Revision, StoredMark};
+    use crate::marks::ledger::{Audit, Change, Mark, StoreError};
+
+    fn mark(token: u128) -> Mark {
+        Mark {
+            token: Token(token),
+            format: TokenFormat::Integer,
+            raised_at_ms: 0,
+        }
+    }
+
+    fn raise(name: &str, token: u128) -> Pending {
+        let change = Change::Raise {
+            name: Arc::from(name),
+            mark: mark(token),
+        };
+        Pending::new(change, Box::new(|_| {}))
+    }
+
+    fn reset(name: &str) -> Pending {
+        let audit = Audit {
+            from: String::new(),
+            reason: "r".into(),
+            by: String::new(),
+        };
+        let change = Change::Reset {
+            name: Arc::from(name),
+            mark: mark(1),
+            audit,
+        };
+        Pending::new(change, Box::new(|_| {}))
+    }
+
+    fn sizes(bounds: &Bounds, queue: Vec<Pending>) -> Vec<usize> {
+        let mut queue = VecDeque::from(queue);
+        let mut sizes = vec![];
+        while !queue.is_empty() {
+            sizes.push(bounds.take(&mut queue).len());
+        }
+        sizes
+    }
+
+    #[test]
+    fn a_transaction_takes_what_fits_each_mark_once_and_a_reset_alone() {
+        let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
+        assert_eq!(sizes(&Bounds::USUAL, many), [126, 126, 48]);
+        assert_eq!(
+            sizes(&Bounds::USUAL, vec![raise("a", 1), raise("b", 1), raise("a", 2)]),
+            [2, 1]
+        );
+        let mixed = vec![raise("a", 1), reset("b"), raise("c", 1), raise("d", 1)];
+        assert_eq!(sizes(&Bounds::USUAL, mixed), [1, 1, 2]);
+        let long = "x".repeat(120_000);
+        let long = (0..5).map(|n| raise(&format!("{long}{n}"), 1)).collect();
+        assert_eq!(sizes(&Bounds::USUAL, long), [2, 2, 1]);
+        let small = Bounds { count: 1, bytes: 1 };
+        assert_eq!(sizes(&small, vec![raise("a", 1), raise("b", 1)]), [1, 1]);
+    }
+
+    #[test]
+    fn what_is_dropped_has_an_answer() {
+        let (tell, told) = channel();
+        let change = raise("a", 1).change.clone();
+        let done = move |result: Result<(), StoreError>| tell.send(result).unwrap();
+        drop(Pending::new(change, Box::new(done)));
+        assert!(matches!(told.recv(), Ok(Err(StoreError::NotOwner))));
+    }
+
+    #[test]
+    fn marks_are_known_by_the_name_whole() {
+        let mut marks = Marks::new();
+        let held = StoredMark {
+            token: Token(u128::MAX - 1),
+            revision: Revision(7),
+        };
+        marks.learn("a", held);
+        assert_eq!(marks.get("a"), Some(held));
+        assert_eq!(marks.get("b"), None);
+        assert!(!marks.writes(&raise("a", 5).change));
+        assert!(marks.writes(&reset("a").change));
+        marks.forget("a");
+        assert!(marks.writes(&raise("a", 5).change));
+    }
+}

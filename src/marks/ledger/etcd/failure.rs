@@ -1,0 +1,183 @@
+//! What an error of etcd means for the request. The ledger tells etcd's errors apart only here: by
+//! gRPC's code, and by etcd's own words if one code has several meanings.
+
+use etcd_client::Error;
+
+use crate::locks::etcd::errors::{chain, is_login_over};
+use crate::marks::ledger::StoreError;
+
+/// Why a request has no result. Except for [`Failure::Away`] and [`Failure::Foreign`], nothing was written.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Failure {
+    /// There was no answer, or an unclear one: a write may have taken effect, or may still do so.
+    #[error("etcd gives no answer: {0}")]
+    Away(String),
+    /// The member that answered has another history than the known one. A write there counts for nothing.
+    #[error("etcd has another history: {0}")]
+    Foreign(String),
+    /// The database is over its quota. Only an operator can help.
+    #[error("etcd's database is over its quota; compact and defragment it, then disarm the alarm NOSPACE")]
+    NoSpace,
+    /// The server has too much to do. Try again later.
+    #[error("etcd is overloaded with too many requests")]
+    Busy,
+    /// The transaction has more operations than the server takes.
+    #[error(
+        "etcd takes too few operations in one transaction; --max-txn-ops must be 4 at least, and 128 with store.active: all"
+    )]
+    TooManyOperations,
+    /// The request has more bytes than the server takes.
+    #[error(
+        "the request has more bytes than etcd takes (--max-request-bytes); the resource's name is too long"
+    )]
+    RequestTooLarge,
+    /// The answer has more bytes than this client takes. Ask for less.
+    #[error("the value of one key in etcd has more bytes than this instance takes")]
+    AnswerTooLarge,
+    /// etcd doesn't keep the requested revision any more.
+    #[error("the revision that was read is compacted already")]
+    Compacted,
+    /// There is no such lease.
+    #[error("etcd does not know the lease any more")]
+    LeaseGone,
+    /// The server refuses this user. An operator has to look.
+    #[error("etcd refuses this user: {0} (it must be allowed to read and write all keys below store.prefix)")]
+    Denied(String),
+    /// The login has expired, or the users were changed since. Log in and ask again.
+    #[error("etcd does not know this login any more")]
+    LoginOver,
+}
+
+impl Failure {
+    /// Reads an error of the client. If it is not known to be harmless, it becomes [`Failure::Away`].
+    pub(super) fn of(error: &Error) -> Failure {
+        match error {
+            Error::GRpcStatus(status) => of_status(status.code() as i32, status.message()),
+            Error::LeaseKeepAliveError(text) if text.contains("lease not found") => Failure::LeaseGone,
+            other => Failure::Away(chain(other)),
+        }
+    }
+
+    /// Whether all members would answer the same, so that there is no use in asking another one.
+    pub(super) fn is_of_the_cluster(&self) -> bool {
+        match self {
+            Failure::NoSpace
+            | Failure::TooManyOperations
+            | Failure::RequestTooLarge
+            | Failure::AnswerTooLarge
+            | Failure::Compacted
+            | Failure::LeaseGone
+            | Failure::Denied(_) => true,
+            Failure::Away(_) | Failure::Foreign(_) | Failure::Busy | Failure::LoginOver => false,
+        }
+    }
+
+    /// The error for the users of the ledger.
+    pub(super) fn told(&self) -> StoreError {
+        match self {
+            Failure::NoSpace => StoreError::Full(self.to_string()),
+            Failure::Away(what) => StoreError::Away(what.clone()),
+            other => StoreError::Failed(other.to_string()),
+        }
+    }
+}
+
+fn of_status(code: i32, text: &str) -> Failure {
+    let says = |part: &str| text.contains(part);
+    match code {
+        _ if is_login_over(code, text) => Failure::LoginOver,
+        PERMISSION_DENIED => Failure::Denied(text.to_owned()),
+        INVALID_ARGUMENT if says("too many operations") => Failure::TooManyOperations,
+        INVALID_ARGUMENT if says("request is too large") => Failure::RequestTooLarge,
+        INVALID_ARGUMENT if says("authentication failed") => Failure::Denied(text.to_owned()),
+        RESOURCE_EXHAUSTED if says("database space exceeded") => Failure::NoSpace,
+        RESOURCE_EXHAUSTED if says("too many requests") => Failure::Busy,
+        // The server's limit on a whole message, which it checks before it reads the request.
+        RESOURCE_EXHAUSTED if says("received message larger than") => Failure::RequestTooLarge,
+        OUT_OF_RANGE if says("compacted") => Failure::Compacted,
+        OUT_OF_RANGE if says("decoded message length too large") => Failure::AnswerTooLarge,
+        NOT_FOUND if says("lease not found") => Failure::LeaseGone,
+        _ => Failure::Away(text.to_owned()),
+    }
+}
+
+// gRPC's codes.
+const INVALID_ARGUMENT: i32 = 3;
+const NOT_FOUND: i32 = 5;
+const PERMISSION_DENIED: i32 = 7;
+const RESOURCE_EXHAUSTED: i32 = 8;
+const OUT_OF_RANGE: i32 = 11;
+
+#[cfg(test)]
+mod tests {
+    use super::{Failure, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, of_status};
+
+    const UNAVAILABLE: i32 = 14;
+    const UNAUTHENTICATED: i32 = 16;
+
+    #[test]
+    fn etcds_words_are_told_apart() {
+        let cases = [
+            (
+                RESOURCE_EXHAUSTED,
+                "etcdserver: mvcc: database space exceeded",
+                Failure::NoSpace,
+            ),
+            (RESOURCE_EXHAUSTED, "etcdserver: too many requests", Failure::Busy),
+            (
+                RESOURCE_EXHAUSTED,
+                "grpc: received message larger than max (2 vs. 1)",
+                Failure::RequestTooLarge,
+            ),
+            (
+                INVALID_ARGUMENT,
+                "etcdserver: too many operations in txn request",
+                Failure::TooManyOperations,
+            ),
+            (
+                INVALID_ARGUMENT,
+                "etcdserver: request is too large",
+                Failure::RequestTooLarge,
+            ),
+            (
+                INVALID_ARGUMENT,
+                "etcdserver: revision of auth store is old",
+                Failure::LoginOver,
+            ),
+            (
+                UNAUTHENTICATED,
+                "etcdserver: invalid auth token",
+                Failure::LoginOver,
+            ),
+            (
+                OUT_OF_RANGE,
+                "etcdserver: mvcc: required revision has been compacted",
+                Failure::Compacted,
+            ),
+            (
+                NOT_FOUND,
+                "etcdserver: requested lease not found",
+                Failure::LeaseGone,
+            ),
+        ];
+        for (code, text, failure) in cases {
+            assert_eq!(of_status(code, text), failure, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_known_leaves_the_outcome_open() {
+        for (code, text) in [
+            (UNAVAILABLE, "etcdserver: request timed out"),
+            (UNAVAILABLE, "etcdserver: no leader"),
+            (
+                OUT_OF_RANGE,
+                "etcdserver: mvcc: required revision is a future revision",
+            ),
+            (INVALID_ARGUMENT, "new words"),
+            (RESOURCE_EXHAUSTED, "new words"),
+        ] {
+            assert_eq!(of_status(code, text), Failure::Away(text.to_owned()));
+        }
+    }
+}

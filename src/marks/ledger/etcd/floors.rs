@@ -1,0 +1,137 @@
+//! The key with all floors, and the transaction that writes it and deletes marks.
+//!
+//! Every transaction for marks compares this key's revision. A deleted mark has the revision of one that never
+//! existed. So without that comparison, a first raise that was given up could land after its resource was
+//! forgotten, and leave a mark below the forgotten one.
+
+use std::sync::Arc;
+
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp};
+
+use super::OpenError;
+use super::cluster::{Cluster, keys_read};
+use super::pages::Unread;
+use super::values::{self, FORMAT_FLOORS, IdentityValue, Keys};
+use crate::base::{Token, TokenFormat};
+use crate::decide::owner::Revision;
+use crate::marks::ledger::Floors;
+
+/// The floors as etcd holds them, as far as this process knows.
+#[derive(Debug, Default)]
+pub(super) struct HeldFloors {
+    pub(super) floors: Floors,
+    /// Zero if there is no such key.
+    pub(super) revision: Revision,
+    /// The prefix's identity, which gets another format together with the first floor.
+    identity: Option<IdentityValue>,
+}
+
+/// What one transaction does.
+pub(super) struct Step<'s> {
+    /// All floors afterwards.
+    pub(super) floors: &'s Floors,
+    /// The marks to delete, each with the revision that it must have.
+    pub(super) marks: &'s [(Arc<str>, Revision)],
+    /// The number and the value of an entry for the audit trail.
+    pub(super) record: Option<(u64, &'s [u8])>,
+}
+
+impl HeldFloors {
+    /// Reads them at this revision. Zero is the latest one.
+    pub(super) async fn read(cluster: &Cluster, revision: i64) -> Result<HeldFloors, Unread> {
+        let keys = &cluster.keys;
+        let get = |key| TxnOp::get(key, Some(GetOptions::new().with_revision(revision)));
+        let reading = Txn::new().and_then([keys.identity(), keys.floors()].map(get));
+        let answer = cluster.transact(&reading).await?;
+        let mut found = keys_read(&answer);
+        let identity = found
+            .next()
+            .flatten()
+            .map(|kv| values::read_key(&kv, values::read_identity));
+        let mut held = HeldFloors {
+            identity: identity.transpose()?,
+            ..HeldFloors::default()
+        };
+        let must_exist = held
+            .identity
+            .as_ref()
+            .is_some_and(|identity| identity.format == FORMAT_FLOORS);
+        held.learn(keys, found.next().flatten(), must_exist)?;
+        Ok(held)
+    }
+
+    /// Takes the key as a refused transaction has read it.
+    pub(super) fn learn_again(&mut self, keys: &Keys, found: Option<KeyValue>) -> Result<(), OpenError> {
+        self.learn(keys, found, self.revision != Revision(0))
+    }
+
+    fn learn(&mut self, keys: &Keys, found: Option<KeyValue>, must_exist: bool) -> Result<(), OpenError> {
+        match found {
+            Some(kv) => {
+                self.floors = values::read_key(&kv, values::read_floors)?;
+                self.revision = Revision(kv.mod_revision());
+                Ok(())
+            }
+            None if must_exist => Err(OpenError::Incomplete {
+                key: keys.floors(),
+                beside: keys.identity(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether this mark may be gone.
+    pub(super) fn cover(&self, name: &str, token: Token, format: TokenFormat) -> bool {
+        self.floors
+            .over(name, format)
+            .is_some_and(|floor| floor.mark.token >= token)
+    }
+
+    /// The comparisons that each transaction of the owner begins with, and the reads for its refusal.
+    pub(super) fn guards(&self, keys: &Keys, tenure: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
+        let when = vec![
+            Compare::create_revision(keys.owner(), CompareOp::Equal, tenure.0),
+            Compare::mod_revision(keys.floors(), CompareOp::Equal, self.revision.0),
+        ];
+        (
+            when,
+            vec![TxnOp::get(keys.owner(), None), TxnOp::get(keys.floors(), None)],
+        )
+    }
+
+    /// What replaces the held floors with these.
+    pub(super) fn writes(&self, keys: &Keys, floors: &Floors) -> Vec<TxnOp> {
+        let mut writes = vec![TxnOp::put(keys.floors(), values::write_floors(floors), None)];
+        if let Some(identity) = self.identity.clone().filter(|_| self.revision == Revision(0)) {
+            let format = FORMAT_FLOORS;
+            let identity = IdentityValue { format, ..identity };
+            writes.push(TxnOp::put(keys.identity(), values::json(&identity), None));
+        }
+        writes
+    }
+
+    /// The transaction for a step. If it is refused, it reads the keys that it has compared.
+    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Txn {
+        let (mut when, mut otherwise) = self.guards(keys, tenure);
+        let mut then = self.writes(keys, step.floors);
+        for (name, revision) in step.marks {
+            when.push(Compare::mod_revision(
+                keys.mark(name),
+                CompareOp::Equal,
+                revision.0,
+            ));
+            then.push(TxnOp::delete(keys.mark(name), None));
+            otherwise.push(TxnOp::get(keys.mark(name), None));
+        }
+        if let Some((sequence, record)) = step.record {
+            when.push(Compare::create_revision(
+                keys.audit(sequence),
+                CompareOp::Equal,
+                0,
+            ));
+            then.push(TxnOp::put(keys.audit(sequence), record, None));
+            otherwise.push(TxnOp::get(keys.audit(sequence), None));
+        }
+        Txn::new().when(when).and_then(then).or_else(otherwise)
+    }
+}

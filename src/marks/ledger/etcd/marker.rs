@@ -1,0 +1,140 @@
+//! What an owner tells the next one: it writes the marker, and at its end it deletes the owner's key.
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnResponse};
+
+use super::cluster::{Cluster, keys_read};
+use super::failure::Failure;
+use super::leases::revoke;
+use super::pause::Pause;
+use super::settings::DEADLINE;
+use super::tenure::Tenure;
+use super::values::{self, MarkerValue};
+use crate::base::clock::wall_ms;
+use crate::decide::owner::{Marker, at_the_end, settled_in};
+use crate::marks::ledger::StoreError;
+
+/// Writes the marker for one tenure.
+pub(super) struct MarkerWriter<'t> {
+    pub(super) cluster: &'t Cluster,
+    pub(super) tenure: &'t Tenure,
+    /// The largest `settle_after` that the marker may hold now.
+    pub(super) settle_after: Cell<Duration>,
+}
+
+impl MarkerWriter<'_> {
+    /// Writes the marker with this `settle_after`, because the wait after an unclean end is over, or the
+    /// configuration has changed.
+    pub(super) async fn settle(&self, settle_after: Duration) -> Result<(), StoreError> {
+        self.settle_after.set(self.settle_after.get().max(settle_after));
+        let write = self.put(settled_in(settle_after));
+        let transaction = Txn::new().when([self.still_owner()]).and_then([write]);
+        match self.cluster.transact(&transaction).await {
+            Ok(answer) if answer.succeeded() => {
+                self.settle_after.set(settle_after);
+                Ok(())
+            }
+            Ok(_) => Err(StoreError::NotOwner),
+            Err(failure) => Err(failure.told()),
+        }
+    }
+
+    /// Gives the prefix up. One transaction deletes the owner's key, and writes into the marker that this
+    /// instance has stopped. `clean` says that everything is settled too.
+    pub(super) async fn resign(&self, clean: bool) -> Result<(), StoreError> {
+        // This comes first, because another instance may be the owner as soon as the transaction takes
+        // effect.
+        self.tenure.end("the ledger was closed");
+        let own = self.cluster.settings.settle_after.get();
+        let marker = at_the_end(clean, own).unwrap_or_else(|| settled_in(self.settle_after.get().max(own)));
+        let released = tokio::time::timeout(RELEASE_MAX, self.release(marker)).await;
+        // This deletes the owner's key also if etcd is too full for the marker. If it fails, the lease runs
+        // out by itself.
+        let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.tenure.lease.id)).await;
+        match released {
+            // The stop of a standby doesn't fail because etcd is away.
+            _ if self.tenure.is_long_lapsed.load(Ordering::Relaxed) => Ok(()),
+            Ok(Err(StoreError::Full(_))) if !clean => Ok(()),
+            Ok(result) => result,
+            Err(_elapsed) => Err(StoreError::Away(
+                "the ownership could not be given up in time".to_owned(),
+            )),
+        }
+    }
+
+    async fn release(&self, marker: Marker) -> Result<(), StoreError> {
+        let keys = &self.cluster.keys;
+        let mut writes = vec![self.put(marker), TxnOp::delete(keys.owner(), None)];
+        if marker.clean && !self.tenure.keeps_sessions.load(Ordering::SeqCst) {
+            writes.push(TxnOp::delete(
+                keys.sessions(),
+                Some(DeleteOptions::new().with_prefix()),
+            ));
+        }
+        let transaction = Txn::new()
+            .when([self.still_owner()])
+            .and_then(writes)
+            .or_else([TxnOp::get(keys.marker(), None)]);
+        let answer = self.insist(&transaction).await?;
+        if answer.succeeded() || self.write_without_key(marker, &answer).await? || !marker.clean {
+            // After an unclean end only the owner's key had to go, and it is gone.
+            return Ok(());
+        }
+        Err(StoreError::NotOwner)
+    }
+
+    /// The owner's key is gone: its lease has ended, or an earlier attempt without an answer has taken
+    /// effect. Writes the marker all the same, unless another instance has taken over. `refused` has read it.
+    async fn write_without_key(&self, marker: Marker, refused: &TxnResponse) -> Result<bool, StoreError> {
+        let Some(found) = keys_read(refused).next().flatten() else {
+            return Ok(false);
+        };
+        let value = values::read::<MarkerValue>(found.value()).ok();
+        let Some(value) = value.filter(|value| value.by == self.tenure.id) else {
+            return Ok(false);
+        };
+        if value.clean {
+            return Ok(true);
+        }
+        let unchanged =
+            Compare::mod_revision(self.cluster.keys.marker(), CompareOp::Equal, found.mod_revision());
+        let transaction = Txn::new().when([unchanged]).and_then([self.put(marker)]);
+        Ok(self.insist(&transaction).await?.succeeded())
+    }
+
+    /// Sends a transaction until etcd answers.
+    async fn insist(&self, transaction: &Txn) -> Result<TxnResponse, StoreError> {
+        let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+        loop {
+            match self.cluster.transact(transaction).await {
+                Ok(answer) => return Ok(answer),
+                // Another history doesn't have this owner's key.
+                Err(failure) if failure.is_of_the_cluster() || matches!(failure, Failure::Foreign(_)) => {
+                    return Err(failure.told());
+                }
+                Err(_) => tokio::time::sleep(pause.next()).await,
+            }
+        }
+    }
+
+    fn still_owner(&self) -> Compare {
+        Compare::create_revision(
+            self.cluster.keys.owner(),
+            CompareOp::Equal,
+            self.tenure.revision.0,
+        )
+    }
+
+    fn put(&self, marker: Marker) -> TxnOp {
+        let value = MarkerValue::new(marker, self.tenure.lease_to_record(), &self.tenure.id, wall_ms());
+        TxnOp::put(self.cluster.keys.marker(), values::json(&value), None)
+    }
+}
+
+/// The longest time that a stop waits for an etcd that doesn't answer.
+const RELEASE_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);

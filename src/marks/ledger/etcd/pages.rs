@@ -1,0 +1,273 @@
+//! Reads of many keys, one page at a time: all marks for a new owner, some of them for an operator, and the
+//! audit trail.
+//!
+//! A new owner reads at one fixed revision, which is no older than the transaction that made it the owner. So
+//! a member that lags behind can't answer with fewer marks.
+//!
+//! For each page, etcd visits all keys up to the end of the range, whatever the limit is. With pages of a
+//! fixed size, its work would grow with the square of the number of keys. So the number of pages is fixed.
+
+use std::time::Duration;
+
+use etcd_client::{Client, GetOptions, GetResponse, KeyValue, SortOrder, SortTarget};
+
+use super::OpenError;
+use super::cluster::{Answer, Cluster};
+use super::failure::Failure;
+use super::pause::Pause;
+use super::settings::DEADLINE;
+use super::values::{self, Keys, after_all_that_start_with};
+use crate::marks::ledger::{AuditEntry, Mark, NamedMarks};
+
+/// The keys from `start` to `end`, in pages.
+struct Pages<'c> {
+    cluster: &'c Cluster,
+    start: Vec<u8>,
+    end: Vec<u8>,
+    /// Zero means the latest revision, which may be another one for each page.
+    revision: i64,
+    /// How many keys the caller wants at most.
+    wanted: i64,
+    /// How many keys the next page has at most.
+    page_max: i64,
+    /// Whether the first page has come, which tells how large the others have to be.
+    is_sized: bool,
+    ended: bool,
+}
+
+impl Pages<'_> {
+    fn new(cluster: &Cluster, (start, end): (Vec<u8>, Vec<u8>), wanted: usize, revision: i64) -> Pages<'_> {
+        let wanted = i64::try_from(wanted).unwrap_or(i64::MAX);
+        Pages {
+            cluster,
+            ended: wanted == 0 || start >= end,
+            start,
+            end,
+            revision,
+            wanted,
+            page_max: wanted.min(PAGE_MIN),
+            is_sized: false,
+        }
+    }
+
+    /// The next page; `None` after the last one. If the names are so long that the answer would be too large,
+    /// the page is smaller.
+    async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
+        if self.ended {
+            return Ok(None);
+        }
+        let mut page = loop {
+            match self.ask().await {
+                Err(Failure::AnswerTooLarge) if self.page_max > 1 => {
+                    self.page_max = (self.page_max / 4).max(1);
+                }
+                page => break page?,
+            }
+        };
+        let kvs = page.take_kvs();
+        self.ended = !page.more() || kvs.is_empty();
+        if let Some(last) = kvs.last() {
+            self.start = after(last.key());
+            if !std::mem::replace(&mut self.is_sized, true) {
+                let bytes: usize = kvs.iter().map(|kv| kv.key().len() + kv.value().len()).sum();
+                self.page_max = page_max(page.count().min(self.wanted), bytes / kvs.len());
+            }
+        }
+        Ok(Some(kvs))
+    }
+
+    async fn ask(&self) -> Result<GetResponse, Failure> {
+        let options = GetOptions::new()
+            .with_range(self.end.clone())
+            .with_limit(self.page_max)
+            .with_revision(self.revision);
+        // An operator who looks at one page gets an error soon. All other reads have to succeed.
+        let deadline = if self.wanted > PAGE_MIN {
+            LONG_DEADLINE
+        } else {
+            DEADLINE
+        };
+        let get = async |client: Client| {
+            let mut client = client.kv_client().max_decoding_message_size(2 * PAGE_BYTES_MAX);
+            client.get(self.start.clone(), Some(options.clone())).await
+        };
+        self.cluster.ask_within(deadline, get).await
+    }
+}
+
+/// How many keys a page needs, so that `count` keys of about `bytes` each fit into [`PAGES`] pages.
+fn page_max(count: i64, bytes: usize) -> i64 {
+    let fit = i64::try_from(PAGE_BYTES_MAX / bytes.max(1)).unwrap_or(i64::MAX);
+    (count / PAGES + 1).max(PAGE_MIN).min(fit).max(1)
+}
+
+/// The first key after this one.
+fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// A mark as it stands in etcd.
+pub(super) struct Stored {
+    pub(super) name: String,
+    pub(super) mark: Mark,
+    pub(super) revision: i64,
+}
+
+/// Why marks can't be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unread {
+    #[error(transparent)]
+    Failure(#[from] Failure),
+    #[error(transparent)]
+    Fatal(#[from] OpenError),
+}
+
+fn stored(keys: &Keys, kv: &KeyValue) -> Result<Stored, OpenError> {
+    let unreadable = |what: &str| OpenError::Unreadable {
+        key: String::from_utf8_lossy(kv.key()).into_owned(),
+        what: what.to_owned(),
+    };
+    let name = keys
+        .name(kv.key())
+        .ok_or_else(|| unreadable("it is not the key of a mark"))?;
+    let name = std::str::from_utf8(name).map_err(|_| unreadable("the resource's name is not UTF-8"))?;
+    Ok(Stored {
+        name: name.to_owned(),
+        mark: values::read_key(kv, values::read_mark)?,
+        revision: kv.mod_revision(),
+    })
+}
+
+/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds.
+///
+/// If etcd compacts that revision away meanwhile, the rest is read at a later one. That is safe, because only
+/// the owner writes marks, so they are the same at both revisions.
+pub(super) async fn all_marks(cluster: &Cluster, at_least: i64) -> Result<Vec<Stored>, OpenError> {
+    let start = cluster.keys.mark("").into_bytes();
+    let end = after_all_that_start_with(&start);
+    let mut pages = Pages::new(cluster, (start, end), usize::MAX, at_least);
+    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    let mut marks = Vec::new();
+    loop {
+        match pages.next().await {
+            Ok(Some(page)) => {
+                for part in page.chunks(1000) {
+                    for kv in part {
+                        marks.push(stored(&cluster.keys, kv)?);
+                    }
+                    // This thread also renews the lease.
+                    tokio::task::yield_now().await;
+                }
+                pause.reset();
+                continue;
+            }
+            Ok(None) => return Ok(marks),
+            Err(Failure::Compacted) => match latest(cluster).await {
+                Ok(latest) => {
+                    pages.revision = latest.max(at_least);
+                    continue;
+                }
+                Err(failure) => tracing::debug!(%failure, "reading the latest revision failed; trying again"),
+            },
+            Err(failure) => tracing::debug!(%failure, "reading a page of marks failed; trying again"),
+        }
+        tokio::time::sleep(pause.next()).await;
+    }
+}
+
+/// All keys that start with `prefix`. The pages may be of different revisions.
+pub(super) async fn all_below(cluster: &Cluster, prefix: &str) -> Result<Vec<KeyValue>, Failure> {
+    let range = (prefix.into(), after_all_that_start_with(prefix.as_bytes()));
+    let (mut pages, mut found) = (Pages::new(cluster, range, usize::MAX, 0), Vec::new());
+    while let Some(page) = pages.next().await? {
+        found.extend(page);
+    }
+    Ok(found)
+}
+
+async fn latest(cluster: &Cluster) -> Result<i64, Failure> {
+    Ok(cluster.get(cluster.keys.marker(), None).await?.origin()?.revision)
+}
+
+/// Up to `limit` marks whose names start with `prefix` and come after `after_name`.
+pub(super) async fn scan(
+    cluster: &Cluster,
+    (prefix, after_name): (&str, Option<&str>),
+    limit: usize,
+    revision: i64,
+) -> Result<NamedMarks, Unread> {
+    let start = cluster.keys.mark(prefix).into_bytes();
+    let end = after_all_that_start_with(&start);
+    let start = match after_name {
+        Some(name) if name >= prefix => after(cluster.keys.mark(name).as_bytes()),
+        Some(_) | None => start,
+    };
+    let mut found = Vec::new();
+    let mut pages = Pages::new(cluster, (start, end), limit, revision);
+    while found.len() < limit
+        && let Some(page) = pages.next().await?
+    {
+        for kv in page.iter().take(limit - found.len()) {
+            let stored = stored(&cluster.keys, kv)?;
+            found.push((stored.name, stored.mark));
+        }
+    }
+    Ok(found)
+}
+
+/// The latest `limit` resets, the newest first.
+pub(super) async fn audit_trail(
+    cluster: &Cluster,
+    limit: usize,
+    revision: i64,
+) -> Result<Vec<AuditEntry>, Unread> {
+    // The whole trail is read from its beginning: for the newest entries etcd reads and sorts all of them too.
+    let mut pages = Pages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
+    let mut found = Vec::new();
+    while let Some(page) = pages.next().await? {
+        for kv in &page {
+            let sequence = cluster.keys.sequence(kv.key()).unwrap_or_default();
+            found.extend(values::read_key(kv, |value| values::read_audit(sequence, value))?);
+        }
+    }
+    found.reverse();
+    found.truncate(limit);
+    Ok(found)
+}
+
+/// The number that the next entry of the audit trail gets.
+pub(super) async fn next_audit(cluster: &Cluster) -> Result<u64, Failure> {
+    let (start, end) = cluster.keys.audits();
+    let options = GetOptions::new()
+        .with_range(end)
+        .with_sort(SortTarget::Key, SortOrder::Descend)
+        .with_limit(1)
+        .with_keys_only();
+    let page = cluster.get(start, Some(options)).await?;
+    let last = page.kvs().first().and_then(|kv| cluster.keys.sequence(kv.key()));
+    Ok(last.map_or(0, |last| last + 1))
+}
+
+/// How many pages follow the first one. etcd visits each key about half as often.
+const PAGES: i64 = 8;
+/// The size of the first page, and the least size of the others.
+const PAGE_MIN: i64 = 2000;
+/// With [`PAGES`] such pages, all that etcd holds by default (2 GiB) can be read.
+const PAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// How long a member may work on one page. A member that hangs is noticed sooner, by its connection.
+const LONG_DEADLINE: Duration = Duration::from_secs(300);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::page_max;
+
+    #[test]
+    fn pages_grow_with_the_number_of_keys_until_they_have_too_many_bytes() {
+        assert_eq!(page_max(3_000, 100), 2_000);
+        assert_eq!(page_max(10_000_000, 100), 1_250_001);
+        assert_eq!(page_max(100_000, 128 * 1024), 2_048);
+        assert_eq!(page_max(100_000, usize::MAX), 1);
+    }
+}

@@ -1,0 +1,293 @@
+//! The record of the one owner's sessions at its backends: a key `session:RUN/NUMBER` for each.
+//!
+//! The record is never complete, because holders go on while etcd is away. So it can only make the next owner wait
+//! longer: for as long as one of these sessions is alive. That owner deletes the keys when its wait is over, and a
+//! clean stop deletes them all, unless one was never seen to end.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
+use parking_lot::Mutex;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::batch::Caller;
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::pages::all_below;
+use super::pause::Pause;
+use super::tenure::Tenure;
+use super::values::{after_all_that_start_with, read_session, write_session};
+use crate::decide::proof::{Left, Reach, Session};
+use crate::marks::ledger::{Done, Sessions, StoreError};
+
+/// The ledger's side of the record.
+pub(super) struct OwnSessions {
+    notes: UnboundedSender<Note>,
+    /// The sessions of earlier runs. `None` if they have left no key.
+    left: Mutex<Option<Vec<Session>>>,
+    keeps: Arc<AtomicBool>,
+}
+
+enum Note {
+    Record(u64, Session, Caller),
+    Erase(u64),
+    DropLeft,
+}
+
+impl Sessions for OwnSessions {
+    fn describe(&self, _reaches: &[Reach]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn record(&self, number: u64, session: Session, done: Done) {
+        // If the tenure is over, the note is dropped here, which answers it.
+        let _refused = self.notes.send(Note::Record(number, session, Caller::new(done)));
+    }
+
+    fn erase(&self, number: u64) {
+        let _refused = self.notes.send(Note::Erase(number));
+    }
+
+    fn left(&self) -> Option<Left> {
+        self.left.lock().clone().map(|sessions| Left {
+            sessions,
+            ..Left::default()
+        })
+    }
+
+    fn keep(&self) {
+        self.keeps.store(true, Ordering::SeqCst);
+    }
+
+    fn drop_left(&self) {
+        if self.left.lock().take().is_some() {
+            let _refused = self.notes.send(Note::DropLeft);
+        }
+    }
+}
+
+/// Writes the keys, beside the writer of the marks. It holds one entry for each session that is open or has a key.
+pub(super) struct SessionWriter<'t> {
+    cluster: &'t Cluster,
+    tenure: &'t Tenure,
+    notes: UnboundedReceiver<Note>,
+    /// The values that etcd is not known to have.
+    unstored: BTreeMap<u64, Vec<u8>>,
+    /// The open sessions that may have a key.
+    sent: BTreeSet<u64>,
+    /// The ended sessions that may have a key.
+    ended: BTreeSet<u64>,
+    drops_left: bool,
+    /// The callers, each with its session and the end of its wait.
+    waiting: VecDeque<(u64, Instant, Caller)>,
+    /// Whether etcd has not taken the latest transaction in time. Then nobody waits for it.
+    is_behind: bool,
+    operations_max: usize,
+}
+
+/// What one transaction does.
+struct Step {
+    puts: Vec<u64>,
+    deletions: Vec<u64>,
+    drops_left: bool,
+}
+
+/// Reads what earlier runs have left, whichever mode they had. Tries again until this succeeds.
+pub(super) async fn begin<'t>(cluster: &'t Cluster, tenure: &'t Tenure) -> (OwnSessions, SessionWriter<'t>) {
+    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    let keys = loop {
+        match all_below(cluster, &cluster.keys.sessions()).await {
+            Ok(keys) => break keys,
+            // fencegate writes no such value.
+            Err(Failure::AnswerTooLarge) => break Vec::new(),
+            Err(_) => sleep(pause.next()).await,
+        }
+    };
+    // Without a value that can't be read, the wait is still as long as without any record.
+    let sessions = keys.iter().filter_map(|key| read_session(key.value()).ok());
+    let left = (!keys.is_empty()).then(|| sessions.collect());
+    let (sender, notes) = unbounded_channel();
+    let sessions = OwnSessions {
+        notes: sender,
+        left: Mutex::new(left),
+        keeps: Arc::clone(&tenure.keeps_sessions),
+    };
+    let writer = SessionWriter {
+        cluster,
+        tenure,
+        notes,
+        unstored: BTreeMap::new(),
+        sent: BTreeSet::new(),
+        ended: BTreeSet::new(),
+        drops_left: false,
+        waiting: VecDeque::new(),
+        is_behind: false,
+        operations_max: OPERATIONS_MAX,
+    };
+    (sessions, writer)
+}
+
+impl SessionWriter<'_> {
+    /// Works until it is dropped with the tenure. The callers that still wait then get a refusal.
+    pub(super) async fn run(mut self) -> Infallible {
+        let (cluster, mut pause) = (self.cluster, Pause::new(PAUSE_MIN, PAUSE_MAX));
+        loop {
+            self.wait_for_work().await;
+            let step = self.next_step();
+            let transaction = self.transaction(&step);
+            match self.while_listening(cluster.transact(&transaction)).await {
+                Ok(answer) if answer.succeeded() => {
+                    self.landed(&step);
+                    pause.reset();
+                }
+                Err(Failure::TooManyOperations | Failure::RequestTooLarge) if self.operations_max > 1 => {
+                    self.operations_max /= 2;
+                }
+                // A refusal means that the tenure is over, which the renewal notices.
+                Ok(_) | Err(_) => {
+                    self.fall_behind();
+                    self.while_listening(sleep(pause.next())).await;
+                }
+            }
+        }
+    }
+
+    /// Returns when a key is to be written, or when deletions have waited for a while.
+    async fn wait_for_work(&mut self) {
+        let mut due = None;
+        while self.unstored.is_empty() && !self.drops_left && self.ended.len() < self.operations_max {
+            if !self.ended.is_empty() {
+                due.get_or_insert_with(|| Instant::now() + DELETE_AFTER);
+            }
+            tokio::select! {
+                Some(note) = self.notes.recv() => self.take(note),
+                () = until(due) => return,
+            }
+        }
+        while let Ok(note) = self.notes.try_recv() {
+            self.take(note);
+        }
+    }
+
+    /// Takes notes during the work, and lets the callers go on that have waited too long.
+    async fn while_listening<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            let first_end = self.waiting.front().map(|(_, end, _)| *end);
+            // No branch loses anything if another one wins.
+            tokio::select! {
+                out = &mut work => return out,
+                Some(note) = self.notes.recv() => self.take(note),
+                () = until(first_end) => self.fall_behind(),
+            }
+        }
+    }
+
+    fn take(&mut self, note: Note) {
+        match note {
+            Note::Record(number, session, mut caller) => {
+                self.unstored.insert(number, write_session(&session));
+                if self.is_behind || self.cluster.trouble().is_some() {
+                    caller.tell(Ok(()));
+                } else {
+                    self.waiting
+                        .push_back((number, Instant::now() + PATIENCE, caller));
+                }
+            }
+            Note::Erase(number) => {
+                self.unstored.remove(&number);
+                self.ended.extend(self.sent.take(&number));
+                self.answer_stored();
+            }
+            Note::DropLeft => self.drops_left = true,
+        }
+    }
+
+    fn fall_behind(&mut self) {
+        self.is_behind = true;
+        for (.., mut caller) in self.waiting.drain(..) {
+            caller.tell(Ok(()));
+        }
+    }
+
+    /// The sessions come in the order of their numbers, or nearly so.
+    fn answer_stored(&mut self) {
+        let unstored = &self.unstored;
+        while let Some((.., mut caller)) = self
+            .waiting
+            .pop_front_if(|(number, ..)| !unstored.contains_key(number))
+        {
+            caller.tell(Ok(()));
+        }
+    }
+
+    fn next_step(&mut self) -> Step {
+        let room = if self.drops_left { 0 } else { self.operations_max };
+        // Deletions get their share, so that a stream of new sessions can't hold them up.
+        let deletions = self.ended.len().min(room / 2);
+        let puts: Vec<u64> = self.unstored.keys().copied().take(room - deletions).collect();
+        self.sent.extend(&puts);
+        Step {
+            deletions: self.ended.iter().copied().take(room - puts.len()).collect(),
+            puts,
+            drops_left: self.drops_left,
+        }
+    }
+
+    /// It can be repeated. A put that arrives after its key's deletion leaves that key to the next owner.
+    fn transaction(&self, step: &Step) -> Txn {
+        let (keys, revision) = (&self.cluster.keys, self.tenure.revision.0);
+        let all = keys.sessions();
+        let own = format!("{all}{}/", self.tenure.id);
+        let key = |number: &u64| format!("{own}{number}");
+        let put = |number| TxnOp::put(key(number), self.unstored[number].clone(), None);
+        let mut operations: Vec<TxnOp> = step.puts.iter().map(put).collect();
+        operations.extend(
+            step.deletions
+                .iter()
+                .map(|number| TxnOp::delete(key(number), None)),
+        );
+        if step.drops_left {
+            let delete =
+                |start: Vec<u8>, end| TxnOp::delete(start, Some(DeleteOptions::new().with_range(end)));
+            let [after_own, after_all] =
+                [&own, &all].map(|start| after_all_that_start_with(start.as_bytes()));
+            operations.extend([delete(all.into(), own.into_bytes()), delete(after_own, after_all)]);
+        }
+        let is_owner = Compare::create_revision(keys.owner(), CompareOp::Equal, revision);
+        Txn::new().when([is_owner]).and_then(operations)
+    }
+
+    fn landed(&mut self, step: &Step) {
+        for number in &step.puts {
+            self.unstored.remove(number);
+        }
+        for number in &step.deletions {
+            self.ended.remove(number);
+        }
+        self.drops_left &= !step.drops_left;
+        self.is_behind = false;
+        self.answer_stored();
+    }
+}
+
+async fn until(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => sleep_until(moment).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// How long a session's first write waits for its key.
+const PATIENCE: Duration = Duration::from_millis(250);
+const DELETE_AFTER: Duration = Duration::from_secs(1);
+/// As many as etcd takes by default.
+const OPERATIONS_MAX: usize = 128;
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(2);

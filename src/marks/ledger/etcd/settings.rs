@@ -1,0 +1,125 @@
+//! How to reach etcd: the checked settings of the configuration, and the files that they name.
+
+use std::path::Path;
+use std::time::Duration;
+
+use etcd_client::{Certificate, Identity, TlsOptions};
+
+use super::OpenError;
+/// Certificates for connections to etcd. The files are read again for each connection, so that renewed ones
+/// need no restart.
+pub use crate::config::EtcdTls as Tls;
+use crate::config::{Password, read_secret};
+use crate::marks::ledger::SettleAfter;
+use crate::net::system_authorities;
+
+/// The settings of an [`super::Agent`].
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The URL of each member: either all are `http://HOST:PORT`, or all are `https://HOST:PORT`.
+    pub endpoints: Vec<String>,
+    /// The prefix of all keys, with a slash at its end. Only the instances of one gate may share it.
+    pub prefix: String,
+    /// The lease on the owner's key, in whole seconds. etcd may make it longer.
+    pub owner_ttl: Duration,
+    /// The user to log in as.
+    pub login: Option<Login>,
+    /// The certificates for `https` endpoints.
+    pub tls: Option<Tls>,
+    /// How long a write may still take effect after the end of this instance (A4).
+    pub settle_after: SettleAfter,
+    /// The name of this instance for people: host and process.
+    pub instance: String,
+}
+
+/// A user of etcd. The password's file is read again for each login, so that a new password needs no restart.
+#[derive(Clone, Debug)]
+pub struct Login {
+    /// The user's name.
+    pub username: String,
+    /// The password, or the file that holds it.
+    pub password: Password,
+}
+
+impl Settings {
+    /// Finds settings that can't be used.
+    pub(super) fn check(&self) -> Result<(), OpenError> {
+        let wrong = |what: String| Err(OpenError::Settings(what));
+        if self.endpoints.is_empty() {
+            return wrong("there is no endpoint; name at least one, like http://127.0.0.1:2379".to_owned());
+        }
+        for endpoint in &self.endpoints {
+            let secure = endpoint.starts_with("https://");
+            if !secure && !endpoint.starts_with("http://") {
+                return wrong(format!(
+                    "the endpoint {endpoint:?} starts neither with http:// nor with https://"
+                ));
+            }
+            if !secure && self.tls.is_some() {
+                return wrong(format!(
+                    "there are certificates, but the endpoint {endpoint:?} is not https://"
+                ));
+            }
+        }
+        if !self.prefix.ends_with('/') {
+            return wrong(format!("the prefix {:?} does not end with a slash", self.prefix));
+        }
+        if self.owner_ttl < TTL_MIN {
+            return wrong(format!(
+                "the owner's lease of {:?} is too short; {TTL_MIN:?} at least",
+                self.owner_ttl
+            ));
+        }
+        Ok(())
+    }
+
+    /// The lease in etcd's unit, rounded up.
+    pub(super) fn ttl_seconds(&self) -> i64 {
+        let whole = self.owner_ttl.as_millis().div_ceil(1000);
+        i64::try_from(whole).unwrap_or(i64::MAX)
+    }
+
+    /// How long one renewal of the lease may take. It is so short that several attempts fit into one lease.
+    pub(super) fn renewal_deadline(&self) -> Duration {
+        (self.owner_ttl / 6).clamp(RENEWAL_MIN, DEADLINE)
+    }
+}
+
+impl Login {
+    pub(super) fn password(&self) -> Result<String, String> {
+        match &self.password {
+            Password::Given(secret) => Ok(secret.reveal().to_owned()),
+            Password::File(path) => Ok(read_secret(path)?.reveal().to_owned()),
+        }
+    }
+}
+
+impl Tls {
+    pub(super) fn options(&self) -> Result<TlsOptions, String> {
+        let mut options = match &self.ca_file {
+            Some(file) => TlsOptions::new().ca_certificate(Certificate::from_pem(read(file)?)),
+            None => {
+                // Without authorities, the client of etcd would only say "transport error".
+                system_authorities().map_err(|unfit| unfit.what)?;
+                TlsOptions::new().with_native_roots()
+            }
+        };
+        if let Some((certificate, key)) = &self.pair {
+            options = options.identity(Identity::from_pem(read(certificate)?, read(key)?));
+        }
+        if let Some(name) = &self.server_name {
+            options = options.domain_name(name);
+        }
+        Ok(options)
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// etcd makes leases longer that are too short for its election timeout.
+const TTL_MIN: Duration = Duration::from_secs(2);
+const RENEWAL_MIN: Duration = Duration::from_millis(300);
+/// How long a member may take for one request before the next member is asked.
+pub(super) const DEADLINE: Duration = Duration::from_secs(2);

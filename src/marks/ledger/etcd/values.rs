@@ -1,0 +1,519 @@
+//! The keys below the prefix and their values: small JSON objects with the number of their format.
+//! `docs/store-etcd.md` describes both for operators. Nothing here talks to etcd.
+
+use std::time::Duration;
+
+use etcd_client::KeyValue;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::OpenError;
+use crate::base::{Token, TokenFormat};
+use crate::decide::owner::Marker;
+use crate::decide::proof::Session;
+use crate::decide::rules::NamePattern;
+use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
+
+/// The format of the values: the oldest version of the format whose readers understand all of it. A new field
+/// that older readers may ignore keeps the number, so that an older and a newer instance can hand over to
+/// each other.
+pub const FORMAT: u32 = 1;
+/// The format of `floors`, and of `identity` once there are floors. Every version reads `identity` first, so
+/// one that would ignore the floors stops there.
+pub const FORMAT_FLOORS: u32 = 2;
+/// The format of `marker` while all instances are active, and of the keys that only exist then. Every version reads
+/// `marker` before it does anything, so one that doesn't know this mode stops there.
+pub const FORMAT_ALL: u32 = 3;
+/// The longest name of a resource, in bytes. The request that raises a mark holds the name three times, and
+/// etcd takes requests of 1.5 MiB.
+pub const NAME_BYTES_MAX: usize = 128 * 1024;
+
+/// The keys below one prefix.
+#[derive(Clone, Debug)]
+pub struct Keys {
+    prefix: String,
+}
+
+impl Keys {
+    /// The keys below `prefix`, which ends with a slash.
+    pub fn below(prefix: &str) -> Keys {
+        Keys {
+            prefix: prefix.to_owned(),
+        }
+    }
+
+    /// Any key below the prefix.
+    pub fn at(&self, rest: &str) -> String {
+        format!("{}{rest}", self.prefix)
+    }
+
+    /// The owner of the prefix. The key ends with that instance's lease.
+    pub fn owner(&self) -> String {
+        format!("{}owner", self.prefix)
+    }
+
+    /// How the last run has ended.
+    pub fn marker(&self) -> String {
+        format!("{}marker", self.prefix)
+    }
+
+    /// The cluster that the prefix was made in.
+    pub fn identity(&self) -> String {
+        format!("{}identity", self.prefix)
+    }
+
+    /// All floors.
+    pub fn floors(&self) -> String {
+        format!("{}floors", self.prefix)
+    }
+
+    /// The beginning of the keys of all sessions. The colon keeps them apart from stores with a longer prefix.
+    pub fn sessions(&self) -> String {
+        format!("{}session:", self.prefix)
+    }
+
+    /// The mark of the resource `name`. With the beginning of a name, this is where the keys of such names
+    /// begin.
+    pub fn mark(&self, name: &str) -> String {
+        format!("{}mark/{name}", self.prefix)
+    }
+
+    /// The name of the resource in a mark's key.
+    pub fn name<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        key.strip_prefix(self.prefix.as_bytes())?.strip_prefix(b"mark/")
+    }
+
+    /// One entry of the audit trail. The number has a fixed length, so that the keys are in the right order.
+    pub fn audit(&self, sequence: u64) -> String {
+        format!("{}audit/{sequence:020}", self.prefix)
+    }
+
+    /// The range of keys that holds the audit trail: its start, and the key after its end.
+    pub fn audits(&self) -> (Vec<u8>, Vec<u8>) {
+        let start = format!("{}audit/", self.prefix).into_bytes();
+        let end = after_all_that_start_with(&start);
+        (start, end)
+    }
+
+    /// The number in the key of an audit entry.
+    pub fn sequence(&self, key: &[u8]) -> Option<u64> {
+        let digits = key
+            .strip_prefix(self.prefix.as_bytes())?
+            .strip_prefix(b"audit/")?;
+        std::str::from_utf8(digits).ok()?.parse().ok()
+    }
+}
+
+/// The first key after all keys that start with `prefix`.
+pub fn after_all_that_start_with(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    // All bytes are 0xff. For etcd, a single NUL means "to the end".
+    vec![0]
+}
+
+/// The value of `owner`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub struct OwnerValue {
+    pub format: u32,
+    /// Drawn at random each time an instance tries to become the owner, so that it recognizes its own key.
+    pub id: String,
+    /// The instance's name for people: host and process.
+    pub who: String,
+    pub since_ms: u64,
+}
+
+/// The value of `marker`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub struct MarkerValue {
+    pub format: u32,
+    pub clean: bool,
+    pub settle_after_ms: u64,
+    /// How long an owner may still send writes after its key has gone. Zero if all owners have said that they
+    /// stopped. Earlier versions don't write it.
+    #[serde(default)]
+    pub owner_ttl_ms: Option<u64>,
+    /// The [`OwnerValue::id`] of the owner that wrote the marker.
+    pub by: String,
+    pub at_ms: u64,
+}
+
+impl MarkerValue {
+    pub fn new(marker: Marker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
+        MarkerValue {
+            format: FORMAT,
+            clean: marker.clean,
+            settle_after_ms: ms_up(marker.settle_after),
+            owner_ttl_ms: Some(ms_up(owner_ttl)),
+            by: by.to_owned(),
+            at_ms,
+        }
+    }
+
+    pub fn owner_ttl(&self) -> Option<Duration> {
+        self.owner_ttl_ms.map(Duration::from_millis)
+    }
+
+    pub fn marker(&self) -> Marker {
+        Marker {
+            clean: self.clean,
+            settle_after: Duration::from_millis(self.settle_after_ms),
+        }
+    }
+}
+
+/// The value of `identity`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub struct IdentityValue {
+    pub format: u32,
+    /// The id of the etcd cluster that the prefix was made in, or was adopted in, in hex.
+    pub cluster: String,
+    /// Drawn at random when the prefix is made, and with each adoption.
+    pub adoption: String,
+    /// The adoptions before this one. An older copy of the prefix has one of them as its `adoption`.
+    #[serde(default)]
+    pub earlier: Vec<String>,
+    pub at_ms: u64,
+}
+
+impl IdentityValue {
+    pub fn new(cluster: u64, at_ms: u64) -> IdentityValue {
+        IdentityValue {
+            format: FORMAT,
+            cluster: shown_cluster(cluster),
+            adoption: random_id(),
+            earlier: Vec::new(),
+            at_ms,
+        }
+    }
+
+    /// The same prefix, adopted in `cluster`.
+    pub fn adopted(self, cluster: u64, at_ms: u64) -> IdentityValue {
+        let mut earlier = self.earlier;
+        earlier.push(self.adoption);
+        IdentityValue {
+            format: self.format,
+            earlier,
+            ..IdentityValue::new(cluster, at_ms)
+        }
+    }
+}
+
+/// The value of `mark/NAME`.
+#[derive(Serialize, Deserialize)]
+struct MarkValue {
+    format: u32,
+    token: String,
+    token_format: String,
+    raised_at_ms: u64,
+}
+
+/// The value of `floors`.
+#[derive(Serialize, Deserialize)]
+struct FloorsValue {
+    format: u32,
+    floors: Vec<FloorValue>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FloorValue {
+    pattern: String,
+    token: String,
+    token_format: String,
+    raised_at_ms: u64,
+}
+
+/// The value of `audit/SEQUENCE`.
+#[derive(Default, Serialize, Deserialize)]
+struct AuditValue {
+    format: u32,
+    /// `reset` or `adopt`. An adoption has no name, no token and no `from`.
+    kind: String,
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    token: String,
+    #[serde(default)]
+    token_format: String,
+    at_ms: u64,
+    #[serde(default)]
+    from: String,
+    reason: String,
+    by: String,
+}
+
+pub fn write_mark(mark: &Mark) -> Vec<u8> {
+    json(&MarkValue {
+        format: FORMAT,
+        token: mark.format.show(mark.token).to_string(),
+        token_format: mark.format.as_str().to_owned(),
+        raised_at_ms: mark.raised_at_ms,
+    })
+}
+
+pub fn read_mark(value: &[u8]) -> Result<Mark, Flaw> {
+    let value: MarkValue = read(value)?;
+    mark_of(&value.token, &value.token_format, value.raised_at_ms)
+}
+
+pub fn write_floors(floors: &Floors) -> Vec<u8> {
+    let value = |Floor { pattern, mark }: &Floor| FloorValue {
+        pattern: pattern.to_string(),
+        token: mark.format.show(mark.token).to_string(),
+        token_format: mark.format.as_str().to_owned(),
+        raised_at_ms: mark.raised_at_ms,
+    };
+    json(&FloorsValue {
+        format: FORMAT_FLOORS,
+        floors: floors.all().iter().map(value).collect(),
+    })
+}
+
+pub fn read_floors(value: &[u8]) -> Result<Floors, Flaw> {
+    let mut floors = Floors::default();
+    for value in read_up_to::<FloorsValue>(FORMAT_FLOORS, value)?.floors {
+        let pattern = NamePattern::parse(&value.pattern)
+            .ok_or_else(|| Flaw::Unreadable(format!("{:?} is not a valid pattern", value.pattern)))?;
+        let mark = mark_of(&value.token, &value.token_format, value.raised_at_ms)?;
+        floors.raise(&Floor { pattern, mark });
+    }
+    Ok(floors)
+}
+
+pub fn read_marker(value: &[u8]) -> Result<MarkerValue, Flaw> {
+    let marker: MarkerValue = read_up_to(FORMAT_ALL, value)?;
+    match marker.format {
+        FORMAT | FORMAT_ALL => Ok(marker),
+        other => Err(Flaw::Format(other.into())),
+    }
+}
+
+/// The value of `session:RUN/NUMBER`.
+#[derive(Serialize, Deserialize)]
+struct SessionValue {
+    format: u32,
+    #[serde(flatten)]
+    session: Session,
+}
+
+pub fn write_session(session: &Session) -> Vec<u8> {
+    json(&SessionValue {
+        format: FORMAT,
+        session: session.clone(),
+    })
+}
+
+pub fn read_session(value: &[u8]) -> Result<Session, Flaw> {
+    Ok(read::<SessionValue>(value)?.session)
+}
+
+pub fn read_identity(value: &[u8]) -> Result<IdentityValue, Flaw> {
+    read_up_to(FORMAT_FLOORS, value)
+}
+
+pub fn write_reset(name: &str, mark: &Mark, audit: &Audit) -> Vec<u8> {
+    json(&AuditValue {
+        format: FORMAT,
+        kind: "reset".to_owned(),
+        name: name.to_owned(),
+        token: mark.format.show(mark.token).to_string(),
+        token_format: mark.format.as_str().to_owned(),
+        at_ms: mark.raised_at_ms,
+        from: audit.from.clone(),
+        reason: audit.reason.clone(),
+        by: audit.by.clone(),
+    })
+}
+
+pub fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
+    json(&AuditValue {
+        format: FORMAT,
+        kind: "adopt".to_owned(),
+        at_ms,
+        reason: reason.to_owned(),
+        by: by.to_owned(),
+        ..AuditValue::default()
+    })
+}
+
+/// An entry of the audit trail; `None` if it records an adoption.
+pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Flaw> {
+    let value: AuditValue = read(value)?;
+    match value.kind.as_str() {
+        "adopt" => return Ok(None),
+        "reset" => {}
+        other => return Err(Flaw::Unreadable(format!("the kind {other:?} is unknown"))),
+    }
+    Ok(Some(AuditEntry {
+        sequence,
+        mark: mark_of(&value.token, &value.token_format, value.at_ms)?,
+        name: value.name,
+        audit: Audit {
+            from: value.from,
+            reason: value.reason,
+            by: value.by,
+        },
+    }))
+}
+
+pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Flaw> {
+    let format = TokenFormat::named(format)
+        .ok_or_else(|| Flaw::Unreadable(format!("the token format {format:?} is unknown")))?;
+    let token: Token = format
+        .parse(token.as_bytes())
+        .map_err(|_| Flaw::Unreadable(format!("{token:?} is not a valid {} token", format.as_str())))?;
+    Ok(Mark {
+        token,
+        format,
+        raised_at_ms,
+    })
+}
+
+/// Why a value can't be read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Flaw {
+    /// The value has another format.
+    Format(u64),
+    /// fencegate doesn't write such values.
+    Unreadable(String),
+}
+
+#[derive(Deserialize)]
+struct Versioned {
+    format: u64,
+}
+
+/// Reads a value of this format, or of an older one. The number is read first, because everything else may
+/// look different in a newer format.
+pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
+    read_up_to(FORMAT, value)
+}
+
+pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, Flaw> {
+    let unreadable = |error: serde_json::Error| Flaw::Unreadable(error.to_string());
+    let versioned: Versioned = serde_json::from_slice(value).map_err(unreadable)?;
+    if !(1..=u64::from(newest)).contains(&versioned.format) {
+        return Err(Flaw::Format(versioned.format));
+    }
+    serde_json::from_slice(value).map_err(unreadable)
+}
+
+/// Reads the value of a key with one of the functions above. The error names the key.
+pub fn read_key<T>(kv: &KeyValue, read: impl FnOnce(&[u8]) -> Result<T, Flaw>) -> Result<T, OpenError> {
+    let key = || String::from_utf8_lossy(kv.key()).into_owned();
+    read(kv.value()).map_err(|flaw| match flaw {
+        Flaw::Format(found) => OpenError::Version { key: key(), found },
+        Flaw::Unreadable(what) => OpenError::Unreadable { key: key(), what },
+    })
+}
+
+pub fn json<T: Serialize>(value: &T) -> Vec<u8> {
+    serde_json::to_vec(value).expect("these values are text and numbers")
+}
+
+/// A cluster's id as `etcdctl --hex` shows it.
+pub fn shown_cluster(id: u64) -> String {
+    format!("{id:016x}")
+}
+
+/// 128 random bits in hex.
+pub fn random_id() -> String {
+    format!("{:016x}{:016x}", random_number(), random_number())
+}
+
+/// 64 random bits, not all zero.
+pub fn random_number() -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+    // Each `RandomState` has other keys, which come from the system.
+    RandomState::new().hash_one(std::process::id()).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{
+        Flaw, IdentityValue, Keys, MarkerValue, after_all_that_start_with, read, read_audit, read_mark,
+        write_adoption, write_mark, write_reset,
+    };
+    use crate::base::{Token, TokenFormat};
+    use crate::decide::owner::Marker;
+    use crate::marks::ledger::{Audit, Mark};
+
+    fn mark() -> Mark {
+        Mark {
+            token: Token(7 << 64 | 9),
+            format: TokenFormat::Pair,
+            raised_at_ms: 1_700_000_000_123,
+        }
+    }
+
+    #[test]
+    fn values_are_read_back() {
+        assert_eq!(read_mark(&write_mark(&mark())), Ok(mark()));
+        let audit = Audit {
+            from: "9.9".into(),
+            reason: "größer \" \n".into(),
+            by: String::new(),
+        };
+        let entry = read_audit(3, &write_reset("a/ß", &mark(), &audit))
+            .unwrap()
+            .unwrap();
+        assert_eq!((entry.sequence, &*entry.name, entry.mark), (3, "a/ß", mark()));
+        assert_eq!(entry.audit, audit);
+        assert_eq!(read_audit(4, &write_adoption("restored", "ops", 1)), Ok(None));
+    }
+
+    #[test]
+    fn a_wait_is_never_written_down_shorter() {
+        let marker = Marker {
+            clean: false,
+            settle_after: Duration::from_nanos(1_000_001),
+        };
+        let value = MarkerValue::new(marker, marker.settle_after, "x", 0);
+        assert_eq!((value.settle_after_ms, value.owner_ttl_ms), (2, Some(2)));
+    }
+
+    #[test]
+    fn what_this_version_does_not_write_is_not_read() {
+        let flaw = |value: &str| read_mark(value.as_bytes()).unwrap_err();
+        assert_eq!(flaw(r#"{"format":2,"mark":"x"}"#), Flaw::Format(2));
+        for bad in [
+            "",
+            "34",
+            "{}",
+            r#"{"format":1}"#,
+            r#"{"format":1,"token":"-1","token_format":"integer","raised_at_ms":0}"#,
+            r#"{"format":1,"token":"1","token_format":"decimal","raised_at_ms":0}"#,
+            r#"{"format":1,"token":1,"token_format":"integer","raised_at_ms":0}"#,
+        ] {
+            assert!(matches!(flaw(bad), Flaw::Unreadable(_)), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_adoption_remembers_those_before_it() {
+        let made = IdentityValue::new(7, 1);
+        let adopted = made.clone().adopted(8, 2).adopted(9, 3);
+        assert_eq!(adopted.cluster, "0000000000000009");
+        assert_eq!(adopted.earlier.len(), 2);
+        assert_eq!(adopted.earlier[0], made.adoption);
+        assert_eq!(read::<IdentityValue>(&super::json(&adopted)), Ok(adopted));
+    }
+
+    #[test]
+    fn keys_are_told_apart_and_ranges_end_behind_their_prefix() {
+        let keys = Keys::below("/fencegate/a/");
+        assert_eq!(keys.name(keys.mark("x/y").as_bytes()), Some(&b"x/y"[..]));
+        assert_eq!(keys.name(keys.owner().as_bytes()), None);
+        assert_eq!(keys.sequence(keys.audit(12).as_bytes()), Some(12));
+        assert_eq!(after_all_that_start_with(b"a/"), b"a0");
+        assert_eq!(after_all_that_start_with(&[1, 0xff]), [2]);
+        assert_eq!(after_all_that_start_with(&[0xff]), [0]);
+    }
+}

@@ -1,0 +1,125 @@
+//! The table that tells the next run what this one may leave behind: see [`Left`]. All its entries count together.
+//! A commit adds one entry, or replaces all of them by one.
+//!
+//! The head has a checksum over the entries. Older versions ignore the table, and their heads have no such
+//! checksum. A journal that doesn't fit its head is no error: all resources count as used.
+
+use std::collections::HashSet;
+
+use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use super::record::{Head, seal, unseal};
+use super::trouble::Trouble;
+use crate::decide::proof::{Left, NameId, Reach, Session};
+
+/// What a commit does to the journal.
+#[derive(Debug, Default)]
+pub(super) enum Edit {
+    #[default]
+    Keep,
+    Add(Entry),
+    Replace(Entry),
+    Delete,
+}
+
+/// One entry, without its checksum.
+#[derive(Debug)]
+pub(super) struct Entry(Vec<u8>);
+
+/// The text of an entry. The ids follow it, after a zero.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Facts<R, S> {
+    pub(super) are_all_used: bool,
+    pub(super) is_complete: bool,
+    pub(super) reaches: Vec<R>,
+    pub(super) sessions: Vec<S>,
+}
+
+impl Entry {
+    pub(super) fn new<'i>(facts: &Facts<&Reach, &Session>, used: impl Iterator<Item = &'i NameId>) -> Entry {
+        let mut bytes = serde_json::to_vec(facts).expect("texts and flags can be written as JSON");
+        bytes.push(0);
+        used.for_each(|id| bytes.extend_from_slice(&id.0));
+        Entry(bytes)
+    }
+}
+
+/// Edits the table, and updates the checksum in `next`.
+pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Result<(), Trouble> {
+    if let Edit::Replace(_) | Edit::Delete = edit {
+        txn.delete_table(JOURNAL)?;
+        next.journal = None;
+    }
+    if let Edit::Add(entry) | Edit::Replace(entry) = edit {
+        let sealed = seal(KIND_ENTRY, &next.sequence.to_be_bytes(), entry.0.clone());
+        txn.open_table(JOURNAL)?
+            .insert(next.sequence, sealed.bytes.as_slice())?;
+        next.journal = Some(summed(next.journal, sealed.hash));
+    }
+    Ok(())
+}
+
+/// Copies the table as it is.
+pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), Trouble> {
+    let Ok(entries) = from.open_table(JOURNAL) else {
+        return Ok(());
+    };
+    let mut copies = to.open_table(JOURNAL)?;
+    for entry in entries.iter()? {
+        let (sequence, value) = entry?;
+        copies.insert(sequence.value(), value.value())?;
+    }
+    Ok(())
+}
+
+/// Reads all entries. Unless the journal `is_declared` and whole, it only tells of sessions that may be alive.
+pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Result<Left, Trouble> {
+    let mut left = Left {
+        used: Some(HashSet::new()),
+        is_complete: true,
+        ..Left::default()
+    };
+    let (mut sum, mut is_whole) = (None, true);
+    for entry in txn.open_table(JOURNAL)?.iter()? {
+        let (sequence, value) = entry?;
+        let opened = unseal(KIND_ENTRY, &sequence.value().to_be_bytes(), value.value());
+        match opened.ok().filter(|(body, _)| add(&mut left, body).is_some()) {
+            Some((_, hash)) => sum = Some(summed(sum, hash)),
+            None => is_whole = false,
+        }
+    }
+    if is_declared && is_whole && sum.is_some() && sum == head.journal {
+        return Ok(left);
+    }
+    Ok(Left {
+        sessions: left.sessions,
+        ..Left::default()
+    })
+}
+
+/// `None` if the entry can't be read.
+fn add(left: &mut Left, body: &[u8]) -> Option<()> {
+    let end = body.iter().position(|byte| *byte == 0)?;
+    let facts: Facts<Reach, Session> = serde_json::from_slice(&body[..end]).ok()?;
+    let (ids, []) = body[end + 1..].as_chunks() else {
+        return None;
+    };
+    left.used.take_if(|_| facts.are_all_used);
+    if let Some(used) = &mut left.used {
+        used.extend(ids.iter().copied().map(NameId));
+    }
+    left.is_complete &= facts.is_complete;
+    left.reaches.extend(facts.reaches);
+    left.sessions.extend(facts.sessions);
+    Some(())
+}
+
+fn summed(sum: Option<u64>, hash: u128) -> u64 {
+    sum.unwrap_or_default().wrapping_add((hash >> 64) as u64)
+}
+
+/// The key is the number of the commit.
+pub(super) const JOURNAL: TableDefinition<u64, &[u8]> = TableDefinition::new("journal");
+/// Entries of another layout need another kind. Then this version takes all resources for used.
+const KIND_ENTRY: u8 = 5;

@@ -1,0 +1,142 @@
+//! How the ledger's thread keeps the journal: it takes the notes into each commit, and answers their callers.
+//!
+//! The next run believes the journal only while our page *declares* it: see [`Disk::declare`]. If a commit fails, the
+//! thread revokes the declaration, which needs no room. Then every resource waits after a crash, and nothing has to be
+//! recorded. The next commit that succeeds has all that was missed, and the journal is declared again.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::book::{DELAY_MIN, Note};
+use super::inbox::Cover;
+use super::journal::Edit;
+use super::writer::Writer;
+use crate::decide::proof::NameId;
+use crate::marks::ledger::{Change, Done, StoreError};
+
+/// The journal's part in one commit.
+pub(super) struct Turn {
+    pub(super) edit: Edit,
+    pub(super) waiting: Vec<Done>,
+    /// Whether a request waits, and not only a reload.
+    pub(super) has_requests: bool,
+}
+
+impl Writer {
+    /// Whether a caller waits for its note to be durable. Other notes are taken a little later.
+    pub(super) fn has_waiting_notes(&mut self) -> bool {
+        self.notes_due.get_or_insert_with(|| Instant::now() + DELAY_MIN);
+        !self.shared.inbox.pending.lock().waiting.is_empty()
+    }
+
+    /// When the journal needs a look although nobody waits.
+    pub(super) fn journal_due(&self) -> Option<Instant> {
+        self.notes_due.into_iter().chain(self.book.due()).min()
+    }
+
+    /// Takes the notes that nobody waits for. True if a commit is due.
+    pub(super) fn is_journal_due(&mut self) -> bool {
+        let now = Instant::now();
+        if let Some(due) = self.notes_due.take_if(|due| *due <= now) {
+            let notes = std::mem::take(&mut self.shared.inbox.pending.lock().notes);
+            for note in notes {
+                // They have waited long enough.
+                self.book.take(note, due.checked_sub(DELAY_MIN).unwrap_or(due));
+            }
+            // A store that has just failed is left alone until the book is due.
+            if !self.shared.failing.load(Ordering::Relaxed) {
+                return true;
+            }
+        }
+        self.book.due().is_some_and(|due| due <= now)
+    }
+
+    /// Takes all notes, and the uses of these changes, for a commit.
+    pub(super) fn begin_turn(&mut self, batch: &[(Change, Done)]) -> Turn {
+        let (now, did_overflow) = (Instant::now(), self.book.overflows());
+        self.notes_due = None;
+        let mut pending = self.shared.inbox.pending.lock();
+        let is_request = |note: &Note| matches!(note, Note::Join(_) | Note::Record(..));
+        let has_requests = !pending.waiting.is_empty() && pending.notes.iter().any(is_request);
+        for note in std::mem::take(&mut pending.notes) {
+            self.book.take(note, now);
+        }
+        if self.book.has_begun() {
+            for (change, _) in batch.iter().filter(|(change, _)| !change.is_note()) {
+                self.book.add_use(NameId::of(change.name()));
+            }
+        }
+        let edit = self.book.edit(now);
+        pending.cover = pending.cover.min(self.cover_of_journal());
+        let waiting = std::mem::take(&mut pending.waiting);
+        drop(pending);
+        match (did_overflow, self.book.overflows()) {
+            (false, true) => tracing::info!("very many resources are in use: after a crash, all would wait"),
+            (true, false) => tracing::info!("the resources in use are recorded one by one again"),
+            _ => {}
+        }
+        Turn {
+            edit,
+            waiting,
+            has_requests,
+        }
+    }
+
+    /// Answers the callers of a turn whose commit had this result.
+    pub(super) fn end_turn(&mut self, waiting: Vec<Done>, result: &Result<(), StoreError>) {
+        let cover = if result.is_ok() {
+            self.book.is_stored();
+            self.cover_of_journal()
+        } else {
+            self.book.has_failed(Instant::now());
+            self.is_revoked = self.is_revoked || !waiting.is_empty() && self.revoke();
+            if self.is_revoked {
+                Cover::Everything
+            } else {
+                Cover::Nothing
+            }
+        };
+        let mut pending = self.shared.inbox.pending.lock();
+        pending.cover = cover;
+        let late = (cover == Cover::Everything).then(|| std::mem::take(&mut pending.waiting));
+        drop(pending);
+        let answer = result
+            .clone()
+            .or_else(|error| late.as_ref().map(drop).ok_or(error));
+        super::writer::tell(waiting.into_iter().chain(late.into_iter().flatten()), &answer);
+    }
+
+    /// Refuses the callers that wait, and all later ones.
+    pub(super) fn close_inbox(&self) {
+        let mut pending = self.shared.inbox.pending.lock();
+        pending.is_closed = true;
+        let waiting = std::mem::take(&mut pending.waiting);
+        drop(pending);
+        super::writer::tell(waiting, &Err(StoreError::Closed));
+    }
+
+    fn cover_of_journal(&self) -> Cover {
+        if self.book.overflows() {
+            Cover::Uses
+        } else {
+            Cover::Nothing
+        }
+    }
+
+    /// True if it is durable that the journal doesn't count.
+    fn revoke(&mut self) -> bool {
+        // Without a marker of this run, nothing may be sent anyway.
+        if !self.shared.marked.load(Ordering::Relaxed) {
+            return false;
+        }
+        // After a failed fsync, it is not even known which file the next start finds.
+        let is_unmarked = !self.needs_new_file() && self.disk.again().and_then(|disk| disk.unmark()).is_ok();
+        let is_revoked = is_unmarked || self.folder.retract().is_ok();
+        if is_revoked {
+            tracing::warn!(
+                "the resources in use can't be recorded: they go on, and after a crash all would wait"
+            );
+        }
+        is_revoked
+    }
+}

@@ -1,0 +1,134 @@
+//! Errors of the store in a folder: [`Trouble`] inside this module, [`OpenError`] for the program that opens
+//! the store.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::marks::ledger::StoreError;
+
+/// Why a store in a folder doesn't open. Each text names the file, and says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Another instance uses the folder.
+    #[error("{}: another instance has this store open; stop it, or give this one a folder of its own", .folder.display())]
+    InUse {
+        /// The folder.
+        folder: PathBuf,
+    },
+    /// There is no store to look at.
+    #[error("{}: no store was ever made here; look at store.path, which is taken from the folder that fencegate is started in", .folder.display())]
+    Absent {
+        /// The folder.
+        folder: PathBuf,
+    },
+    /// The folder was used before, and the marks are gone.
+    #[error("{}: the file is {state}, but this folder was in use before; {WAY_OUT}", .file.display())]
+    Missing {
+        /// The file that should hold the marks.
+        file: PathBuf,
+        /// "missing" or "empty".
+        state: &'static str,
+    },
+    /// The marks can't be trusted.
+    #[error("{}: the store is damaged: {what}; {WAY_OUT}", .file.display())]
+    Damaged {
+        /// The store's file.
+        file: PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// Another version of this program has written the file.
+    #[error("{}: the store has format {found}, which this version of fencegate does not know; run the version that wrote it, or a newer one", .file.display())]
+    Version {
+        /// The store's file.
+        file: PathBuf,
+        /// The file's format.
+        found: u32,
+    },
+    /// There is no room to write the marker of this run.
+    #[error("{}: no room on the device ({what}); free some space and start again", .file.display())]
+    Full {
+        /// The store's file or folder.
+        file: PathBuf,
+        /// The failed system call.
+        what: String,
+    },
+    /// A system call failed.
+    #[error("{}: {what}; repair the device or the permissions and start again", .file.display())]
+    Io {
+        /// The file or folder.
+        file: PathBuf,
+        /// The failed system call and its error.
+        what: String,
+    },
+}
+
+/// The one safe way out if the marks can't be read: with an older copy of them, the gate would admit stale
+/// tokens.
+pub(super) const WAY_OUT: &str = "repair the disk; or, once no client holds a lock from before or the token \
+     source has been raised above every token ever issued, move the folder away and start with an empty one \
+     (never put back an older copy: it would admit stale tokens)";
+
+/// What went wrong with the store's file.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Trouble {
+    /// There is no room on the device. That can change.
+    #[error("{0}")]
+    Full(String),
+    /// A system call failed, so it is not known what the disk holds.
+    #[error("{0}")]
+    Broken(String),
+    /// The disk does not hold what was written.
+    #[error("{0}")]
+    Damaged(String),
+    /// The file has another format.
+    #[error("its format {0} is unknown")]
+    Version(u32),
+    /// The open files are not the ones at the store's path any more, so the next start may not find what is
+    /// written to them.
+    #[error("{0}")]
+    Displaced(String),
+    /// Another process has the file open.
+    #[error("another instance has it open")]
+    InUse,
+}
+
+impl Trouble {
+    pub(super) fn damaged(what: impl Into<String>) -> Trouble {
+        Trouble::Damaged(what.into())
+    }
+
+    pub(super) fn from_write(call: &str, error: &io::Error) -> Trouble {
+        let text = format!("{call}: {error}");
+        match error.raw_os_error() {
+            Some(libc::ENOSPC | libc::EDQUOT | libc::EFBIG) => Trouble::Full(text),
+            _ => Trouble::Broken(text),
+        }
+    }
+
+    pub(super) fn from_read(call: &str, error: &io::Error) -> Trouble {
+        Trouble::Broken(format!("{call}: {error}"))
+    }
+
+    /// The error for the users of an open ledger.
+    pub(super) fn told(&self) -> StoreError {
+        match self {
+            Trouble::Full(what) => StoreError::Full(what.clone()),
+            other => StoreError::Failed(other.to_string()),
+        }
+    }
+
+    /// The error for the program that opens the store.
+    pub(super) fn at(self, file: &Path) -> OpenError {
+        let file = file.to_owned();
+        match self {
+            Trouble::Full(what) => OpenError::Full { file, what },
+            Trouble::Broken(what) | Trouble::Displaced(what) => OpenError::Io { file, what },
+            Trouble::Damaged(what) => OpenError::Damaged { file, what },
+            Trouble::Version(found) => OpenError::Version { file, found },
+            Trouble::InUse => OpenError::InUse {
+                folder: file.parent().map_or(file.clone(), Path::to_owned),
+            },
+        }
+    }
+}

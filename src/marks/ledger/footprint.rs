@@ -1,0 +1,151 @@
+//! What a run records about itself besides marks, so that others wait less after its crash: its backends, its
+//! sessions there, and the resources that it uses.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Weak};
+
+use super::{Audit, Done, Floors, StoreError};
+use crate::base::Token;
+use crate::decide::crew::{Level, Offer, Own, Standing, Want};
+use crate::decide::proof::{Docket, Finding, Left, NameId, Reach, Session};
+use crate::decide::rules::Forgetting;
+
+/// The records that a ledger can keep. The default is none.
+#[derive(Clone, Copy, Default)]
+pub struct Footprint<'l> {
+    pub(crate) sessions: Option<&'l dyn Sessions>,
+    pub(crate) presence: Presence<'l>,
+}
+
+impl Debug for Footprint<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Footprint").finish_non_exhaustive()
+    }
+}
+
+/// How a ledger records the resources in use.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Presence<'l> {
+    /// Not at all: after a crash, all resources wait.
+    #[default]
+    Unrecorded,
+    /// No other gate writes meanwhile.
+    Alone(&'l dyn Uses),
+    /// Other gates write too.
+    Shared(&'l dyn Crew),
+}
+
+/// The record of a run's backends and sessions.
+pub(crate) trait Sessions: Send + Sync {
+    /// Adds these reaches to those of this run, before a listener can use them. It may block. After `Ok` they are
+    /// durable, or the record doesn't count as complete.
+    fn describe(&self, reaches: &[Reach]) -> Result<(), StoreError>;
+
+    /// Records a session under a number that is new in this run. After `Ok` the session may write: it is durable,
+    /// or the record doesn't count as complete. Never blocks on I/O.
+    fn record(&self, number: u64, session: Session, done: Done);
+
+    /// No write of this session can take effect any more. Its record may go at any later time.
+    fn erase(&self, number: u64);
+
+    /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
+    /// until [`Sessions::drop_left`], or a clean stop without [`Sessions::keep`].
+    fn left(&self) -> Option<Left> {
+        None
+    }
+
+    /// Some sessions were never seen to end. So their records outlast also a clean stop, which follows.
+    fn keep(&self);
+
+    /// Nothing waits for the runs before any more. Never blocks on I/O.
+    fn drop_left(&self) {}
+}
+
+/// The record of the resources in use. A raise or a reset that is answered with `Ok` has joined too. No call
+/// blocks on I/O, and calls take effect in their order.
+pub(crate) trait Uses: Send + Sync {
+    /// After `Ok`, the next run takes the resource for one in use. `done` may be called at once.
+    fn join(&self, id: NameId, done: Done);
+
+    /// All writes to the resource have settled. Its record may go at any later time, unless it joins again.
+    fn leave(&self, id: NameId);
+}
+
+/// A shared ledger's answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tidings {
+    pub(crate) standing: Standing,
+    /// Whether the join's offer has raised the mark.
+    pub(crate) has_raised: bool,
+    /// The mark before that.
+    pub(crate) before: Option<Token>,
+}
+
+/// The callback for [`Tidings`].
+pub(crate) type Told = Box<dyn FnOnce(Result<Tidings, StoreError>) + Send>;
+
+/// From a resource's highest token to the one that it has to be raised to, if any.
+pub(crate) type Lift = Box<dyn Fn(Level) -> Option<Level> + Send>;
+
+/// A store that several active gates share; see [`crate::decide::crew::Seat`]. No call blocks on I/O, and calls take effect
+/// in their order.
+pub(crate) trait Crew: Send + Sync {
+    /// Comes before all other calls.
+    fn attach(&self, resident: Weak<dyn Resident>);
+
+    fn join(&self, name: Arc<str>, offer: Option<Offer>, told: Told);
+
+    fn leave(&self, id: NameId);
+
+    fn announce(&self, name: Arc<str>, level: Level);
+
+    /// `audit` belongs to a reset. The answer can take as long as other gates need.
+    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, told: Told);
+
+    /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
+    fn lift(&self, name: Arc<str>, lift: Lift);
+
+    /// From now on marks go by these rules.
+    fn forget_by(&self, rules: Arc<Forgetting>);
+
+    /// Asks the other gates to look for a recorded session whose answer is lost.
+    fn lose(&self, number: u64, session: Session, resources: Vec<NameId>);
+
+    /// A case has a new finding.
+    fn reconsider(&self);
+
+    /// Which other gates a change of this resource waits for, in words for people.
+    fn waits_for(&self, name: &str) -> Option<String>;
+}
+
+/// The keeper, as a [`Crew`] calls it.
+pub(crate) trait Resident: Send + Sync {
+    /// Another gate wants to change the mark.
+    fn wanted(self: Arc<Self>, name: &str, want: Want);
+
+    /// Whether a request waits for this resource.
+    fn has_waiters(&self, name: &str) -> bool;
+
+    /// The store has these floors. This comes before each answer that depends on them.
+    fn set_floors(&self, floors: Floors);
+
+    /// [`Crew::lift`] has raised a resource.
+    fn lifted(&self, name: &str, before: Token, level: Level);
+
+    /// This gate has deleted these marks.
+    fn forgotten(&self, names: &[Arc<str>]);
+
+    /// Another gate has looked for a session of [`Crew::lose`].
+    fn found(self: Arc<Self>, number: u64, finding: Finding);
+
+    /// Whether no write of this keeper is in flight or in doubt, or in a session that was never seen to end.
+    fn is_settled(&self) -> bool;
+
+    /// Whether the keeper needs [`Resident::hear_of_mark`].
+    fn follows_marks(&self) -> bool;
+
+    /// Some gate has written this mark, or has deleted it.
+    fn hear_of_mark(&self, name: &str, exists: bool);
+
+    fn docket(&self) -> &Docket;
+}

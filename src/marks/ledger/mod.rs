@@ -1,0 +1,304 @@
+//! Where marks are durable. A ledger keeps the mark of each resource: the highest token whose predecessors
+//! have all settled. It decides nothing.
+//!
+//! The contract of a [`Ledger`]:
+//! - For each submitted change the ledger calls `done` exactly once, from a thread of its own. The order is not fixed.
+//! - `Ok` means that the change will be there after a crash of the process or of the machine.
+//! - `Err` means that the change is *not known to be durable*: it may be there after a crash, or not. The caller may
+//!   submit the raise again.
+//! - Changes that are submitted while a commit runs share the next commit.
+//! - A raise never lowers a mark; only a reset does.
+//! - A change of floors takes effect after all changes that were submitted before it, and before all later ones.
+
+pub mod etcd;
+pub mod file;
+mod floor;
+mod footprint;
+pub mod memory;
+mod memos;
+pub mod vacant;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+pub(crate) use self::floor::Floor;
+pub use self::floor::{FloorChange, Floors};
+pub use self::footprint::Footprint;
+pub(crate) use self::footprint::{Crew, Lift, Presence, Resident, Sessions, Tidings, Told, Uses};
+pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
+use crate::base::{Token, TokenFormat};
+/// How the run before this one has ended, as its marker in the store says.
+pub use crate::decide::owner::Marker as Found;
+
+/// A durable mark.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Mark {
+    /// The token.
+    pub token: Token,
+    /// How the resource's tokens are written.
+    pub format: TokenFormat,
+    /// When the mark was raised, in milliseconds since 1970 on the wall clock. For people only.
+    pub raised_at_ms: u64,
+}
+
+/// Some marks, each with the name of its resource.
+pub type NamedMarks = Vec<(String, Mark)>;
+
+/// One change of one mark.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// A higher token lifts the mark.
+    Raise {
+        /// The resource's name.
+        name: Arc<str>,
+        /// The new mark.
+        mark: Mark,
+    },
+    /// An operator sets the mark, which may lower it. The same transaction records the reset in the audit
+    /// trail.
+    Reset {
+        /// The resource's name.
+        name: Arc<str>,
+        /// The new mark.
+        mark: Mark,
+        /// The record for the audit trail.
+        audit: Audit,
+    },
+    /// Copies the record of a reset from another ledger's audit trail. No mark changes.
+    Note {
+        /// The resource's name.
+        name: Arc<str>,
+        /// The mark that the reset has set.
+        mark: Mark,
+        /// The record from the other audit trail.
+        audit: Audit,
+    },
+}
+
+impl Change {
+    fn name(&self) -> &Arc<str> {
+        match self {
+            Change::Raise { name, .. } | Change::Reset { name, .. } | Change::Note { name, .. } => name,
+        }
+    }
+
+    pub(crate) fn mark(&self) -> &Mark {
+        match self {
+            Change::Raise { mark, .. } | Change::Reset { mark, .. } | Change::Note { mark, .. } => mark,
+        }
+    }
+
+    /// What this change adds to the audit trail, if anything.
+    pub(crate) fn audit(&self) -> Option<&Audit> {
+        match self {
+            Change::Raise { .. } => None,
+            Change::Reset { audit, .. } | Change::Note { audit, .. } => Some(audit),
+        }
+    }
+
+    /// Whether this change sets the mark of a resource whose mark is `held` so far.
+    fn sets_mark(&self, held: Option<Token>) -> bool {
+        match self {
+            Change::Raise { mark, .. } => held.is_none_or(|held| held < mark.token),
+            Change::Reset { .. } => true,
+            Change::Note { .. } => false,
+        }
+    }
+
+    fn is_reset(&self) -> bool {
+        matches!(self, Change::Reset { .. })
+    }
+
+    fn is_note(&self) -> bool {
+        matches!(self, Change::Note { .. })
+    }
+}
+
+/// Why a mark was reset, for the audit trail.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Audit {
+    /// The highest token before the reset, in the resource's format. Empty if there was none.
+    pub from: String,
+    /// The reason that the operator gave.
+    pub reason: String,
+    /// The address from which the operator's request came to the admin address.
+    pub by: String,
+}
+
+/// One entry of the audit trail.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AuditEntry {
+    /// Grows by one with each entry of this ledger.
+    pub sequence: u64,
+    /// The resource's name.
+    pub name: String,
+    /// The mark that the reset has set.
+    pub mark: Mark,
+    /// Why the mark was reset, and by whom.
+    pub audit: Audit,
+}
+
+/// The callback that gets the result of a change.
+pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+
+/// The change could not be made durable now. The caller must assume that it may be durable all the same.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum StoreError {
+    /// There is no room on the device. The store recovers when there is some.
+    #[error("the store's device is full: {0}")]
+    Full(String),
+    /// A write or an fsync failed. The store reads itself again before it takes another change.
+    #[error("the store failed: {0}")]
+    Failed(String),
+    /// The store did not answer, or not in time.
+    #[error("the store can't be reached: {0}")]
+    Away(String),
+    /// Another instance owns the store, or none does.
+    #[error("this instance does not own the store")]
+    NotOwner,
+    /// The ledger is closed.
+    #[error("the store is closed")]
+    Closed,
+}
+
+/// All that a ledger holds except its floors, read while no instance used it. The default is that of a ledger that doesn't
+/// exist yet.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Contents {
+    /// The mark of each resource, in the byte order of the names.
+    pub marks: BTreeMap<String, Mark>,
+    /// The audit trail, the oldest entry first.
+    pub resets: Vec<AuditEntry>,
+    /// How the latest run has ended.
+    pub found: Found,
+}
+
+/// [`Contents`] and floors. Whoever moves marks must move the floors too.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Whole {
+    pub(crate) contents: Contents,
+    pub(crate) floors: Floors,
+}
+
+/// The largest `settle_after` of all configurations that this process has had. It never shrinks, because a
+/// write that was sent under an earlier configuration can still take effect.
+#[derive(Clone, Debug)]
+pub struct SettleAfter(Arc<AtomicU64>);
+
+impl SettleAfter {
+    /// Begins with the `settle_after` of the first configuration.
+    #[must_use]
+    pub fn new(settle_after: Duration) -> SettleAfter {
+        SettleAfter(Arc::new(AtomicU64::new(ms_up(settle_after))))
+    }
+
+    /// How long the next run has to wait after a crash of this one.
+    #[must_use]
+    pub fn get(&self) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Acquire))
+    }
+
+    /// Takes the value of a new configuration into account. True if it is larger than all before.
+    pub fn grow(&self, settle_after: Duration) -> bool {
+        let ms = ms_up(settle_after);
+        self.0.fetch_max(ms, Ordering::AcqRel) < ms
+    }
+}
+
+/// Changes floors, and waits for the answer.
+pub(crate) fn change_floors_now(ledger: &dyn Ledger, change: FloorChange) -> Result<(), StoreError> {
+    let (reply, answer) = std::sync::mpsc::sync_channel(1);
+    ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
+    answer.recv().unwrap_or(Err(StoreError::Closed))
+}
+
+/// Whole milliseconds, rounded up, so that a wait can become longer but never shorter.
+fn ms_up(wait: Duration) -> u64 {
+    u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+/// Where [`Ledger::scan`] begins to read.
+fn scan_start<'n>(prefix: &'n str, after: Option<&'n str>) -> Bound<&'n str> {
+    match after {
+        Some(after) if after >= prefix => Bound::Excluded(after),
+        _ => Bound::Included(prefix),
+    }
+}
+
+/// A place where marks are durable.
+pub trait Ledger: Send + Sync + 'static {
+    /// Takes a change. Never blocks on I/O.
+    fn submit(&self, change: Change, done: Done);
+
+    /// Up to `limit` marks whose names start with `prefix` and come after `after`, in the byte order of the
+    /// names.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store can't be read now.
+    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError>;
+
+    /// Calls `submit` once. A ledger that can do so puts all changes that come meanwhile into one commit. So `submit`
+    /// has to be short, and must not wait for an answer of the ledger.
+    fn together(&self, submit: &mut dyn FnMut()) {
+        submit();
+    }
+
+    /// The latest `limit` resets, the newest first.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store can't be read now.
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
+
+    /// The floors that the store had when this ledger was opened.
+    fn floors(&self) -> Floors {
+        Floors::default()
+    }
+
+    /// Takes a change of floors. Never blocks on I/O.
+    fn change_floors(&self, _change: FloorChange, done: Done) {
+        done(Err(StoreError::Failed("this store has no floors".to_owned())));
+    }
+
+    /// What this ledger records besides marks. Never changes.
+    fn footprint(&self) -> Footprint<'_> {
+        Footprint::default()
+    }
+
+    /// Whether the gate has to ask [`Ledger::owned`]. Never changes.
+    fn is_leased(&self) -> bool {
+        false
+    }
+
+    /// Whether other instances may own the store. Never changes.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    /// True while it is known that no change can be made durable.
+    fn is_failing(&self) -> bool {
+        false
+    }
+
+    /// Whether this instance may let fenced bytes through at this very moment. The gate asks before each
+    /// system call that could carry the last byte of a write.
+    fn owned(&self) -> bool {
+        true
+    }
+
+    /// Stores how long the next run has to wait if this one crashes from now on. The gate calls it once its
+    /// own wait after an earlier crash is over, and when a new configuration has a larger `settle_after`.
+    ///
+    /// # Errors
+    /// [`StoreError`]: the store keeps the value that it had.
+    fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError>;
+
+    /// Commits what is queued, and closes the store. `clean` means that nothing is in flight; the marker then
+    /// says so.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the marker could not be written: then the next run takes this stop for a crash.
+    fn close(&self, clean: bool) -> Result<(), StoreError>;
+}

@@ -1,0 +1,248 @@
+//! Connects the lock services of the configuration with the fences. `watch.rs` raises a mark when its holder
+//! is gone, and `confirm.rs` asks whether a new token is the present holder's.
+//!
+//! All this runs on one thread of its own, so a slow service delays no request that doesn't need it.
+
+mod confirm;
+mod watch;
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::LocalSet;
+
+use self::confirm::Question;
+use crate::base::Token;
+use crate::config::LockService;
+use crate::locks::{Observer, Trouble};
+use crate::marks::keeper::{CurrentKeeper, Issuers};
+use crate::observe::Metrics;
+
+/// The thread for the lock services of one configuration. It ends when this is dropped.
+#[derive(Debug)]
+pub struct Watcher {
+    services: Arc<Services>,
+    current_keeper: Arc<CurrentKeeper>,
+    /// The first message starts the work, and the end of the channel stops it.
+    thread: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+#[derive(Debug)]
+struct Services(Vec<(Arc<Service>, mpsc::Sender<Question>)>);
+
+/// One lock service.
+#[derive(Debug)]
+struct Service {
+    config: LockService,
+    metrics: Arc<Metrics>,
+    /// For each lock, the resources that it guards and that have a mark.
+    guarded: Mutex<HashMap<String, BTreeMap<Box<str>, Guarded>>>,
+    /// Holders that were confirmed, and that the watch may not have seen.
+    confirmed: Mutex<HashMap<String, Token>>,
+    /// For each [`Task`], why its last question failed.
+    troubles: Mutex<[Option<String>; 2]>,
+}
+
+/// What the watch knows of a resource whose fence may be away.
+#[derive(Clone, Copy, Debug, Default)]
+struct Guarded {
+    /// News of the lock below this token can't raise the mark.
+    known_to: Option<Token>,
+    /// See [`Issuers::is_unheld`].
+    is_unheld: bool,
+}
+
+/// Who asks a service. Each has a client of its own.
+#[derive(Clone, Copy)]
+enum Task {
+    Watch,
+    Confirm,
+}
+
+impl Watcher {
+    /// Makes the thread, which does nothing before [`Watcher::start`].
+    ///
+    /// # Errors
+    /// The system refuses a thread or a runtime.
+    pub fn new(
+        configs: &[LockService],
+        current_keeper: &Arc<CurrentKeeper>,
+        metrics: &Arc<Metrics>,
+    ) -> io::Result<Watcher> {
+        let (mut services, mut work) = (Vec::new(), Vec::new());
+        for config in configs {
+            let service = Arc::new(Service {
+                config: config.clone(),
+                metrics: Arc::clone(metrics),
+                guarded: Mutex::default(),
+                confirmed: Mutex::default(),
+                troubles: Mutex::default(),
+            });
+            let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
+            services.push((Arc::clone(&service), ask));
+            work.push((service, questions));
+        }
+        Ok(Watcher {
+            thread: (!work.is_empty())
+                .then(|| spawn(work, Arc::clone(current_keeper)))
+                .transpose()?,
+            services: Arc::new(Services(services)),
+            current_keeper: Arc::clone(current_keeper),
+        })
+    }
+
+    /// From now on the fences use these services, in place of those before.
+    pub fn start(&self) {
+        let issuers = self
+            .thread
+            .is_some()
+            .then(|| Arc::clone(&self.services) as Arc<dyn Issuers>);
+        // This comes before the marks are read, so that no new resource is missed.
+        self.current_keeper.set_issuers(issuers);
+        if let Some((start, _)) = &self.thread {
+            let _has_started_before = start.try_send(());
+        }
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        if let Some((start, thread)) = self.thread.take() {
+            drop(start);
+            let _a_panic_was_logged = thread.join();
+        }
+    }
+}
+
+fn spawn(
+    work: Vec<(Arc<Service>, mpsc::Receiver<Question>)>,
+    current_keeper: Arc<CurrentKeeper>,
+) -> io::Result<(mpsc::Sender<()>, JoinHandle<()>)> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let (start, mut started) = mpsc::channel(1);
+    let thread = std::thread::Builder::new()
+        .name("fencegate-locks".into())
+        .spawn(move || {
+            LocalSet::new().block_on(&runtime, async {
+                started.recv().await?;
+                for (service, questions) in work {
+                    if service.config.watch {
+                        tokio::task::spawn_local(watch::run(
+                            Arc::clone(&service),
+                            Arc::clone(&current_keeper),
+                        ));
+                    }
+                    if service.config.confirm {
+                        tokio::task::spawn_local(confirm::run(service, questions));
+                    }
+                }
+                started.recv().await
+            });
+            // A name lookup that hangs must not delay a reload or a stop.
+            runtime.shutdown_background();
+        })?;
+    Ok((start, thread))
+}
+
+impl Services {
+    fn of(&self, resource: &str) -> Option<&(Arc<Service>, mpsc::Sender<Question>)> {
+        self.0
+            .iter()
+            .find(|(service, _)| service.config.names.guard(resource))
+    }
+}
+
+impl Issuers for Services {
+    fn must_confirm(&self, resource: &str) -> bool {
+        self.of(resource)
+            .is_some_and(|(service, _)| service.config.confirm)
+    }
+
+    fn confirm(&self, resource: &str, token: Token) -> oneshot::Receiver<bool> {
+        let (answer, answered) = oneshot::channel();
+        match self
+            .of(resource)
+            .and_then(|(service, ask)| Some((service.config.names.lock_of(resource)?, ask)))
+        {
+            // A full queue drops the question, and the request gets 503.
+            Some((lock, ask)) => drop(ask.try_send(Question { lock, token, answer })),
+            None => drop(answer.send(false)),
+        }
+        answered
+    }
+
+    fn describe_lock(&self, resource: &str) -> Option<String> {
+        self.of(resource)?.0.config.describe_lock(resource)
+    }
+
+    fn note_raise(&self, resource: &str) {
+        if let Some((service, _)) = self.of(resource).filter(|(service, _)| service.config.watch) {
+            service.remember(resource, None);
+        }
+    }
+
+    fn note_forgotten(&self, resource: &str) {
+        self.of(resource).inspect(|(service, _)| service.forget(resource));
+    }
+
+    fn is_unheld(&self, resource: &str) -> bool {
+        self.of(resource).is_some_and(|(service, _)| {
+            let (lock, guarded) = (service.config.names.lock_of(resource), service.guarded.lock());
+            lock.and_then(|lock| guarded.get(&lock)?.get(resource))
+                .is_some_and(|known| known.is_unheld)
+        })
+    }
+}
+
+impl Service {
+    /// Notes that a resource has a mark. `highest` is its highest token, if that was just read.
+    fn remember(&self, resource: &str, highest: Option<Token>) {
+        if let Some(lock) = self.config.names.lock_of(resource) {
+            let mut guarded = self.guarded.lock();
+            // After a reset, the token is lower than the known one.
+            guarded
+                .entry(lock)
+                .or_default()
+                .entry(resource.into())
+                .or_default()
+                .known_to = highest;
+        }
+    }
+
+    fn forget(&self, resource: &str) {
+        if let Some(lock) = self.config.names.lock_of(resource)
+            && let Entry::Occupied(mut resources) = self.guarded.lock().entry(lock)
+            && resources.get_mut().remove(resource).is_some()
+            && resources.get().is_empty()
+        {
+            resources.remove();
+        }
+    }
+
+    /// The client in `slot`. It is made anew if there is none, because its files may have been repaired.
+    fn observer<'s>(&self, slot: &'s mut Option<Box<dyn Observer>>) -> Result<&'s mut dyn Observer, Trouble> {
+        let observer = slot
+            .take()
+            .map_or_else(|| self.config.url.observer(), Ok)
+            .map_err(Trouble::Refused)?;
+        Ok(&mut **slot.insert(observer))
+    }
+
+    /// The service is up while no task fails. Otherwise the metric would follow the task that asked last.
+    fn note<T>(&self, task: Task, outcome: &Result<T, Trouble>) {
+        let mut troubles = self.troubles.lock();
+        troubles[task as usize] = outcome.as_ref().err().map(ToString::to_string);
+        let trouble = troubles.iter().flatten().next().cloned();
+        self.metrics.locks.note(&self.config.name, trouble);
+    }
+}
+
+/// More than the fences of one request.
+const QUESTIONS_MAX: usize = 16 * 1024;

@@ -1,0 +1,240 @@
+//! Follows the locks of one service, and tells the keeper which holders are gone. Only an answer of the
+//! service counts: an error or a silence means nothing.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Service, Task};
+use crate::base::Token;
+use crate::locks::{Changes, LockState, Observer, Trouble};
+use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
+use crate::observe::paced;
+
+/// Watches whenever this instance is the owner, until the task is ended.
+pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
+    loop {
+        let keeper = current_keeper.get();
+        if keeper.is_owner() && read_marks(&service, &keeper).await {
+            let mut watch = LockWatch {
+                service: &service,
+                keeper: &keeper,
+                holders: HashMap::new(),
+                is_first: true,
+                has_floors: false,
+                next_read: Instant::now(),
+            };
+            let mut observer = None;
+            let watching = async {
+                while Arc::ptr_eq(&keeper, &current_keeper.get()) {
+                    let outcome = watch.step(&mut observer).await;
+                    service.note(Task::Watch, &outcome);
+                    if outcome.is_err() {
+                        sleep(2 * PAUSE).await;
+                    }
+                }
+            };
+            tokio::select! {
+                () = watching => {}
+                () = read_marks_again(&service, &keeper), if keeper.is_one_of_several() => {}
+            }
+            // An instance that stands by doesn't watch, so nothing else would end this trouble.
+            service.troubles.lock()[Task::Watch as usize] = None;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Finds the marks of other gates whose news this gate has missed. It never returns.
+async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
+    let mut took = Duration::ZERO;
+    loop {
+        sleep(REREAD_PAUSE_MIN.max(100 * took)).await;
+        let began = Instant::now();
+        read_marks(service, keeper).await;
+        took = began.elapsed();
+    }
+}
+
+/// Finds the guarded resources that have a mark already. False if the marks can't be read now.
+async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
+    let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut after = None;
+        let mut unseen: BTreeSet<Box<str>> = service
+            .guarded
+            .lock()
+            .values()
+            .flat_map(|resources| resources.keys().cloned())
+            .collect();
+        loop {
+            let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
+            let page = page
+                .inspect_err(
+                    |error| paced!(warn, %error, "the marks can't be read, so locks are not watched yet"),
+                )
+                .ok()?;
+            for fence in &page.fences {
+                unseen.remove(&*fence.resource);
+                service.remember(&fence.resource, fence.highest);
+            }
+            after = page.next;
+            if after.is_none() {
+                unseen.iter().for_each(|resource| keeper.note_forgotten(resource));
+                return Some(());
+            }
+        }
+    });
+    matches!(reading.await, Ok(Some(())))
+}
+
+/// The watch of one tenure.
+struct LockWatch<'a> {
+    service: &'a Service,
+    keeper: &'a Arc<Keeper>,
+    /// The holder that was seen last, for each lock that was held.
+    holders: HashMap<String, Token>,
+    /// Not all locks have been seen yet.
+    is_first: bool,
+    /// See [`Observer::tells_floors`].
+    has_floors: bool,
+    next_read: Instant,
+}
+
+impl LockWatch<'_> {
+    async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
+        let observer = self.service.observer(observer)?;
+        self.has_floors = observer.tells_floors();
+        let service = self.service;
+        let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
+        match observer
+            .changes_of(&service.config.names.prefix, &guards_mark)
+            .await?
+        {
+            Changes::Some(changes) => changes
+                .into_iter()
+                .for_each(|(lock, state)| self.see(lock, state)),
+            Changes::All(locks) => {
+                let mut all: HashMap<_, _> = locks.into_iter().collect();
+                for lock in self
+                    .guarding_locks()
+                    .into_iter()
+                    .chain(self.holders.keys().cloned())
+                {
+                    all.entry(lock).or_insert(LockState::Free(None));
+                }
+                all.into_iter().for_each(|(lock, state)| self.see(lock, state));
+            }
+            Changes::Unknown => self.read_all(observer).await?,
+        }
+        self.is_first = false;
+        self.check_confirmed(observer).await
+    }
+
+    /// Finds confirmed holders that came and went between two looks of the watch. This needs a new question,
+    /// because the watch's own news can be older than the confirmation.
+    async fn check_confirmed(&self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+        let confirmed = &self.service.confirmed;
+        confirmed
+            .lock()
+            .retain(|lock, token| self.holders.get(lock).is_none_or(|seen| seen < token));
+        let (locks, tokens): (Vec<String>, Vec<Token>) = confirmed
+            .lock()
+            .iter()
+            .take(observer.batch_max())
+            .map(|(lock, token)| (lock.clone(), *token))
+            .unzip();
+        if locks.is_empty() {
+            return Ok(());
+        }
+        for ((lock, token), state) in locks.iter().zip(tokens).zip(observer.read(&locks).await?) {
+            if let LockState::Free(_) = state {
+                self.tell(
+                    lock,
+                    LockNews {
+                        holder: None,
+                        gone: Some(token),
+                        is_first: false,
+                    },
+                );
+                confirmed
+                    .lock()
+                    .retain(|other, newer| (other, *newer) != (lock, token));
+            }
+        }
+        Ok(())
+    }
+
+    fn tell(&self, lock: &str, news: LockNews) {
+        let above_gone = news.gone.map(|gone| Token(gone.0.saturating_add(1)));
+        let (reach, mut resources) = (above_gone.max(news.holder), Vec::new());
+        for (resource, known) in self.service.guarded.lock().get_mut(lock).into_iter().flatten() {
+            resources.push((resource.clone(), reach > known.known_to));
+            known.known_to = known.known_to.max(reach);
+            known.is_unheld = news.holder.is_none() && (news.is_first || known.is_unheld);
+        }
+        for (resource, may_raise) in resources {
+            self.keeper.shut_out(&resource, self.service.config.format, news);
+            if may_raise {
+                self.keeper.shut_out_afar(&resource, news);
+            }
+        }
+    }
+
+    /// Reads all locks that guard a mark. The pause after it leaves the service four fifths of its time.
+    async fn read_all(&mut self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+        sleep_until(self.next_read).await;
+        let (began, locks) = (Instant::now(), self.guarding_locks());
+        if locks.is_empty() {
+            observer.read(&[]).await?;
+        }
+        for batch in locks.chunks(observer.batch_max()) {
+            let states = observer.read(batch).await?;
+            batch
+                .iter()
+                .zip(states)
+                .for_each(|(lock, state)| self.see(lock.clone(), state));
+        }
+        self.next_read = Instant::now() + (began.elapsed() * 4).clamp(PAUSE, PAUSE_MAX);
+        Ok(())
+    }
+
+    fn guarding_locks(&self) -> Vec<String> {
+        self.service.guarded.lock().keys().cloned().collect()
+    }
+
+    fn see(&mut self, lock: String, state: LockState) {
+        let format = self.service.config.format;
+        let before = self.holders.get(&lock).copied();
+        let (holder, gone) = match state {
+            LockState::Held(number) => {
+                let Some(holder) = number.as_token(format) else {
+                    return;
+                };
+                match self.has_floors {
+                    true => (Some(holder), holder.0.checked_sub(1).map(Token)),
+                    false => (Some(holder), before.filter(|before| *before < holder)),
+                }
+            }
+            LockState::Free(last) => (None, before.max(last.and_then(|last| last.as_token(format)))),
+            LockState::Unclear => return,
+        };
+        let news = LockNews {
+            holder,
+            gone,
+            is_first: self.is_first && self.service.config.confirm,
+        };
+        self.tell(&lock, news);
+        match holder {
+            Some(holder) => self.holders.insert(lock, holder),
+            None => self.holders.remove(&lock),
+        };
+    }
+}
+
+const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const REREAD_PAUSE_MIN: Duration = Duration::from_secs(30);
+const PAGE: usize = 10_000;

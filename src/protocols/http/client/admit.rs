@@ -1,0 +1,72 @@
+//! Compares the tokens of a request, and lets it wait while older writes settle.
+
+use std::sync::Arc;
+
+use super::{Client, Plan, Workspace};
+use crate::decide::rules::verdict::Verdict;
+use crate::gate::admission::{self, Entrance};
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::{Flight, Keeper};
+use crate::observe::events::Actor;
+use crate::protocols::http::answer::Answer;
+use crate::protocols::http::side::ClientSide;
+
+impl<'a, S: ClientSide> Client<'a, S> {
+    /// Compares the tokens, and waits if older writes are in flight.
+    pub(super) async fn admit<'k>(
+        &mut self,
+        keeper: &'k Arc<Keeper>,
+        plan: &mut Plan<'a>,
+    ) -> Result<Flight<'k>, Answer> {
+        let (gate, claims) = (self.gate, &self.space.scratch.claims);
+        if claims.is_observed() && claims.verdict() == Verdict::Compare {
+            self.observe_apart(keeper);
+        }
+        let Workspace {
+            alarm, scratch, line, ..
+        } = &mut *self.space;
+        let entrance = Entrance {
+            decisions: gate.decisions(plan.rule.map(|rule| rule.index)),
+            wait_limit: &gate.wait_limit,
+            write: plan.facts.write,
+            by: Actor::Client(self.peer.address),
+            stated: &line.stated,
+        };
+        let entered = admission::enter(keeper, &scratch.claims, entrance, alarm, self.side.left()).await?;
+        if let Some(observed) = &entered.observed {
+            self.report(observed, plan.rule, None, None);
+        }
+        if let Some(write) = plan.uncompared.take_if(|_| !plan.facts.claims) {
+            gate.decisions(None).warnings.passed(write, self.peer.address);
+        }
+        plan.raised = entered.raised;
+        Ok(entered.flight)
+    }
+
+    /// The objects of one request to S3 can fall under rules of both modes. This settles those that only observe.
+    #[cold]
+    fn observe_apart(&mut self, keeper: &Keeper) {
+        let claims = &self.space.scratch.claims;
+        for observer in claims.observers() {
+            let decisions = self.gate.decisions(Some(observer.rule));
+            if let Some(refusal) = admission::observe(keeper, claims, observer, decisions) {
+                self.report(
+                    &refusal,
+                    self.gate.settings.rules.rules.get(observer.rule),
+                    None,
+                    None,
+                );
+            }
+        }
+        self.space.scratch.claims.forget_observers();
+    }
+
+    /// Opens a new connection to the backend, unless the flight is cut meanwhile.
+    pub(super) async fn connect(&self, flight: &Flight<'_>, plan: &Plan<'a>) -> Result<Conn, Answer> {
+        let raised = plan.rule.filter(|_| plan.raised).map(|rule| rule.drain_timeout);
+        let keeper = self.gate.current_keeper.get();
+        let connected =
+            admission::connect(&self.core.pool, flight, raised, &self.space.scratch, &keeper).await;
+        Ok(connected?)
+    }
+}

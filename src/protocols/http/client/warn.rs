@@ -1,0 +1,70 @@
+//! Notices requests that show a gap in the listener's configuration. It refuses nothing.
+
+use memchr::memmem;
+
+use crate::base::field::is_named;
+use crate::decide::rules::{Request, Scratch};
+use crate::observe::Uncompared;
+use crate::protocols::http::Gate;
+
+/// Whether this is a write whose token no fence compares. The scratch has its claims. `keys` are those of a
+/// `DeleteObjects`.
+#[inline]
+pub(super) fn uncompared(
+    gate: &Gate,
+    request: &Request<'_>,
+    keys: Option<&[String]>,
+    scratch: &Scratch,
+) -> Option<Uncompared> {
+    let settings = &gate.settings;
+    (scratch.claims.is_uncompared() && settings.rules.carries_token(request)).then(|| {
+        let examine = || {
+            settings
+                .rules
+                .miss(request, |scratch| _ = settings.extract(request, keys, scratch))
+        };
+        gate.decisions(None).warnings.sample(examine)
+    })
+}
+
+/// Warns if the request is signed for S3, and the listener lacks the key `s3`. `path` is the start of its target.
+#[inline]
+pub(super) fn of_s3(gate: &Gate, request: &Request<'_>, path: &str) {
+    if gate.settings.keys.s3.is_some() {
+        return;
+    }
+    let (warnings, query) = (&gate.decisions(None).warnings, &request.target[path.len()..]);
+    let mut logins = request
+        .fields
+        .iter()
+        .filter(|field| is_named(field.name, b"authorization"));
+    if !warnings.has_seen_s3()
+        && (logins.any(|login| is_signature(login.value))
+            || query.len() >= PRESIGNED_BYTES_MIN && is_presigned(query))
+    {
+        warnings.signed_for_s3(format!("{} {path}", request.method), request.from.ip);
+    }
+}
+
+/// Version 2, or version 4 for S3. Other services, such as `OpenSearch`, use version 4 too.
+fn is_signature(login: &[u8]) -> bool {
+    login.starts_with(b"AWS ") || login.starts_with(b"AWS4-") && has_scope_of_s3(login)
+}
+
+fn is_presigned(query: &str) -> bool {
+    query[1..]
+        .split('&')
+        .any(|pair| match pair.strip_prefix("X-Amz-Credential=") {
+            Some(scope) => crate::base::percent::decoded(scope).is_some_and(|scope| has_scope_of_s3(&scope)),
+            None => pair.starts_with("AWSAccessKeyId="),
+        })
+}
+
+/// The service can also be `s3express` or `s3-outposts`.
+fn has_scope_of_s3(text: &[u8]) -> bool {
+    let service =
+        memmem::find(text, b"/aws4_request").and_then(|end| text[..end].rsplit(|byte| *byte == b'/').next());
+    service.is_some_and(|service| service.starts_with(b"s3"))
+}
+
+const PRESIGNED_BYTES_MIN: usize = "?AWSAccessKeyId=&Signature=".len();

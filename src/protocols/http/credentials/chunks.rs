@@ -1,0 +1,175 @@
+//! An upload whose chunks the client has signed. These signatures build on the client's keys, so the store
+//! would refuse them. It gets the payload without them: [`Rewriter`] has the two forms.
+
+use super::head::Head;
+use super::s3::{PAYLOAD_HASH, UNSIGNED, UNSIGNED_CHUNKS, bad};
+use crate::base::Buf;
+use crate::protocols::http::answer::Answer;
+use crate::wire::aws_chunked::{Checksum, Rewriter};
+use crate::wire::http1::{BodyReader, Framing, Piece};
+
+const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
+const TRAILER: &str = "x-amz-trailer";
+const CODING: &[u8] = b"aws-chunked";
+/// The size of the buffer between the client and the outbox.
+const INBOX_MAX: usize = 64 * 1024;
+
+/// The body of such an upload, on its way from the client to the outbox.
+#[derive(Debug)]
+pub(crate) struct SignedChunks {
+    /// What the client's side has given. It has no memory between two calls of [`SignedChunks::relay`].
+    inbox: Buf,
+    /// Takes off the chunks of HTTP, which some clients put around those of S3.
+    outer: Option<BodyReader>,
+    rewriter: Rewriter,
+    checksum: Option<Checksum>,
+    holds_head: bool,
+}
+
+impl SignedChunks {
+    /// If this head announces signed chunks, it is changed to announce the new body.
+    pub(super) fn of(head: &mut Head<'_>) -> Result<Option<Box<SignedChunks>>, Answer> {
+        refuse_other_trailers(head)?;
+        let has_trailer = match head
+            .only(PAYLOAD_HASH)
+            .and_then(|hash| hash.strip_prefix(b"STREAMING-AWS4-"))
+        {
+            Some(b"HMAC-SHA256-PAYLOAD" | b"ECDSA-P256-SHA256-PAYLOAD") => false,
+            Some(b"HMAC-SHA256-PAYLOAD-TRAILER" | b"ECDSA-P256-SHA256-PAYLOAD-TRAILER") => true,
+            _ => return Ok(None),
+        };
+        let length = head
+            .only(DECODED_LENGTH)
+            .and_then(number)
+            .ok_or_else(|| bad(NO_LENGTH))?;
+        let checksum = head.only(TRAILER).and_then(Checksum::named);
+        if has_trailer && checksum.is_none() || !has_trailer && head.values(TRAILER).next().is_some() {
+            return Err(bad(WRONG_TRAILER));
+        }
+        let is_chunked = !head.take("transfer-encoding").is_empty();
+        let chunks = SignedChunks {
+            inbox: Buf::default(),
+            // The client's side has limited the trailers already.
+            outer: is_chunked.then(|| BodyReader::new(Framing::Chunked, usize::MAX)),
+            rewriter: Rewriter::new(length, checksum),
+            checksum,
+            holds_head: length == 0,
+        };
+        chunks.announce(head);
+        Ok(Some(Box::new(chunks)))
+    }
+
+    fn announce(&self, head: &mut Head<'_>) {
+        head.set("Content-Length", self.rewriter.new_length().to_string());
+        if self.holds_head {
+            head.take("expect");
+        }
+        let fields = head.take("content-encoding");
+        let codings = fields.iter().flat_map(|value| value.split(|byte| *byte == b','));
+        let is_of_the_object = |coding: &&[u8]| !coding.is_empty() && !coding.eq_ignore_ascii_case(CODING);
+        let mut codings: Vec<_> = codings.map(<[u8]>::trim_ascii).filter(is_of_the_object).collect();
+        if self.checksum.is_some() {
+            // Garage finds it only in the first place, and without a space behind it.
+            codings.insert(0, CODING);
+            head.set(PAYLOAD_HASH, UNSIGNED_CHUNKS);
+        } else {
+            head.take(DECODED_LENGTH);
+            head.set(PAYLOAD_HASH, UNSIGNED);
+        }
+        if !codings.is_empty() {
+            head.set("Content-Encoding", codings.join(&b','));
+        }
+    }
+
+    /// The name of the trailer that goes on to the store.
+    pub(crate) fn trailer(&self) -> Option<&'static str> {
+        self.checksum.map(Checksum::name)
+    }
+
+    /// Whether the head must not leave yet. An empty object has no last byte that could be held back, so its
+    /// head waits for the end of the client's body.
+    pub(crate) fn holds_head(&self) -> bool {
+        self.holds_head
+    }
+
+    /// Lends `read` a buffer of at most `buffer_max` bytes for a part of the client's body, and rewrites that
+    /// part into the outbox.
+    pub(crate) fn relay<T>(
+        &mut self,
+        outbox: &mut Buf,
+        buffer_max: usize,
+        read: impl FnOnce(&mut Buf) -> Result<T, Answer>,
+    ) -> Result<T, Answer> {
+        let buffer_max = buffer_max.min(INBOX_MAX);
+        self.inbox.take_spare_up_to(buffer_max);
+        let result = read(&mut self.inbox)?;
+        let was_full = self.inbox.is_full();
+        self.rewrite(outbox.end())?;
+        if was_full {
+            self.inbox.grow_for_a_stream(buffer_max);
+        }
+        self.inbox.release();
+        Ok(result)
+    }
+
+    /// The client's body has ended. Adds the end of the new body to the outbox.
+    pub(crate) fn finish(&mut self, outbox: &mut Buf) -> Result<(), Answer> {
+        self.rewriter.finish(outbox.end()).map_err(malformed)?;
+        self.holds_head = false;
+        Ok(())
+    }
+
+    fn rewrite(&mut self, out: &mut Vec<u8>) -> Result<(), Answer> {
+        let Some(outer) = &mut self.outer else {
+            self.rewriter.feed(self.inbox.filled(), out).map_err(malformed)?;
+            self.inbox.clear();
+            return Ok(());
+        };
+        loop {
+            match outer.next(self.inbox.filled()).map_err(malformed)? {
+                Piece::Data { skip, len } => {
+                    let part = &self.inbox.filled()[skip..skip + len];
+                    self.rewriter.feed(part, out).map_err(malformed)?;
+                    self.inbox.consume(skip + len);
+                }
+                // The trailers of HTTP are dropped: a body with a length can't have any.
+                Piece::NeedMore { skip } | Piece::End { consumed: skip, .. } => {
+                    self.inbox.consume(skip);
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// A store takes the trailers that the head announces for fields of the request. The gate doesn't read
+/// unsigned chunks, so this is its only look at their trailers.
+fn refuse_other_trailers(head: &Head<'_>) -> Result<(), Answer> {
+    let mut names = head
+        .values(TRAILER)
+        .flat_map(|value| value.split(|byte| *byte == b','));
+    match names.all(|name| {
+        name.trim_ascii()
+            .to_ascii_lowercase()
+            .starts_with(b"x-amz-checksum-")
+    }) {
+        true => Ok(()),
+        false => Err(bad(
+            "x-amz-trailer may only name a checksum; send other fields as headers",
+        )),
+    }
+}
+
+/// A plain number below 10^18.
+fn number(text: &[u8]) -> Option<u64> {
+    let is_plain = text.len() <= 18 && text.iter().all(u8::is_ascii_digit);
+    std::str::from_utf8(text).ok()?.parse().ok().filter(|_| is_plain)
+}
+
+fn malformed(error: impl std::fmt::Display) -> Answer {
+    bad(&format!("the aws-chunked body is malformed: {error}"))
+}
+
+const NO_LENGTH: &str = "signed chunks need one x-amz-decoded-content-length with the length of the object";
+const WRONG_TRAILER: &str = "signed chunks need x-amz-trailer exactly if x-amz-content-sha256 ends in -TRAILER, \
+    and it must name one checksum that the gate knows, such as x-amz-checksum-crc32c";

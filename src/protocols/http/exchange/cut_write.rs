@@ -1,0 +1,104 @@
+//! A write that was cut after it was exposed. The backend may be carrying it out, and after a reset the gate
+//! would never learn when that is over. So the gate only ends its side of the connection. The write has settled
+//! when the backend has answered, or has ended its side too.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+
+use super::super::Gate;
+use super::down::ANSWER_HEAD_MAX;
+use crate::base::Reason;
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::Flight;
+use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_response};
+
+/// Such a write. If it is dropped, its connection is reset, and then its doubt begins.
+#[derive(Debug)]
+pub(crate) struct CutWrite<'k> {
+    pub(super) conn: Conn,
+    pub(super) flight: Flight<'k>,
+}
+
+impl<'k> CutWrite<'k> {
+    /// Waits until the backend has finished with the write.
+    ///
+    /// # Errors
+    /// The flight that is in doubt, and why. Its connection has been reset.
+    pub(crate) async fn settle(mut self, gate: &Gate) -> Result<(), (Flight<'k>, Reason)> {
+        let upstream = &gate.settings.keys.upstream;
+        let mut lapse = self.flight.lapse_waiter();
+        let lapsed = poll_fn(|cx| {
+            lapse
+                .as_mut()
+                .map_or(Poll::Pending, |lapse| lapse.poll_lapsed(cx))
+        });
+        let reason = tokio::select! {
+            biased;
+            () = lapsed => Reason::NotOwner,
+            () = tokio::time::sleep(upstream.response_timeout) => Reason::UpstreamTimeout,
+            status = self.last_status() => match status {
+                Ok(status) if status.is_none_or(|status| !upstream.in_doubt_statuses.contains(&status)) => {
+                    drop(self.conn);
+                    self.flight.settle();
+                    return Ok(());
+                }
+                Ok(_) | Err(_) => Reason::UpstreamFailed,
+            },
+        };
+        Err((self.flight, reason))
+    }
+
+    /// The status of the backend's whole answer. `None` if it has closed the connection without one.
+    async fn last_status(&mut self) -> io::Result<Option<u16>> {
+        self.conn.end_writes()?;
+        let Some((status, framing)) = self.final_head().await? else {
+            return Ok(None);
+        };
+        let mut body = BodyReader::new(framing, ANSWER_HEAD_MAX);
+        loop {
+            match body.next(self.conn.inbox.filled()).map_err(io::Error::other)? {
+                Piece::End { .. } => return Ok(Some(status)),
+                Piece::Data { skip, len } => self.conn.inbox.consume(skip + len),
+                Piece::NeedMore { skip } => {
+                    self.conn.inbox.consume(skip);
+                    if !self.read_more().await? {
+                        body.finish().map_err(io::Error::other)?;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn final_head(&mut self) -> io::Result<Option<(u16, Framing)>> {
+        while self.conn.inbox.len() <= ANSWER_HEAD_MAX {
+            let inbox = &mut self.conn.inbox;
+            let Some(end) = find_head_end(inbox.filled(), 0) else {
+                match self.read_more().await? {
+                    true => continue,
+                    false if self.conn.inbox.is_empty() => return Ok(None),
+                    false => break,
+                }
+            };
+            let head = parse_response(&inbox.filled()[..end], "PUT", &mut HeaderStorage::new())
+                .map(|head| (!head.is_interim()).then_some((head.status, head.framing)));
+            inbox.consume(end);
+            match head {
+                Ok(None) => {}
+                Ok(head) => return Ok(head),
+                Err(_) => break,
+            }
+        }
+        Err(io::ErrorKind::InvalidData.into())
+    }
+
+    /// False if the backend has ended its side, also without TLS's own end.
+    async fn read_more(&mut self) -> io::Result<bool> {
+        // An answer without an end must not keep the time limit from being seen.
+        tokio::task::yield_now().await;
+        match self.conn.read_more().await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+            read => read.map(|()| true),
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! The answer's way from the backend to the client. A flight is settled when the whole answer has come, even
+//! if the client has left.
+
+use std::io;
+use std::time::Instant;
+
+use super::super::side::ClientSide;
+use super::super::spliced::Unread;
+use super::{Exchange, Failure, Progress, Step};
+use crate::base::Reason;
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::Flight;
+use crate::protocols::http::answer::Answer;
+use crate::protocols::http::redirect::{self, Origin};
+use crate::wire::http1::{BodyReader, HeaderStorage, Piece, ResponseHead, find_head_end, parse_response};
+
+/// The largest head of an answer.
+pub(super) const ANSWER_HEAD_MAX: usize = 256 * 1024;
+
+impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+    pub(super) fn wants_answer(&self) -> bool {
+        self.conn.is_some()
+            && match self.answer {
+                Progress::Head { .. } => true,
+                Progress::Body { .. } => self.client_gone || self.side.has_room(),
+                Progress::Switched | Progress::Done => false,
+            }
+    }
+
+    pub(super) fn pull_answer(&mut self) -> Step<'k> {
+        if !self.wants_answer() {
+            return Ok(false);
+        }
+        let Some(conn) = &mut self.conn else {
+            return Ok(false);
+        };
+        let spliced = match &mut self.answer {
+            Progress::Body { reader: body, .. }
+                if !self.client_gone && conn.inbox.is_empty() && self.mask.is_none() =>
+            {
+                self.side.splice(Unread {
+                    stream: conn.stream(),
+                    body,
+                })
+            }
+            _ => None,
+        };
+        let read = spliced.unwrap_or_else(|| match &mut self.answer {
+            // A body with a length needs no parsing, so it is read directly into the client's buffer.
+            Progress::Body { reader, .. }
+                if !self.client_gone
+                    && conn.inbox.is_empty()
+                    && self.mask.is_none()
+                    && let Some(left @ 1..) = reader.remaining()
+                    && let Some(reply) = self.side.straight() =>
+            {
+                // A client that reads slowly should hold one buffer, not two.
+                conn.inbox.release();
+                let before = reply.len();
+                let read = conn.read_into(reply, usize::try_from(left).unwrap_or(usize::MAX));
+                if let Ok(1..) = read {
+                    let _all_payload = reader.next(&reply.filled()[before..]);
+                }
+                read
+            }
+            _ => {
+                conn.inbox.take_spare_up_to(self.side.buffer_max());
+                conn.read()
+            }
+        });
+        match read {
+            Ok(0) => self.backend_closed(),
+            Ok(_) => {
+                self.answer_moved_at = Instant::now();
+                self.read_answer()
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(self.backend_gone(format!("the backend's connection broke: {error}"))),
+        }
+    }
+
+    /// Reads the inbox as far as it goes.
+    fn read_answer(&mut self) -> Step<'k> {
+        while let Some(conn) = &mut self.conn {
+            match &mut self.answer {
+                Progress::Head { searched } => {
+                    let end = find_head_end(conn.inbox.filled(), *searched);
+                    // The limit is on the head's size, however many reads it came in.
+                    if end.unwrap_or(conn.inbox.len()) > ANSWER_HEAD_MAX {
+                        return Err(self.lose_answer("the head of the backend's answer is too large"));
+                    }
+                    let Some(end) = end else {
+                        *searched = conn.inbox.len();
+                        break;
+                    };
+                    // Moved out, so that the head can be read while `self` changes.
+                    let mut inbox = std::mem::take(&mut conn.inbox);
+                    let taken = self.take_head(&inbox.filled()[..end]);
+                    taken.map_err(|detail| self.lose_answer(detail))?;
+                    inbox.consume(end);
+                    if let Some(conn) = &mut self.conn {
+                        conn.inbox = inbox;
+                    }
+                }
+                Progress::Body { reader, .. } => match reader.next(conn.inbox.filled()) {
+                    Ok(Piece::Data { skip, len }) => {
+                        if !self.client_gone {
+                            let piece = &conn.inbox.filled()[skip..skip + len];
+                            match &mut self.mask {
+                                Some(mask) => self.side.put(&mask.apply(piece)),
+                                None => self.side.put(piece),
+                            }
+                        }
+                        conn.inbox.consume(skip + len);
+                    }
+                    Ok(Piece::NeedMore { skip }) => {
+                        conn.inbox.consume(skip);
+                        break;
+                    }
+                    Ok(Piece::End { consumed, trailers }) => {
+                        if !self.client_gone {
+                            let trailers = &conn.inbox.filled()[trailers];
+                            match self.gate.settings.credentials() {
+                                Some(_) => self.side.finish(&without_cookies(trailers)),
+                                None => self.side.finish(trailers),
+                            }
+                        }
+                        conn.inbox.consume(consumed);
+                        self.settle();
+                    }
+                    Err(error) => {
+                        return Err(self.lose_answer(format!("the body of the backend's answer: {error}")));
+                    }
+                },
+                Progress::Switched | Progress::Done => break,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Passes an interim answer on, or begins the final one.
+    fn take_head(&mut self, head: &[u8]) -> Result<(), &'static str> {
+        let facts = self.about.facts;
+        let mut storage = HeaderStorage::new();
+        let method = if facts.head_only { "HEAD" } else { "GET" };
+        let mut head =
+            parse_response(head, method, &mut storage).map_err(|_| "the backend's answer is malformed")?;
+        if let Some(credentials) = self.gate.settings.credentials() {
+            // With the cookie of the gate's session, a client could use the backend directly.
+            head.drop_fields("set-cookie");
+            self.mask = credentials.current().mask(head.status);
+        }
+        self.answer = if head.is_interim() {
+            // A client that doesn't read misses some of them. Otherwise they would pile up here.
+            let is_wanted =
+                self.side.has_room() && (head.status != 100 || std::mem::take(&mut self.owes_continue));
+            if is_wanted && !self.client_gone {
+                self.side.hint(&head);
+            }
+            Progress::Head { searched: 0 }
+        } else if head.status != 101 {
+            self.begin_answer(&head)
+        } else if facts.upgrade && self.is_sent {
+            self.side.begin(&head, true);
+            Progress::Switched
+        } else {
+            return Err("the backend switched protocols, but the request did not ask for that");
+        };
+        Ok(())
+    }
+
+    fn begin_answer(&mut self, head: &ResponseHead<'_, '_>) -> Progress {
+        self.owes_continue = false;
+        if !self.is_sent {
+            self.end_request();
+        }
+        self.keep_client &= !self.gate.phase.is_draining();
+        let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
+        let doubtful = in_doubt_statuses.contains(&head.status);
+        if self.withhold_redirect(head, doubtful) && self.flight.is_none() {
+            // The write was cut, so the rest of the answer settles nothing.
+            self.conn = None;
+            return Progress::Done;
+        }
+        if !self.client_gone {
+            self.keep_client = self.side.begin(head, self.keep_client);
+        }
+        // A connection is kept for one client only if the backend says that it authenticates connections. If
+        // only the client says so, the connection is closed. Otherwise any client could occupy connections
+        // for as long as it likes.
+        let bound = self.conn.as_ref().is_some_and(Conn::is_own) || head.connection_auth;
+        Progress::Body {
+            reader: BodyReader::new(head.framing, ANSWER_HEAD_MAX),
+            reusable: head.keep_alive && self.is_sent && (bound || !self.about.facts.connection_auth),
+            bound,
+            doubtful,
+        }
+    }
+
+    /// Keeps the answer from the client if it would send a write past the gate. Its body is still read, because
+    /// the whole answer settles the flight (S4).
+    fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
+        let leads_past = |origin: &Origin| origin.is_left_by(head, &self.gate.listener);
+        if !self.about.origin.is_some_and(leads_past) {
+            return false;
+        }
+        let is_sent = self.is_sent || self.flight.as_ref().is_some_and(Flight::is_committed);
+        self.instead = Some(Box::new(redirect::refusal(head.status, is_sent, doubtful)));
+        self.client_gone = true;
+        true
+    }
+
+    /// The answer came before the whole request was sent. Nothing more is sent, and a flight that has not
+    /// committed is cut.
+    fn end_request(&mut self) {
+        self.stop_sending = true;
+        self.keep_client = false;
+        self.return_outbox();
+        self.watch = None;
+        self.flight.take_if(|flight| !flight.is_committed());
+    }
+
+    /// The whole answer has come.
+    fn settle(&mut self) {
+        let answer = std::mem::replace(&mut self.answer, Progress::Done);
+        let Progress::Body {
+            reusable,
+            bound,
+            doubtful,
+            ..
+        } = answer
+        else {
+            return;
+        };
+        let now = self.answer_moved_at;
+        if self.is_sent {
+            let took = now.saturating_duration_since(self.request_moved_at);
+            self.gate.metrics.upstream_seconds.observe(took);
+        }
+        self.watch = None;
+        if doubtful {
+            // Perhaps a proxy in front of the backend has answered, and the backend still works on the write
+            // (S6). The reset comes first, because the kernel may still have the end of the write.
+            self.conn
+                .take_if(|_| self.flight.as_ref().is_some_and(Flight::is_committed));
+            self.lose_flight("in-doubt-status");
+        } else if let Some(flight) = self.flight.take() {
+            flight.settle();
+        }
+        let conn = self.conn.take();
+        let Some(mut conn) = conn.filter(|conn| reusable && conn.inbox.is_empty()) else {
+            return;
+        };
+        conn.inbox.release();
+        if bound {
+            conn.bind();
+            conn.rest(now);
+            self.conn = Some(conn);
+        } else {
+            self.core.pool.put(conn, now);
+        }
+    }
+
+    fn backend_closed(&mut self) -> Step<'k> {
+        if let Progress::Body { reader, .. } = &mut self.answer
+            && reader.finish().is_ok()
+        {
+            self.answer_moved_at = Instant::now();
+            return self.read_answer();
+        }
+        Err(self.backend_gone("the backend closed the connection before its answer was complete"))
+    }
+
+    /// No more of the answer will come. If an idle connection was closed without a word, a read is sent
+    /// again.
+    fn backend_gone(&mut self, detail: impl Into<String>) -> Failure<'k> {
+        let is_repeatable = matches!(self.answer, Progress::Head { .. }) && self.about.facts.is_repeatable();
+        let is_silent = |conn: &mut Conn| is_repeatable && conn.is_reused() && conn.inbox.is_empty();
+        if self.conn.take_if(is_silent).is_some()
+            && let Some(flight) = self.flight.take()
+        {
+            return Failure::Unanswered(flight);
+        }
+        self.lose_answer(detail)
+    }
+
+    pub(super) fn lose_answer(&mut self, detail: impl Into<String>) -> Failure<'k> {
+        self.lose(Answer::new(Reason::UpstreamFailed, detail))
+    }
+
+    pub(super) fn push_answer(&mut self) -> Step<'k> {
+        if self.client_gone || self.side.is_empty() {
+            return Ok(false);
+        }
+        match self.side.push() {
+            Ok(taken) => {
+                self.taken += taken;
+                self.answer_moved_at = Instant::now();
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+            Err(_) => self.drop_client()?,
+        }
+        Ok(true)
+    }
+
+    /// The client has left, or doesn't read. The answer to a write that was sent is still awaited, because it
+    /// settles the flight (S8).
+    pub(super) fn drop_client(&mut self) -> Result<(), Failure<'k>> {
+        self.client_gone = true;
+        self.side.forget_answer();
+        let is_committed = self.flight.as_ref().is_some_and(Flight::is_committed);
+        if is_committed || self.about.facts.write && self.is_sent {
+            Ok(())
+        } else {
+            Err(Failure::Reset)
+        }
+    }
+}
+
+fn without_cookies(trailers: &[u8]) -> Vec<u8> {
+    let lines = trailers.split_inclusive(|byte| *byte == b'\n');
+    let others = lines.filter(|line| !line.to_ascii_lowercase().starts_with(b"set-cookie:"));
+    others.flatten().copied().collect()
+}

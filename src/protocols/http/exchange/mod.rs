@@ -1,0 +1,357 @@
+//! One request on its way to the backend, and its answer on the way back. One task drives both sockets.
+//!
+//! The loop in [`Exchange::run`] moves bytes in both directions, and waits when nothing can be moved. When it
+//! ends, the flight is settled, lost or cut. Dropping a flight is always safe.
+//!
+//! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
+//! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
+
+mod cut_write;
+mod down;
+mod tail;
+mod tunnel;
+mod up;
+mod wait;
+
+use std::time::Instant;
+
+pub(crate) use self::cut_write::CutWrite;
+pub(crate) use self::up::open_request;
+use super::answer::Answer;
+use super::body_end::BodyEnd;
+use super::credentials::{Mask, SignedChunks};
+use super::redirect::Origin;
+use super::request::Facts;
+use super::side::{ClientSide, Next};
+use super::spliced::Spliced;
+use super::{Core, Gate};
+use crate::base::Buf;
+use crate::decide::rules::{Rule, Scratch};
+use crate::gate::admission::{Refusal, asks_of};
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::{Cut, Flight, LapseWaiter, Lost, Watch};
+use crate::net::Alarm;
+use crate::wire::http1::BodyReader;
+
+/// The client has got its answer.
+#[derive(Debug)]
+pub struct Answered {
+    /// What the client's connection does next.
+    pub next: Next,
+    /// The backend's connection, if only this client may use it from now on.
+    pub own: Option<Conn>,
+}
+
+/// Why the client has not got the backend's answer.
+#[derive(Debug)]
+pub enum Failure<'k> {
+    /// The client has left or doesn't read, or its answer broke off. Its connection must be reset.
+    Reset,
+    /// Nothing has gone to the client yet. It gets this answer of the gate's own.
+    Refused(Answer),
+    /// An idle connection turned out to be closed before it took a byte. The request can be sent on another
+    /// one. The flight is not committed.
+    Unsent(Flight<'k>),
+    /// An idle connection turned out to be closed, and this read got no answer. It can be sent again.
+    Unanswered(Flight<'k>),
+}
+
+/// What an exchange needs to know about its request.
+#[derive(Clone, Copy, Debug)]
+pub struct About<'a> {
+    /// The facts of its head.
+    pub facts: Facts,
+    /// The names of its resources, for events.
+    pub names: &'a Scratch,
+    /// The rule that takes it.
+    pub rule: Option<&'a Rule>,
+    /// Where a redirect has to lead. `None` if it may lead anywhere.
+    pub origin: Option<&'a Origin>,
+}
+
+/// A request in flight.
+pub struct Exchange<'a, 'k, S> {
+    gate: &'a Gate,
+    core: &'a Core,
+    side: &'a mut S,
+    alarm: &'a mut Alarm,
+    /// Bytes for the backend.
+    outbox: &'a mut Buf,
+    /// Stands between the client and the outbox, if the body has to be rewritten.
+    chunks: Option<&'a mut SignedChunks>,
+    /// The piece of the request that follows the outbox.
+    spliced: Spliced,
+    about: About<'a>,
+    /// `None` once it is dropped or back in the pool. It stands before the flight, so that a dropped exchange
+    /// resets the connection before its doubt begins.
+    conn: Option<Conn>,
+    /// `None` once it is settled or lost.
+    flight: Option<Flight<'k>>,
+    answer: Progress,
+    /// Hides the gate's credentials in the answer's body.
+    mask: Option<Box<Mask>>,
+    /// Wakes this task when a fence of the flight shuts.
+    watch: Option<Watch<'k>>,
+    /// Wakes this task when this instance is no longer the owner.
+    lapse: Option<LapseWaiter>,
+    /// The backend writes while the body arrives, so a newer holder doesn't cut the write once it has begun.
+    commits_at_first_byte: bool,
+    /// Where the request ends for the backend.
+    end: BodyEnd,
+    /// The backend may have got enough to carry out the write before the request's end: see `tail.rs`.
+    is_exposed: bool,
+    /// The backend has taken the whole request.
+    is_sent: bool,
+    /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
+    stop_sending: bool,
+    /// The backend's socket has been full at least once.
+    was_blocked: bool,
+    /// The client waits for a 100, and has not got one.
+    owes_continue: bool,
+    /// The client gets nothing more of the backend's answer, because it has left or gets another one `instead`.
+    client_gone: bool,
+    /// The gate's own answer, which the client gets once the backend's answer has come.
+    instead: Option<Box<Answer>>,
+    keep_client: bool,
+    /// A newer holder waits for the end of this answer.
+    raise_wait: Option<RaiseWait>,
+    /// How many bytes of the answer the client has taken.
+    taken: usize,
+    /// When the client or the backend's socket last moved a part of the request.
+    request_moved_at: Instant,
+    /// When the backend or the client's socket last moved a part of the answer.
+    answer_moved_at: Instant,
+}
+
+/// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
+/// meanwhile.
+#[derive(Clone, Copy, Debug)]
+struct RaiseWait {
+    since: Instant,
+    window_began: Instant,
+    /// What the client had taken when the window began.
+    taken_before: usize,
+}
+
+/// How far the answer has come.
+#[derive(Debug)]
+enum Progress {
+    /// Its head is still to come. The first `searched` bytes in the inbox don't hold its end.
+    Head { searched: usize },
+    /// Its body is coming.
+    Body {
+        reader: BodyReader,
+        /// The backend's connection can take another request afterwards.
+        reusable: bool,
+        /// The backend has authenticated the connection as a whole.
+        bound: bool,
+        /// The status is one of `in_doubt_statuses`.
+        doubtful: bool,
+    },
+    /// The backend speaks another protocol from now on.
+    Switched,
+    /// All of it has come.
+    Done,
+}
+
+/// The result of one attempt to move bytes: whether any were moved.
+type Step<'k> = Result<bool, Failure<'k>>;
+
+/// After so many turns without a wait, other tasks get their turn.
+const BUSY_TURNS_MAX: u32 = 16;
+
+impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
+    /// Prepares an exchange. The outbox holds what has come of the request.
+    #[must_use]
+    #[expect(clippy::too_many_arguments, reason = "they are borrowed from several owners")]
+    pub(crate) fn new(
+        gate: &'a Gate,
+        core: &'a Core,
+        side: &'a mut S,
+        alarm: &'a mut Alarm,
+        outbox: &'a mut Buf,
+        chunks: Option<&'a mut SignedChunks>,
+        about: About<'a>,
+        flight: Flight<'k>,
+        conn: Conn,
+    ) -> Self {
+        let (facts, now) = (about.facts, Instant::now());
+        let commits_at_first_byte = facts.write && (facts.is_partial || gate.commits_at_first_byte());
+        Exchange {
+            end: match commits_at_first_byte {
+                true => BodyEnd::Unknown,
+                false => tail::with_head(facts.body_end, outbox.filled()),
+            },
+            is_exposed: false,
+            gate,
+            core,
+            owes_continue: facts.expect_continue && !side.is_whole(),
+            side,
+            alarm,
+            outbox,
+            chunks,
+            spliced: Spliced::default(),
+            about,
+            flight: Some(flight),
+            conn: Some(conn),
+            answer: Progress::Head { searched: 0 },
+            mask: None,
+            watch: None,
+            lapse: None,
+            commits_at_first_byte,
+            is_sent: false,
+            stop_sending: false,
+            was_blocked: false,
+            client_gone: false,
+            instead: None,
+            keep_client: facts.keep_alive,
+            raise_wait: None,
+            taken: 0,
+            request_moved_at: now,
+            answer_moved_at: now,
+        }
+    }
+
+    /// Runs the exchange to its end.
+    ///
+    /// # Errors
+    /// The client has not got the backend's answer.
+    pub async fn run(&mut self) -> Result<Answered, Failure<'k>> {
+        let mut busy_turns = 0;
+        loop {
+            let request_moved = !self.is_sent && (self.pull_request()? | self.push_request()?);
+            let answer_moved = self.pull_answer()? | self.push_answer()?;
+            match self.answer {
+                Progress::Switched => return Box::pin(self.tunnel()).await,
+                Progress::Done if self.side.is_empty() || self.client_gone => return self.answered(),
+                _ => {}
+            }
+            if (self.is_sent || !request_moved) && !answer_moved {
+                busy_turns = 0;
+                self.wait().await?;
+                continue;
+            }
+            busy_turns += 1;
+            if busy_turns % BUSY_TURNS_MAX == 0 {
+                // A fast stream never waits, so nothing else would let other tasks run or notice a newer
+                // holder.
+                tokio::task::yield_now().await;
+                self.cut_if_stale()?;
+            }
+        }
+    }
+
+    /// After [`Exchange::run`]: the write, if it was cut and has not settled.
+    #[inline]
+    pub(crate) fn cut_write(&mut self) -> Option<Box<CutWrite<'k>>> {
+        if !self.needs_orderly_cut() {
+            return None;
+        }
+        let (conn, flight) = (self.conn.take()?, self.flight.take()?);
+        Some(Box::new(CutWrite { conn, flight }))
+    }
+
+    /// Whether the flight has committed early and can still be cut. A cut then leaves a [`CutWrite`].
+    #[inline]
+    fn needs_orderly_cut(&self) -> bool {
+        self.is_exposed
+            && !(self.is_sent || self.stop_sending || self.commits_at_first_byte)
+            && self.flight.as_ref().is_some_and(Flight::is_committed)
+    }
+
+    fn cut_if_stale(&mut self) -> Result<(), Failure<'k>> {
+        let Some(flight) = self.flight.as_ref().filter(|flight| flight.is_fenced_write()) else {
+            return Ok(());
+        };
+        if self.is_sent || self.stop_sending && flight.is_committed() {
+            Ok(())
+        } else if !flight.may_go_on() {
+            Err(self.not_owner())
+        } else if flight.is_current() || flight.is_committed() && self.commits_at_first_byte {
+            Ok(())
+        } else {
+            Err(self.cut(flight.cut()))
+        }
+    }
+
+    fn answered(&mut self) -> Result<Answered, Failure<'k>> {
+        if let Some(answer) = self.instead.take() {
+            return Err(Failure::Refused(*answer));
+        }
+        if self.client_gone {
+            return Err(Failure::Reset);
+        }
+        let next = match (self.stop_sending, self.keep_client) {
+            (true, _) => Next::Linger,
+            (false, true) => Next::Request,
+            (false, false) => Next::Close,
+        };
+        let own = self.conn.take();
+        Ok(Answered { next, own })
+    }
+
+    /// The backend's answer is lost, and the client gets `answer` if nothing has gone to it. A committed
+    /// flight is in doubt from now on, and the backend's connection is reset.
+    fn lose(&mut self, mut answer: Answer) -> Failure<'k> {
+        answer.in_doubt = self.about.facts.write && (self.is_sent || self.is_exposed);
+        self.watch = None;
+        self.conn = None;
+        self.lose_flight(answer.refusal.reason.as_str());
+        let is_silent = matches!(self.answer, Progress::Head { .. }) && self.side.is_empty();
+        if is_silent && !self.client_gone || self.instead.is_some() {
+            Failure::Refused(answer)
+        } else {
+            Failure::Reset
+        }
+    }
+
+    fn lose_flight(&mut self, reason: &'static str) {
+        if let Some(flight) = self.flight.take() {
+            lose(flight, reason, self.gate, self.about.names, self.about.rule);
+        }
+    }
+
+    /// The client's body is malformed, or doesn't go on.
+    fn break_off(&mut self, answer: Answer) -> Failure<'k> {
+        match self.needs_orderly_cut() {
+            true => self.refuse(answer),
+            false => self.lose(answer),
+        }
+    }
+
+    /// The flight may not send any more.
+    fn cut(&mut self, cut: Cut) -> Failure<'k> {
+        let keeper = self.gate.current_keeper.get();
+        self.refuse(Refusal::cut(cut, &asks_of(&self.about.names.claims), &keeper).into())
+    }
+
+    /// Unless the write is exposed, the backend's connection is reset, so that nothing more of it leaves.
+    fn refuse(&mut self, mut answer: Answer) -> Failure<'k> {
+        self.watch = None;
+        answer.in_doubt = self.is_exposed;
+        if !self.needs_orderly_cut() {
+            self.conn = None;
+            self.flight = None;
+        }
+        match self.client_gone {
+            true => Failure::Reset,
+            false => Failure::Refused(answer),
+        }
+    }
+}
+
+/// The answer to this flight is lost.
+pub(crate) fn lose(
+    flight: Flight<'_>,
+    reason: &'static str,
+    gate: &Gate,
+    names: &Scratch,
+    rule: Option<&Rule>,
+) {
+    flight.lose_known(&Lost {
+        reason,
+        listener: &gate.listener.name,
+        rule: rule.map(|rule| &*rule.name),
+        resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
+    });
+}

@@ -1,0 +1,131 @@
+//! An upgraded connection: relays bytes in both directions until both sides have ended. Nothing on it is
+//! fenced. An exchange comes here only on a listener with `upgrades: pass`, and after the backend's own 101.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use super::super::side::{ClientSide, Next, Wire};
+use super::{Answered, Exchange, Failure};
+use crate::base::Buf;
+use crate::gate::upstream::{Conn, Sent};
+use crate::marks::keeper::Flight;
+
+impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+    /// Runs the tunnel to its end. The 101 has answered the request, so its flight is settled.
+    pub(super) async fn tunnel(&mut self) -> Result<Answered, Failure<'k>> {
+        self.watch = None;
+        if let Some(flight) = self.flight.take() {
+            flight.settle();
+        }
+        let (Some(mut conn), Some(client)) = (self.conn.take(), self.side.wire()) else {
+            return Err(Failure::Reset);
+        };
+        // Bytes that came right behind the two heads go first.
+        std::mem::swap(client.inbox, self.outbox);
+        client.reply.end().extend_from_slice(conn.inbox.filled());
+        conn.inbox.clear();
+        let mut tunnel = Tunnel {
+            client,
+            outbox: self.outbox,
+            conn,
+            client_ended: false,
+            backend_ended: false,
+        };
+        let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
+        let mut deadline = Instant::now() + idle_timeout;
+        while !tunnel.client_ended || !tunnel.backend_ended {
+            if tunnel.relay().map_err(|_| Failure::Reset)? {
+                deadline = Instant::now() + idle_timeout;
+                // A fast tunnel never waits, so nothing else would let other tasks run.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let ready = poll_fn(|cx| match tunnel.poll_ready(cx) {
+                Poll::Ready(()) => Poll::Ready(true),
+                Poll::Pending => self.alarm.poll(cx, deadline).map(|()| false),
+            });
+            if !ready.await {
+                return Err(Failure::Reset);
+            }
+        }
+        tunnel.conn.close();
+        let next = Next::Close;
+        Ok(Answered { next, own: None })
+    }
+}
+
+/// Both connections. Each buffer is emptied before more is read into it.
+struct Tunnel<'a> {
+    client: Wire<'a>,
+    outbox: &'a mut Buf,
+    conn: Conn,
+    /// The client has ended its side, and the backend knows.
+    client_ended: bool,
+    /// The backend has ended its side, and the client knows.
+    backend_ended: bool,
+}
+
+impl Tunnel<'_> {
+    /// Moves bytes in both directions. False if nothing could be moved.
+    fn relay(&mut self) -> io::Result<bool> {
+        let Wire { stream, reply, .. } = &mut self.client;
+        let mut moved = false;
+        if !self.client_ended
+            && self.outbox.is_empty()
+            && let Some(read) = unless_blocked(stream.try_read(self.outbox, usize::MAX))?
+        {
+            moved = true;
+            if read == 0 {
+                self.client_ended = true;
+                self.conn.end_writes()?;
+            }
+        }
+        if !self.outbox.is_empty() {
+            match self.conn.send(&mut Flight::unfenced(), self.outbox, false, false) {
+                Sent::All | Sent::Part => moved = true,
+                Sent::Blocked => {}
+                Sent::Broken(error) => return Err(error),
+                Sent::Cut(_) => return Err(io::ErrorKind::ConnectionAborted.into()),
+            }
+        }
+        if !self.backend_ended
+            && reply.is_empty()
+            && let Some(read) = unless_blocked(self.conn.read_into(reply, usize::MAX))?
+        {
+            moved = true;
+            if read == 0 {
+                self.backend_ended = true;
+                stream.end_writes()?;
+            }
+        }
+        if !reply.is_empty()
+            && let Some(taken) = unless_blocked(stream.try_write(reply.filled()))?
+        {
+            reply.consume(taken);
+            moved = true;
+        }
+        Ok(moved)
+    }
+
+    fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let (client, backend) = (&*self.client.stream, self.conn.stream());
+        let mut ready = match self.outbox.is_empty() {
+            true => !self.client_ended && client.poll_read_ready(cx).is_ready(),
+            false => backend.poll_write_ready(cx).is_ready(),
+        };
+        ready |= match self.client.reply.is_empty() {
+            true => !self.backend_ended && backend.poll_read_ready(cx).is_ready(),
+            false => client.poll_write_ready(cx).is_ready(),
+        };
+        if ready { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,208 @@
+//! What an exchange waits for when it can't move anything, and for how long.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use super::super::answer::Answer;
+use super::super::side::ClientSide;
+use super::{Exchange, Failure, Progress, RaiseWait};
+use crate::base::Reason;
+use crate::marks::keeper::Cut;
+use crate::wire::http1::Version;
+
+/// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
+/// body without it.
+const CONTINUE_AFTER: Duration = Duration::from_secs(1);
+/// While a newer holder waits for the end of an answer, the client must take so many bytes in each window.
+/// Otherwise it is dropped, and the rest of the answer is read without it.
+const RAISE_WINDOW_BYTES: usize = 64 * 1024;
+const RAISE_WINDOW: Duration = Duration::from_millis(200);
+/// Even a fast client can't delay a newer holder for longer.
+const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What ended a wait.
+enum Woken {
+    /// Something can be moved.
+    Ready,
+    ClientGone,
+    FenceShut,
+    NotOwner,
+    TimedOut,
+}
+
+/// What a deadline is for. If two deadlines are equal, the first of these counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Limit {
+    /// The client must go on with its body.
+    Upload,
+    /// The backend must take the request, and answer.
+    Answer,
+    /// The client must read its answer.
+    Reading,
+    /// The backend should give its 100.
+    Continue,
+    /// The client must have read enough for the newer holder that waits.
+    Window,
+}
+
+impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+    /// Waits until something can be moved, a fence shuts, or a time limit is over.
+    pub(super) async fn wait(&mut self) -> Result<(), Failure<'k>> {
+        self.watch_flight();
+        let (deadline, limit) = self.deadline();
+        match poll_fn(|cx| self.poll_wait(cx, deadline)).await {
+            Woken::Ready => Ok(()),
+            Woken::FenceShut => self.fence_shut(),
+            Woken::NotOwner => Err(self.not_owner()),
+            Woken::TimedOut => self.timed_out(limit),
+            // Before its commit point, a write ends with its client.
+            Woken::ClientGone if !self.side.is_whole() && !self.stop_sending => Err(Failure::Reset),
+            Woken::ClientGone => self.drop_client(),
+        }
+    }
+
+    /// Only exchanges that have to wait register with their fences. Before the commit point a newer holder
+    /// cuts the flight at once. While the answer's body comes, a newer holder waits for its end.
+    fn watch_flight(&mut self) {
+        let Some(flight) = &self.flight else { return };
+        if self.lapse.is_none() {
+            self.lapse = flight.lapse_waiter();
+        }
+        let matters = !self.is_sent || matches!(self.answer, Progress::Body { .. });
+        if self.watch.is_none() && flight.is_fenced_write() && matters && self.raise_wait.is_none() {
+            self.watch = Some(match self.needs_orderly_cut() {
+                true => flight.watch().of_exposed(),
+                false => flight.watch(),
+            });
+        }
+    }
+
+    fn poll_wait(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<Woken> {
+        if let Some(watch) = &mut self.watch
+            && watch.poll_shut(cx).is_ready()
+        {
+            return Poll::Ready(Woken::FenceShut);
+        }
+        if self.flight.is_some()
+            && let Some(lapse) = &mut self.lapse
+            && lapse.poll_lapsed(cx).is_ready()
+        {
+            return Poll::Ready(Woken::NotOwner);
+        }
+        let mut ready = self.wants_request() && self.side.poll_pull(cx).is_ready();
+        if !self.client_gone {
+            ready |= !self.side.is_empty() && self.side.poll_push(cx).is_ready();
+            if !ready && self.side.poll_gone(cx).is_ready() {
+                return Poll::Ready(Woken::ClientGone);
+            }
+        }
+        if let Some(conn) = &self.conn {
+            let sends = !self.stop_sending && self.has_unsent();
+            ready |= sends && conn.stream().poll_write_ready(cx).is_ready();
+            ready |= self.wants_answer() && conn.stream().poll_read_ready(cx).is_ready();
+        }
+        if ready {
+            return Poll::Ready(Woken::Ready);
+        }
+        self.alarm.poll(cx, deadline).map(|()| Woken::TimedOut)
+    }
+
+    /// The next time limit.
+    fn deadline(&self) -> (Instant, Limit) {
+        let keys = &self.gate.settings.keys;
+        let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
+        let reading = (self.answer_moved_at + idle_timeout, Limit::Reading);
+        let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
+        let mut next = match (&self.answer, self.raise_wait) {
+            (Progress::Head { .. }, _) if awaits_body => {
+                (self.request_moved_at + idle_timeout, Limit::Upload)
+            }
+            (Progress::Head { .. }, _) => (self.request_moved_at + response_timeout, Limit::Answer),
+            (Progress::Body { .. }, Some(raise)) => (raise.since + response_timeout, Limit::Answer),
+            (Progress::Body { .. }, None) if self.wants_answer() => {
+                (self.answer_moved_at + response_timeout, Limit::Answer)
+            }
+            // The client is late, not the backend, so the write is not in doubt.
+            _ => reading,
+        };
+        if self.owes_continue && self.about.facts.version == Version::V11 {
+            // A backend without the head can't give one.
+            let patience = if self.holds_head() {
+                Duration::ZERO
+            } else {
+                CONTINUE_AFTER
+            };
+            next = next.min((self.request_moved_at + patience, Limit::Continue));
+        }
+        if !self.side.is_empty() {
+            next = next.min(reading);
+            if let (Some(raise), Progress::Body { .. }) = (self.raise_wait, &self.answer) {
+                next = next.min((raise.window_began + RAISE_WINDOW, Limit::Window));
+            }
+        }
+        next
+    }
+
+    /// A newer holder has come. It cuts the flight, or waits for the end of the answer if the flight has
+    /// committed.
+    fn fence_shut(&mut self) -> Result<(), Failure<'k>> {
+        self.watch = None;
+        if let Some(flight) = &self.flight
+            && (!flight.is_committed() || self.needs_orderly_cut())
+        {
+            return Err(match flight.may_go_on() {
+                false => self.not_owner(),
+                // Only the end of a stop cuts a flight whose fences are open.
+                true if flight.is_current() => self.cut(Cut::NotOwner),
+                true => self.cut(flight.cut()),
+            });
+        }
+        let now = Instant::now();
+        self.raise_wait = Some(RaiseWait {
+            since: now,
+            window_began: now,
+            taken_before: self.taken,
+        });
+        Ok(())
+    }
+
+    /// This instance is no longer the owner. The backend's connection is reset, whatever it carries.
+    pub(super) fn not_owner(&mut self) -> Failure<'k> {
+        match &self.flight {
+            Some(flight) if !flight.is_committed() && flight.is_fenced_write() => self.cut(Cut::NotOwner),
+            _ => self.lose_answer("this instance stopped being the owner before the answer came"),
+        }
+    }
+
+    fn timed_out(&mut self, limit: Limit) -> Result<(), Failure<'k>> {
+        match limit {
+            Limit::Upload => {
+                let detail = "the body stopped for longer than idle_timeout";
+                Err(self.break_off(Answer::bad_request(408, detail)))
+            }
+            Limit::Answer => {
+                let detail = "the backend's answer did not come within response_timeout";
+                Err(self.lose(Answer::new(Reason::UpstreamTimeout, detail)))
+            }
+            Limit::Continue => {
+                self.owes_continue = false;
+                self.side.proceed();
+                Ok(())
+            }
+            Limit::Window if self.begin_next_window() => Ok(()),
+            Limit::Reading | Limit::Window => self.drop_client(),
+        }
+    }
+
+    /// Begins the next window if the client has read enough in the last one. False if it hasn't, or if the
+    /// newer holder has waited for too long.
+    fn begin_next_window(&mut self) -> bool {
+        let Some(raise) = &mut self.raise_wait else {
+            return false;
+        };
+        let reads_enough = self.taken - raise.taken_before >= RAISE_WINDOW_BYTES;
+        (raise.window_began, raise.taken_before) = (Instant::now(), self.taken);
+        reads_enough && raise.since.elapsed() < RAISE_WAIT_MAX
+    }
+}

@@ -1,0 +1,253 @@
+//! `fencegate explain` for HTTP: writes the head of a request as a client would send it, and gives it to the
+//! parser and the rules that judge real requests.
+
+use std::fmt::Write;
+
+use super::Settings;
+use super::answer::Answer;
+use super::request::refuse_upgrade;
+use crate::config::{Credentials, Listener};
+use crate::decide::rules::verdict::Verdict;
+use crate::decide::rules::why::{came, origin, why};
+use crate::decide::rules::{Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
+use crate::gate::{Asked, Lines, Unit};
+use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, write_request_head};
+
+/// Explains the request that is asked about.
+pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    let [method, url] = &asked.words[..] else {
+        return Err(
+            "write the request as a METHOD and a URL, as PUT http://127.0.0.1:8080/orders/1 or PUT /orders/1"
+                .into(),
+        );
+    };
+    if !is_field_name(method) {
+        return Err(format!("{method:?} is not an HTTP method"));
+    }
+    let url = &url
+        .strip_prefix("s3://")
+        .map_or_else(|| url.clone(), |place| format!("/{place}"));
+    let (host, target) = split_url(url)?;
+    let fields = write_fields(asked, host.unwrap_or(&listener.bind.to_string()))?;
+    let head = |target: &str| format!("{method} {target} HTTP/1.1\r\n{fields}\r\n");
+    let kind = if settings.rules.is_safe(method) {
+        "read"
+    } else {
+        "write"
+    };
+    let mut lines = Lines::about(listener);
+    lines.add("request", &format!("{method} {target}, a {kind}"));
+    describe(settings, asked, &head(target), &head(url), &mut lines);
+    Ok(lines.0)
+}
+
+/// Adds what happens to the request with this head. `with_url` is the head of a client that sends the whole
+/// URL instead of the path.
+fn describe(settings: &Settings, asked: &Asked, head: &str, with_url: &str, lines: &mut Lines) {
+    let mut storage = HeaderStorage::new();
+    match read(settings, head, &mut storage) {
+        Ok(head) => {
+            let clients = settings.credentials().and_then(Credentials::clients);
+            if lines.add_client(clients, asked.from) && judge(settings, asked, &head, lines) {
+                note_changes(&head, with_url, lines);
+            }
+        }
+        Err(answer) => {
+            let (refusal, status) = (&answer.refusal, answer.status());
+            let decision = format!(
+                "refused ({}): {}; the answer is {status}, and no rule is asked",
+                refusal.reason.as_str(),
+                refusal.detail
+            );
+            lines.add("decision", &decision);
+        }
+    }
+}
+
+/// Writes the header fields of the request, with a Host field if none was given. The parser finds what is
+/// wrong with them as HTTP.
+fn write_fields(asked: &Asked, host: &str) -> Result<String, String> {
+    let mut fields = String::new();
+    if !asked.fields.iter().any(|line| is_named(line, "host")) {
+        let _ = write!(fields, "Host: {host}\r\n");
+    }
+    let has_token = asked.fields.iter().any(|line| is_named(line, "fencing-token"));
+    let token = asked.token.as_ref().filter(|_| !has_token);
+    let token = token.map(|token| format!("Fencing-Token: {token}"));
+    for line in asked.fields.iter().chain(&token) {
+        if !line.contains(':') || line.contains(['\r', '\n']) {
+            return Err(format!(
+                "{line:?} is not a header field; write it as 'Name: value'"
+            ));
+        }
+        let _ = write!(fields, "{line}\r\n");
+    }
+    Ok(fields)
+}
+
+fn is_named(line: &str, wanted: &str) -> bool {
+    line.split_once(':')
+        .is_some_and(|(name, _)| name.eq_ignore_ascii_case(wanted))
+}
+
+/// Reads the head as the gate does before it asks any rule.
+fn read<'h, 'b>(
+    settings: &Settings,
+    head: &'b str,
+    storage: &'h mut HeaderStorage<'b>,
+) -> Result<RequestHead<'h, 'b>, Answer> {
+    if head.len() > settings.keys.limits.max_header_bytes {
+        return Err(Answer::too_large());
+    }
+    let head = parse_request(head.as_bytes(), storage)?;
+    refuse_upgrade(&head, settings)?;
+    Ok(head)
+}
+
+/// Adds what the rules say. Returns whether the request may go through.
+fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: &mut Lines) -> bool {
+    let rules = &settings.rules;
+    let request = Request {
+        method: head.method,
+        target: head.target,
+        host: head.host,
+        fields: head.fields,
+        from: Sender::at(asked.from),
+    };
+    let mut scratch = Scratch::default();
+    let judged = settings.extract(&request, None, &mut scratch);
+    let taken = trace(settings, &request, judged, lines);
+    if taken.is_some_and(|rule| rule.allow.is_some()) {
+        lines.add(
+            "from",
+            &format!("{} (set another address with --from)", asked.from),
+        );
+    }
+    let rule = judged.rule;
+    if judged.needs_keys && scratch.claims.objection().is_none() {
+        let decision = "each key in the body is judged as DELETE /BUCKET/KEY, and all pass or none; ask about such a request";
+        lines.add("decision", decision);
+        return true;
+    }
+    for claim in scratch.claims.all() {
+        lines.add("resource", claim.resource);
+        let fence = rules.rules[claim.rule].fences.get(claim.fence);
+        let token = match (claim.token, fence) {
+            (Some(token), Some(fence)) => {
+                let (token, format) = (claim.format.show(token), claim.format.as_str());
+                format!("{token} ({format}){}", origin(&fence.token))
+            }
+            (None, Some(fence)) if scratch.claims.objection().is_some() => came(&request, fence),
+            _ => "none".into(),
+        };
+        lines.add("token", &token);
+    }
+    let unit = if rules.is_safe(head.method) {
+        Unit::Read
+    } else {
+        Unit::Write
+    };
+    lines.add_verdict(
+        unit,
+        &scratch.claims,
+        rule.map(|rule| &rule.terms),
+        match scratch.claims.writes_unmatched() || rule.is_some() || unit == Unit::Read {
+            true => passes(rule, unit),
+            false => "passes: it only makes the bucket, or a folder above the fenced objects",
+        },
+    );
+    !matches!(scratch.claims.verdict(), Verdict::Refuse(_))
+}
+
+/// Adds the rules up to the one that takes the request, and returns that one.
+fn trace<'r>(
+    settings: &'r Settings,
+    request: &Request<'_>,
+    judged: Judged<'r, '_>,
+    lines: &mut Lines,
+) -> Option<&'r Rule> {
+    let (mut request, in_path) = (
+        *request,
+        judged.bucket.map(|bucket| format!("/{bucket}{}", request.target)),
+    );
+    if let Some((bucket, target)) = judged.bucket.zip(in_path.as_deref()) {
+        (request.host, request.target) = (&request.host[bucket.len() + 1..], target);
+        lines.add("s3", &format!("the host names the bucket, so rules see {target}"));
+    }
+    let tried = settings.rules.trace(&request, &mut Scratch::default());
+    let taker = tried.iter().position(|(_, tried)| !tried.is_ruled_out());
+    let taken = taker.map(|at| tried[at].0);
+    if let Some(rule) = judged.rule.filter(|_| settings.keys.s3.is_some())
+        && taken.is_none_or(|taken| taken.index != rule.index)
+    {
+        lines.add(
+            "rule",
+            &format!("{}: matches objects that the request touches", rule.name),
+        );
+        return Some(rule);
+    }
+    for (rule, tried) in tried.into_iter().take(taker.map_or(usize::MAX, |at| at + 1)) {
+        lines.add("rule", &format!("{}: {}", rule.name, why(rule, tried, &request)));
+    }
+    taken
+}
+
+/// Why a request goes through without a comparison, if it does.
+fn passes(rule: Option<&Rule>, unit: Unit) -> &'static str {
+    match rule {
+        None if unit == Unit::Write => "passes unfenced: no rule matches, and unmatched.writes is pass",
+        None => "passes unfenced: no rule matches, and unmatched.reads is pass",
+        Some(rule) if rule.reads == Reads::Ignore => "passes: the rule has reads: ignore",
+        Some(_) => "passes: it is a read, and carries no token",
+    }
+}
+
+/// Notes what the backend gets in another form, and whether a client that sends the whole URL is refused.
+fn note_changes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Lines) {
+    let mut forwarded = Vec::new();
+    write_request_head(&mut forwarded, head, None, false);
+    let forwarded = String::from_utf8_lossy(&forwarded);
+    let fields = head.fields.iter().map(|field| field.name);
+    let dropped: Vec<&str> = fields
+        .filter(|name| !forwarded.lines().any(|line| is_named(line, name)))
+        .collect();
+    if !dropped.is_empty() {
+        lines.add("note", &format!("not forwarded: {}", dropped.join(", ")));
+    }
+    if head.framing == Framing::Chunked {
+        let note = "the backend gets the body in other chunks, without extensions; \
+                    a token in the trailers is refused (400)";
+        lines.add("note", note);
+    }
+    if let Err(error) = parse_request(with_url.as_bytes(), &mut HeaderStorage::new()) {
+        let (status, detail) = (error.status, error.detail);
+        let note =
+            format!("a client that sends the whole URL instead of the path is refused ({status}): {detail}");
+        lines.add("note", &note);
+    }
+}
+
+/// The host and the path of a URL. The host is `None` if `url` is only a path.
+fn split_url(url: &str) -> Result<(Option<&str>, &str), String> {
+    if url.contains(['\r', '\n']) {
+        return Err(format!("{url:?} has a line break"));
+    }
+    if url.contains('#') {
+        return Err(format!(
+            "{url:?} has a fragment, which clients never send; leave it out"
+        ));
+    }
+    if url.starts_with('/') {
+        return Ok((None, url));
+    }
+    let rest = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"));
+    let rest =
+        rest.ok_or_else(|| format!("{url:?} is neither a URL, as http://HOST/PATH, nor a path, as /PATH"))?;
+    match rest.find(['/', '?']) {
+        None => Ok((Some(rest), "/")),
+        Some(at) if rest[at..].starts_with('/') => Ok((Some(&rest[..at]), &rest[at..])),
+        Some(_) => Err(format!("{url:?} has a query and no path: write a / before the ?")),
+    }
+}

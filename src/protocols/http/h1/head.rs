@@ -1,0 +1,102 @@
+//! Waits for a request's head on a client connection. The wait is bounded, and an idle connection holds no
+//! buffers.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+use std::time::Instant;
+
+use super::super::answer::Answer;
+use super::Connection;
+use crate::protocols::http::Limits;
+use crate::wire::http1::find_head_end;
+
+/// The result of the wait.
+pub(super) enum Head {
+    /// The inbox begins with a head of this length.
+    Complete(usize),
+    /// The connection ends without another request.
+    Ended,
+    Refused(Box<Answer>),
+    SpeaksHttp2,
+}
+
+/// An HTTP/2 client begins with these bytes, which look like a head on purpose (RFC 9113, 3.4).
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
+
+/// A longer read would copy the start of a large body, which can go through the kernel instead.
+const READ_MAX: usize = 16 * 1024;
+
+impl Connection<'_> {
+    /// Waits for a whole head in the inbox. `is_first` says that nothing has come on this connection before.
+    pub(super) async fn next_head(&mut self, mut is_first: bool) -> Head {
+        let Limits {
+            header_timeout,
+            idle_timeout,
+            max_header_bytes,
+            ..
+        } = self.serving.gate.settings.keys.limits;
+        let since = Instant::now();
+        let mut begun = (!self.side.inbox.is_empty()).then_some(since);
+        let mut searched = 0;
+        loop {
+            if self.side.inbox.filled() == b"\r\n" {
+                // Some old clients send an empty line after a body. No head has begun with it.
+                self.side.inbox.clear();
+                (begun, searched, is_first) = (None, 0, false);
+            }
+            let inbox = self.side.inbox.filled();
+            match find_head_end(inbox, searched) {
+                Some(end) if is_first && inbox[..end] == *HTTP2_PREFACE => return Head::SpeaksHttp2,
+                end if end.unwrap_or(inbox.len()) > max_header_bytes => {
+                    return Head::Refused(Box::new(Answer::too_large()));
+                }
+                Some(end) => return Head::Complete(end),
+                None => searched = inbox.len(),
+            }
+            match begun {
+                None if !self.rest(since + idle_timeout).await => return Head::Ended,
+                Some(begun) if !self.readable(begun + header_timeout).await => {
+                    let detail = "the head did not come within header_timeout";
+                    return Head::Refused(Box::new(Answer::bad_request(408, detail)));
+                }
+                _ => {}
+            }
+            self.side.inbox.take_spare();
+            match self.side.stream.try_read(&mut self.side.inbox, READ_MAX) {
+                Ok(1..) => begun = begun.or_else(|| Some(Instant::now())),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Ok(0) | Err(_) => return Head::Ended,
+            }
+        }
+    }
+
+    /// Waits for the first byte of a request, without buffers. A stop may end the task meanwhile. False if
+    /// the connection has to end.
+    async fn rest(&mut self, deadline: Instant) -> bool {
+        for buf in [&mut self.side.inbox, &mut self.space.outbox, &mut self.side.reply] {
+            buf.release();
+        }
+        self.side.stream.rest(true);
+        self.idle.rest();
+        // Looked up after `rest`, because a stop that came earlier has not seen this connection as idle.
+        if self.serving.gate.phase.is_closed() {
+            return false;
+        }
+        let ready = self.readable(deadline).await;
+        if !self.idle.wake() {
+            return false;
+        }
+        self.side.stream.rest(false);
+        ready
+    }
+
+    async fn readable(&mut self, deadline: Instant) -> bool {
+        let (stream, alarm) = (&self.side.stream, &mut self.space.alarm);
+        poll_fn(|cx| match stream.poll_read_ready(cx) {
+            Poll::Ready(()) => Poll::Ready(true),
+            Poll::Pending => alarm.poll(cx, deadline).map(|()| false),
+        })
+        .await
+    }
+}

@@ -1,0 +1,111 @@
+//! Moves a request's body from the inbox to the outbox. Chunks are written anew, without extensions, so that
+//! the backend reads the body exactly as the gate has read it.
+
+use super::super::answer::Answer;
+use crate::base::buf::{BUF_MAX, BUF_MIN};
+use crate::base::{Buf, Reason};
+use crate::protocols::http::Settings;
+use crate::wire::http1::{
+    BodyError, BodyReader, Framing, Piece, trailer_fields, write_chunk, write_last_chunk,
+};
+
+/// A request's body on its way.
+#[derive(Debug)]
+pub struct Upload {
+    pub body: BodyReader,
+    pub is_chunked: bool,
+    pub first_byte: Option<u8>,
+    /// Nobody knows where the next request begins, so the connection can't take one.
+    is_malformed: bool,
+}
+
+impl Upload {
+    /// A body that has not begun. Its trailers may have `trailer_bytes_max` bytes.
+    pub fn new(framing: Framing, trailer_bytes_max: usize) -> Upload {
+        Upload {
+            body: BodyReader::new(framing, trailer_bytes_max),
+            is_chunked: framing == Framing::Chunked,
+            first_byte: None,
+            is_malformed: false,
+        }
+    }
+
+    /// Whether all of it was read.
+    pub fn is_done(&self) -> bool {
+        self.body.is_done() && !self.is_malformed
+    }
+
+    /// How many bytes may be read directly into the outbox. Zero for chunks.
+    pub fn straight(&self) -> usize {
+        let left = self.body.remaining().unwrap_or(0);
+        // The first read is short, because the rest can be spliced once the first byte is known.
+        let max = self.first_byte.map_or(BUF_MIN, |_| usize::MAX);
+        usize::try_from(left).map_or(max, |left| left.min(max))
+    }
+
+    /// Notes bytes that were read directly into the outbox.
+    pub fn took_straight(&mut self, bytes: &[u8]) {
+        self.first_byte = self.first_byte.or(bytes.first().copied());
+        let piece = self.body.next(bytes);
+        debug_assert!(matches!(piece, Ok(Piece::Data { skip: 0, len }) if len == bytes.len()));
+    }
+
+    /// Moves what the inbox has of the body to the outbox.
+    ///
+    /// # Errors
+    /// The body is malformed, or has a token in its trailers.
+    pub fn feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
+        let fed = self.try_feed(inbox, outbox, settings);
+        self.is_malformed |= fed.is_err();
+        fed
+    }
+
+    fn try_feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
+        while !self.body.is_done() && outbox.len() < BUF_MAX {
+            let out = outbox.end();
+            match self.body.next(inbox.filled()).map_err(malformed)? {
+                Piece::Data { skip, len } => {
+                    let payload = &inbox.filled()[skip..skip + len];
+                    self.first_byte = self.first_byte.or(payload.first().copied());
+                    match self.is_chunked {
+                        true => write_chunk(out, payload),
+                        false => out.extend_from_slice(payload),
+                    }
+                    inbox.consume(skip + len);
+                }
+                Piece::NeedMore { skip } => {
+                    inbox.consume(skip);
+                    return Ok(());
+                }
+                Piece::End { consumed, trailers } => {
+                    let trailers = &inbox.filled()[trailers];
+                    trailer_fields(trailers).try_for_each(|(name, _)| settings.check_trailer(name))?;
+                    write_last_chunk(out, trailers);
+                    inbox.consume(consumed);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the body of a refused request off the inbox. False if more of it is to come, or if it is
+    /// malformed.
+    pub fn skip(&mut self, inbox: &mut Buf) -> bool {
+        while !self.body.is_done() && !self.is_malformed {
+            match self.body.next(inbox.filled()) {
+                Ok(Piece::Data { skip, len }) => inbox.consume(skip + len),
+                Ok(Piece::End { consumed, .. }) => inbox.consume(consumed),
+                Ok(Piece::NeedMore { skip }) => {
+                    inbox.consume(skip);
+                    return false;
+                }
+                Err(_) => self.is_malformed = true,
+            }
+        }
+        self.is_done()
+    }
+}
+
+fn malformed(error: BodyError) -> Answer {
+    Answer::new(Reason::BadRequest, error.to_string())
+}

@@ -1,0 +1,106 @@
+//! What the gate keeps of a request's head after it has read the head.
+
+use super::answer::Answer;
+use super::body_end::BodyEnd;
+use super::{Settings, Upgrades};
+use crate::base::Reason;
+use crate::base::buf::BUF_MIN;
+use crate::decide::rules::RuleSet;
+use crate::wire::http1::{Framing, RequestHead, Version};
+
+/// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    /// The length of the head.
+    pub head_len: usize,
+    /// The method is HEAD, so answers have no body.
+    pub head_only: bool,
+    /// The request only claims a resource, and the gate itself answers: see `client/claim.rs`.
+    pub claims: bool,
+    /// The client's version.
+    pub version: Version,
+    /// How the body ends.
+    pub framing: Framing,
+    /// Where the body of a write ends for the backend.
+    pub(crate) body_end: BodyEnd,
+    /// The client keeps its connection.
+    pub keep_alive: bool,
+    /// The client waits for a 100.
+    pub expect_continue: bool,
+    /// The request writes a part of a resource. Some backends write it in place (A3).
+    pub is_partial: bool,
+    /// The request is itself conditional.
+    pub conditional: bool,
+    /// Its method is not one of the safe ones.
+    pub write: bool,
+    /// The client wants to speak another protocol, and the listener allows it.
+    pub upgrade: bool,
+    /// The client authenticates the connection as a whole, so no other client may use the backend's
+    /// connection.
+    pub connection_auth: bool,
+}
+
+impl Facts {
+    /// The facts of a head of `head_len` bytes.
+    #[must_use]
+    pub fn of(head: &RequestHead<'_, '_>, head_len: usize, rules: &RuleSet) -> Facts {
+        let mut facts = Facts {
+            head_len,
+            head_only: head.method == "HEAD",
+            claims: false,
+            version: head.version,
+            framing: head.framing,
+            body_end: BodyEnd::LastByte,
+            keep_alive: head.keep_alive,
+            expect_continue: head.expect_continue,
+            is_partial: false,
+            conditional: false,
+            write: !rules.is_safe(head.method),
+            // An Upgrade field counts only if Connection names it (RFC 9110, 7.8), and never in HTTP/1.0.
+            upgrade: head.wants_upgrade && head.version == Version::V11 && head.connection_names("upgrade"),
+            connection_auth: head.connection_auth,
+        };
+        for field in head.fields {
+            match field.name.len() {
+                2 => facts.conditional |= field.name.eq_ignore_ascii_case("if"),
+                8 => facts.conditional |= field.name.eq_ignore_ascii_case("if-match"),
+                // WebDAV's client takes a 412 for "the destination exists already" (RFC 4918, 10.6).
+                9 if field.name.eq_ignore_ascii_case("overwrite") => {
+                    facts.conditional |= field.value.trim_ascii().eq_ignore_ascii_case(b"F");
+                }
+                13 => {
+                    facts.conditional |= field.name.eq_ignore_ascii_case("if-none-match");
+                    // Some backends read `_` as `-`. To be safe, both count as a write in place.
+                    facts.is_partial |= field.name.eq_ignore_ascii_case("content-range")
+                        || field.name.eq_ignore_ascii_case("content_range");
+                }
+                19 => facts.conditional |= field.name.eq_ignore_ascii_case("if-unmodified-since"),
+                _ => {}
+            }
+        }
+        facts
+    }
+
+    /// Whether the request can be sent again if the first try gets no answer. That holds for reads without a
+    /// body. Their head is kept until the answer comes, and a large one would take room that the answer
+    /// needs.
+    #[must_use]
+    pub fn is_repeatable(&self) -> bool {
+        !self.write && self.framing.is_empty() && !self.upgrade && self.head_len <= REPEATED_HEAD_MAX
+    }
+}
+
+/// The largest head that is kept for a second try.
+const REPEATED_HEAD_MAX: usize = 2 * BUF_MIN;
+
+/// Refuses a request for another protocol, unless the listener allows it.
+///
+/// # Errors
+/// The answer.
+pub fn refuse_upgrade(head: &RequestHead<'_, '_>, settings: &Settings) -> Result<(), Answer> {
+    if head.wants_upgrade && settings.keys.upgrades == Upgrades::Refuse {
+        let detail = "an upgraded connection can't be fenced";
+        return Err(Answer::new(Reason::UpgradeRefused, detail));
+    }
+    Ok(())
+}

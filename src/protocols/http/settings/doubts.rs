@@ -1,0 +1,145 @@
+//! Warnings about paths, hosts, fields and methods that are accepted, but that clients probably never send.
+
+use std::collections::HashSet;
+
+use super::words::{Host, Method, PathPattern, TextPattern};
+use crate::config::{Doubtful, nearest};
+use crate::decide::rules::{Action, Conditions, Pattern, Policy, Rule, Syntax, doubt_of_glob};
+
+impl Doubtful for PathPattern {
+    fn doubt(text: &str) -> Option<String> {
+        Pattern::doubt(text)
+    }
+}
+
+impl Doubtful for TextPattern {
+    fn doubt(text: &str) -> Option<String> {
+        doubt_of_glob(text, Syntax::Value)
+    }
+}
+
+impl Doubtful for Host {
+    fn doubt(text: &str) -> Option<String> {
+        let name = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
+        if matches!(name.map_or(text, |(name, _)| name), "_" | "0.0.0.0" | "[::]") {
+            return Some(format!(
+                "{text:?} is the name of one host here; for all hosts, leave out host"
+            ));
+        }
+        let domain = text.strip_prefix('.')?;
+        Some(format!(
+            "no host starts with a dot, as {text:?} does; write [{domain:?}, \"*.{domain}\"]"
+        ))
+    }
+}
+
+impl Doubtful for Method {
+    fn doubt(text: &str) -> Option<String> {
+        let method = text.to_ascii_uppercase();
+        if is_known(&method) {
+            return None;
+        }
+        let several: Vec<&str> = method.split(['|', '+', '&']).collect();
+        let cure = match &*method {
+            _ if several.len() > 1 => format!("write a list, as [{}]", several.join(", ")),
+            "ANY" | "ALL" | "WRITE" | "WRITES" => "a rule without methods takes all writes".into(),
+            _ if method.starts_with('!') => "list the methods that the rule takes".into(),
+            "DEL" | "REMOVE" | "DESTROY" => "did you mean DELETE?".into(),
+            "CREATE" | "INSERT" | "UPLOAD" => "did you mean PUT or POST?".into(),
+            "RENAME" => "did you mean MOVE?".into(),
+            "MKDIR" => "did you mean MKCOL?".into(),
+            "READ" | "LIST" => "did you mean GET?".into(),
+            _ => format!("did you mean {}?", nearest(&method, METHODS.split(' '))?),
+        };
+        Some(format!("{text:?} is not a known HTTP method; {cure}"))
+    }
+}
+
+/// A warning about a method of a rule that denies, if the method is like no known one. A backend can have
+/// methods of its own, so other rules get no warning: a write that they miss is refused by default.
+pub(super) fn doubt_of_denied(method: &str) -> Option<String> {
+    (!is_known(method) && Method::doubt(method).is_none()).then(|| {
+        format!(
+            "{method:?} is not a known HTTP method; the rule denies it only if clients send this very word"
+        )
+    })
+}
+
+fn is_known(method: &str) -> bool {
+    METHODS.split(' ').any(|known| known == method)
+}
+
+/// A warning about the name of a header field that a rule asks for.
+pub(super) fn doubt_of_header(name: &str) -> Option<String> {
+    if let Some(field) = name.strip_prefix("$http_") {
+        let field = field.replace('_', "-");
+        return Some(format!(
+            "{name:?} is the name of a field here, not a variable of nginx; write {field:?}"
+        ));
+    }
+    name.contains('*').then(|| {
+        format!("\"*\" in the name {name:?} is fixed text, not a wildcard; write a rule for each field")
+    })
+}
+
+/// A warning about a query field that a rule asks for.
+pub(super) fn doubt_of_query(name: &str, value: &str) -> Option<String> {
+    let bare = name.trim().trim_start_matches(['?', '&']);
+    if bare != name || name.contains('=') {
+        let (bare, value) = bare.split_once('=').unwrap_or((bare, value));
+        return Some(format!(
+            "{name:?} is the whole name of one field here; write {{ {bare:?}: {value:?} }}"
+        ));
+    }
+    let is_encoding = |three: &[u8]| three[0] == b'%' && three[1..].iter().all(u8::is_ascii_hexdigit);
+    let is_encoded = |text: &&str| text.as_bytes().windows(3).any(is_encoding);
+    match [name, value].into_iter().find(is_encoded) {
+        Some(text) => Some(format!(
+            "rules match the decoded query: write {text:?} without percent-encoding"
+        )),
+        None => doubt_of_header(name),
+    }
+}
+
+/// Finds rules that deny one path, and are probably meant to deny what is below it.
+pub(super) struct Folders<'r> {
+    /// The paths below which some rule takes something.
+    with_rules: HashSet<&'r str>,
+    /// Whether a write can pass below a path that no rule names.
+    are_open: bool,
+}
+
+impl<'r> Folders<'r> {
+    pub(super) fn of(rules: &'r [Rule], unmatched_writes: Policy) -> Self {
+        let paths = rules.iter().map(|rule| rule.path.as_str());
+        let folders = paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..at]));
+        let is_wide = |rule: &Rule| rule.action == Action::Fence && rule.path.is_open();
+        Folders {
+            with_rules: folders.collect(),
+            are_open: unmatched_writes == Policy::Pass || rules.iter().any(is_wide),
+        }
+    }
+
+    /// Names of files and of an API's actions have other characters than these, or start with `_`. A rule with
+    /// methods or conditions is precise on purpose.
+    pub(super) fn doubt(&self, rule: &Rule) -> Option<String> {
+        let path = rule.path.as_str();
+        let is_plain = |c: char| c.is_alphanumeric() || "/-_".contains(c);
+        let is_folder = path.chars().all(is_plain) && path != "/" && !path.contains("/_");
+        let denies_all =
+            rule.action == Action::Deny && rule.methods.is_none() && rule.conditions == Conditions::default();
+        (denies_all && is_folder && self.are_open && !self.with_rules.contains(path)).then(|| {
+            format!(
+                "{path:?} matches only this path, and writes below it are not denied; add a rule for \
+                 \"{path}/{{*rest}}\", or list the rule's methods if you mean only this path"
+            )
+        })
+    }
+}
+
+/// The usual methods first, so that they win a tie. Then the rest of IANA's registry, and the methods of
+/// caches, UPnP and Icecast.
+const METHODS: &str = "PUT POST DELETE PATCH GET HEAD OPTIONS MOVE COPY MKCOL PROPFIND PROPPATCH LOCK UNLOCK REPORT \
+    SEARCH ACL BASELINE-CONTROL BIND CHECKIN CHECKOUT CONNECT LABEL LINK MERGE MKACTIVITY MKCALENDAR MKREDIRECTREF \
+    MKWORKSPACE ORDERPATCH PRI QUERY REBIND TRACE UNBIND UNCHECKOUT UNLINK UPDATE UPDATEREDIRECTREF VERSION-CONTROL \
+    PURGE BAN REFRESH M-SEARCH NOTIFY SUBSCRIBE UNSUBSCRIBE SOURCE";

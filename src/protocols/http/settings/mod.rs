@@ -1,0 +1,288 @@
+//! The keys of a listener that speaks HTTP. Checks whether they fit together.
+
+mod doubts;
+mod rule;
+mod s3;
+mod words;
+
+use std::sync::Arc;
+
+pub use self::rule::RuleKeys;
+use self::s3::S3Keys;
+use self::words::{Method, Status};
+use super::answer::Answer;
+use super::credentials::{CredentialKeys, Login, is_credential_field};
+use crate::config::{
+    Choice, Configured, Count, Credentials, Doubted, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional,
+    Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
+};
+use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
+use crate::{section, words};
+
+/// The checked keys of a listener that speaks HTTP.
+#[derive(Debug)]
+pub struct Settings {
+    /// The keys, as they are read.
+    pub keys: HttpKeys,
+    /// The rules, the safe methods, and what happens to requests that no rule matches.
+    pub rules: Arc<RuleSet>,
+}
+
+impl Settings {
+    /// The credentials with which the gate logs in for its clients.
+    pub(super) fn credentials(&self) -> Option<&Credentials<Login>> {
+        self.keys.upstream.credentials.as_ref()
+    }
+
+    /// Puts the claims of a request into the scratch. `keys` are those of a `DeleteObjects`, once they are read.
+    #[inline]
+    pub(super) fn extract<'a>(
+        &self,
+        request: &Request<'a>,
+        keys: Option<&[String]>,
+        scratch: &mut Scratch,
+    ) -> Judged<'_, 'a> {
+        let judged = match &self.keys.s3 {
+            Some(domains) => self.rules.extract_s3(domains, request, keys, scratch),
+            None => Judged {
+                rule: self.rules.extract(request, scratch),
+                ..Judged::default()
+            },
+        };
+        if !self.rules.former.is_empty() && !judged.needs_keys {
+            self.rules.add_names_of_other_s3(judged.rule, request, scratch);
+        }
+        judged
+    }
+
+    /// Whether a redirect of this request has to lead back to the gate.
+    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> bool {
+        is_write
+            && self.keys.redirects == Redirects::Refuse
+            && rule.is_some_and(|rule| rule.mode == Mode::Enforce)
+    }
+
+    /// Refuses a field that must not stand behind a request's body.
+    pub(super) fn check_trailer(&self, name: &str) -> Result<(), Answer> {
+        if self.rules.reads_header(name) {
+            return Err(Answer::in_trailers());
+        }
+        if self.credentials().is_some() && is_credential_field(name) {
+            return Err(Answer::bad_request(
+                400,
+                "a trailer holds credentials; leave it out",
+            ));
+        }
+        Ok(())
+    }
+}
+
+section! {
+    /// A listener that speaks HTTP/1.1 and HTTP/2.
+    pub struct HttpKeys = "a listener" {
+        ..listener: ListenerKeys,
+        /// The backend that the requests go to.
+        upstream: HttpUpstreamKeys,
+        /// The backend is an S3 store. Rules then see each request as the objects that it touches, as
+        /// /BUCKET/KEY. With this key, errors is s3 and paths is lenient, unless you set them.
+        s3: Optional<S3Keys> => "{ domains: [s3.example.com] }",
+        /// The format of fencegate's own error answers: problem is JSON (RFC 9457), and s3 is the XML that S3
+        /// clients expect.
+        errors: Choice<Errors> = "problem",
+        /// strict refuses paths with empty segments (//) or %2F. lenient accepts them in parts of the path
+        /// that no resource is named after.
+        paths: Choice<Paths> = "strict",
+        /// The methods that only read. Every other method is a write.
+        safe_methods: List<WithPlace<Doubted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
+        /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
+        /// such a connection.
+        upgrades: Choice<Upgrades> = "refuse",
+        /// pass lets the backend redirect a write of an enforcing rule to another address than fencegate's.
+        /// fencegate can't fence the write there.
+        redirects: Choice<Redirects> = "refuse",
+        /// Whether fencegate adds X-Forwarded-For, X-Forwarded-Proto and Via to requests.
+        forwarded: Flag = "true",
+        /// Limits for clients.
+        limits: Limits = "{}",
+        /// What happens to requests that no rule matches.
+        unmatched: UnmatchedKeys = "{}",
+        /// The rules. The first rule that matches a request counts.
+        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
+    }
+}
+
+section! {
+    /// The backend.
+    pub struct HttpUpstreamKeys = "an upstream" {
+        /// The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
+        url: HttpUrl => "http://127.0.0.1:9000",
+        /// How long the backend may take for the head of its answer after it has got the whole request, and
+        /// how long it may pause afterwards.
+        response_timeout: Positive = "60s",
+        /// How long a write may still take effect after its answer was lost. This must be at least the
+        /// longest time that the backend works on one request. If it is too short, an older write can take
+        /// effect after a newer one. If left out, response_timeout.
+        settle_after: Optional<Positive> => "60s",
+        /// last_byte is for a backend that drops a write if its body doesn't come whole. first_byte is for a
+        /// backend that writes while the body comes. fencegate never cuts such a write once it has begun.
+        commit_point: Choice<CommitPoint> = "last_byte",
+        /// Statuses that a proxy in front of the backend sends by itself. After such an answer, the write may
+        /// still take effect.
+        in_doubt_statuses: List<Status> = "[502, 504]",
+        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// send. fencegate reads the files again when they change.
+        credentials: Optional<CredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
+        ..shared: UpstreamKeys,
+    }
+}
+
+section! {
+    /// Limits for clients.
+    pub struct Limits = "limits" {
+        /// How long the head of a request may take to arrive.
+        header_timeout: Positive = "10s",
+        /// How large the head of a request may be.
+        max_header_bytes: HeadSize = "64KiB",
+        /// How long a client may pause between two requests, while it sends a body, and while it reads an
+        /// answer.
+        idle_timeout: Positive = "60s",
+        /// How many requests may wait for older writes at the same time.
+        max_waiting: Count = "1024",
+    }
+}
+
+/// The format of the gate's own error answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Errors {
+    /// RFC 9457, as JSON.
+    Problem,
+    /// The XML of S3.
+    S3,
+}
+
+/// From when on a write counts as committed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CommitPoint {
+    /// Right before its last byte. The backend drops a write that doesn't come whole.
+    LastByte,
+    /// Right before its first byte. The backend writes while the body comes.
+    FirstByte,
+}
+
+/// Whether a connection may switch to another protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Upgrades {
+    /// No.
+    Refuse,
+    /// Yes.
+    Pass,
+}
+
+/// Whether the backend may redirect a fenced write past the gate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Redirects {
+    /// No.
+    Refuse,
+    /// Yes.
+    Pass,
+}
+
+words! {
+    Redirects: "refuse" => Redirects::Refuse, "pass" => Redirects::Pass;
+    Errors: "problem" => Errors::Problem, "s3" => Errors::S3;
+    Paths: "strict" => Paths::Strict, "lenient" => Paths::Lenient;
+    Upgrades: "refuse" => Upgrades::Refuse, "pass" => Upgrades::Pass;
+    CommitPoint: "last_byte" => CommitPoint::LastByte, "first_byte" => CommitPoint::FirstByte;
+}
+
+/// The protocols inside TLS. The first one is preferred.
+const ALPN: &[&[u8]] = &[b"h2", b"http/1.1"];
+
+/// Checks the keys of a listener. `None` means that a problem was reported.
+pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Settings>> {
+    s3::imply(reader, &mut keys);
+    let backend = &keys.upstream;
+    let settle_after = settle_after(
+        reader,
+        &backend.places,
+        backend.settle_after,
+        backend.response_timeout,
+    );
+    let listener = keys
+        .listener
+        .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
+    check_safe_methods(reader, &keys);
+    let read = keys.rules.as_deref().unwrap_or_default();
+    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    if let Some(credentials) = &backend.credentials {
+        credentials.check_clients(reader, &keys.listener, &backend.places);
+        rules
+            .iter_mut()
+            .for_each(|rule| rule.terms.lends_credentials = true);
+    }
+    s3::check_hosts(reader, &keys, &rules);
+    warn_of_rules(reader, &keys, &rules);
+    rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
+    let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
+    Some(Configured {
+        listener,
+        rules: rules.len(),
+        fences,
+        settings: Settings {
+            rules: Arc::new(
+                RuleSet {
+                    rules: rules.into(),
+                    safe_methods: safe_methods.collect(),
+                    paths: keys.paths,
+                    unmatched: keys.unmatched,
+                    former: Former::under(reader.guards()).with_s3(keys.s3.clone()),
+                }
+                .with_shortcuts(),
+            ),
+            keys,
+        },
+    })
+}
+
+fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {
+    let path = keys.places.path("safe_methods");
+    reader.show_list(
+        &keys.places,
+        "safe_methods",
+        keys.safe_methods.iter().map(|method| &*method.value),
+    );
+    for method in &keys.safe_methods {
+        let name = &*method.value;
+        if let "PUT" | "POST" | "PATCH" | "DELETE" | "MOVE" | "COPY" | "MKCOL" | "PROPPATCH" = name {
+            let message =
+                format!("{path}: {name} writes on most backends, and safe methods are not fenced as writes");
+            reader.warn(method.at, message);
+        }
+    }
+}
+
+/// Warns of rules that are allowed, but risky.
+fn warn_of_rules(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+    let places = &keys.places;
+    let fences = |rule: &Rule| rule.mode == Mode::Enforce && !rule.fences.is_empty();
+    if keys.upgrades == Upgrades::Pass && rules.iter().any(fences) {
+        let message = format!(
+            "{}: fencegate can't fence an upgraded connection; use this only if the store takes no writes on such \
+             connections",
+            places.path("upgrades")
+        );
+        reader.warn(places.key("upgrades"), message);
+    }
+    if keys.redirects == Redirects::Pass && rules.iter().any(fences) {
+        let message = format!(
+            "{}: fencegate can't fence a write that follows a redirect past it; use this only if all redirects \
+             lead to an address of this gate",
+            places.path("redirects")
+        );
+        reader.warn(places.key("redirects"), message);
+    }
+    let read = keys.rules.iter().flatten();
+    for (rule, read) in rules.iter().zip(read) {
+        read.keys.warn(reader, rule, &keys.safe_methods);
+    }
+}

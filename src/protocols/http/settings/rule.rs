@@ -1,0 +1,372 @@
+//! The keys of one rule for HTTP.
+
+use super::doubts::{Folders, doubt_of_denied, doubt_of_header, doubt_of_query};
+use super::words::{
+    CookieName, Host, MatchedField, Method, PathField, PathPattern, QueryName, TextPattern, TokenField,
+};
+use crate::config::{
+    Choice, Doubted, Flag, FormatKeys, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
+    Text, TokenExpression, WithPlace, doubt_of_resource, fences_of, warn_of_shadows,
+};
+use crate::decide::rules::{
+    Action, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms, Template,
+    TokenSource, ValuePattern,
+};
+use crate::section;
+
+section! {
+    /// One rule.
+    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, FenceRule> {
+        ..terms: TermKeys,
+        /// The requests that the rule takes.
+        r#match: MatchKeys,
+        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// {query.NAME} for these parts of the request.
+        resource: Optional<Text> => "orders/{id}",
+        /// Where the token is in the request.
+        token: Optional<TokenKeys>,
+        /// Several resources, each with its own token, instead of resource and token.
+        fences: Optional<List<FenceKeys>>,
+        /// raise compares the tokens of reads too, and a higher token raises the mark. ignore lets reads pass
+        /// as if they had no token.
+        reads: Choice<Reads> = "raise",
+        /// Whether the backend ignores letter case in names. Then two names that differ only in letter case
+        /// are the same resource.
+        fold_case: Flag = "false",
+        /// fence compares tokens. deny refuses all writes that the rule takes.
+        action: Choice<Action> = "fence",
+    }
+}
+
+section! {
+    /// The requests that a rule takes. A condition that is left out always holds.
+    pub struct MatchKeys = "match" {
+        /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end. Both
+        /// can have fixed text beside them, as in {name}.csv.
+        path: Optional<Doubted<PathPattern>> => "/orders/{id}",
+        /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
+        /// the other conditions count.
+        methods: Optional<List<WithPlace<Doubted<Method>>>> => "[PUT, DELETE]",
+        /// The host: store.test, or *.store.test for all names below it.
+        host: Optional<OneOrMore<Doubted<Host>>> => "store.test",
+        /// Header fields that the request must have, with their values. A * stands for any characters.
+        headers: Optional<Pairs<MatchedField, Doubted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
+        /// Query fields that the request must have, with their values. A * stands for any characters.
+        query: Optional<Pairs<QueryName, Doubted<TextPattern>>> => "{ delete: \"\" }",
+    }
+}
+
+section! {
+    /// A resource and its token.
+    pub struct FenceKeys = "a fence" {
+        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// {query.NAME} for these parts of the request.
+        resource: Text => "orders/{id}",
+        /// Where the token is in the request.
+        token: TokenKeys,
+        /// Takes the parts of the name from a path in a header field or a query field, instead of the request's own path.
+        path_from: Optional<PathFromKeys>,
+    }
+}
+
+section! {
+    /// Where a second path is in the request. You must set exactly one of header and query.
+    pub struct PathFromKeys = "path_from" {
+        /// The header field that holds a path or a URL, such as Destination.
+        header: Optional<PathField> => "Destination",
+        /// The query field that holds an absolute path.
+        query: Optional<QueryName> => "destination",
+        /// The start of the rule's path that the store leaves out in the query field. If left out, it is
+        /// all up to /webhdfs/v1 in a path that has these segments, and nothing otherwise.
+        prefix: Optional<Text> => "/webhdfs/v1",
+    }
+}
+
+section! {
+    /// Where a token is in the request. You must set exactly one of header, query and cookie.
+    pub struct TokenKeys = "token" => ReadToken {
+        /// The header field with the token. If you list several, a request can use any one of them.
+        header: Optional<OneOrMore<WithPlace<TokenField>>> => "Fencing-Token",
+        /// The query field with the token.
+        query: Optional<QueryName> => "token",
+        /// The cookie with the token.
+        cookie: Optional<CookieName> => "token",
+        /// For a token that is only a part of the value: a regular expression whose one group is the token.
+        pattern: Optional<TokenExpression> => "app/fencing-token\\.(\\d+)",
+        ..form: FormatKeys,
+    }
+}
+
+/// Where a token is, and how it is written.
+#[derive(Clone, Debug)]
+pub struct ReadToken {
+    source: TokenSource,
+    form: FormatKeys,
+}
+
+impl TokenKeys {
+    fn check(self, reader: &mut Reader) -> Option<ReadToken> {
+        self.form.check_step(reader);
+        let places = &self.places;
+        let mut written = ["header", "query", "cookie"]
+            .into_iter()
+            .filter(|name| places.has(name));
+        if let (Some(first), Some(second)) = (written.next(), written.next()) {
+            let message = format!(
+                "{} can't be used together with {first}: a token comes from one place; to accept either of two header fields, write \
+                 header: [A, B]",
+                places.path(second)
+            );
+            reader.problem(places.key(second), message);
+            return None;
+        }
+        let carrier = match (self.header, self.query, self.cookie) {
+            (Some(names), _, _) => {
+                check_twins(reader, names.iter())?;
+                Carrier::Header(names.into_iter().map(|name| name.value).collect())
+            }
+            (None, Some(name), _) => Carrier::Query(name),
+            (None, None, Some(name)) => Carrier::Cookie(name),
+            (None, None, None) => {
+                let name = places.name();
+                let message = format!(
+                    "{name} lacks the key \"header\", \"query\" or \"cookie\", which says where the token is"
+                );
+                reader.problem(places.at, message);
+                return None;
+            }
+        };
+        let (pattern, form) = (self.pattern, self.form);
+        let source = TokenSource { carrier, pattern };
+        Some(ReadToken { source, form })
+    }
+}
+
+/// Reports the first name of a header field that is there twice. Letter case doesn't count.
+fn check_twins<'n>(reader: &mut Reader, names: impl Iterator<Item = &'n Placed<Box<str>>>) -> Option<()> {
+    let mut earlier: Vec<&Placed<Box<str>>> = Vec::new();
+    for name in names {
+        let is_twin = |first: &&&Placed<Box<str>>| first.value.eq_ignore_ascii_case(&name.value);
+        if let Some(first) = earlier.iter().find(is_twin) {
+            let message = format!("{} is there twice; the first one is at {}", name.value, first.at);
+            reader.problem(name.at, message);
+            return None;
+        }
+        earlier.push(name);
+    }
+    Some(())
+}
+
+impl PathFromKeys {
+    /// The text for [`FenceRule::path_from`].
+    fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Box<str>> {
+        let (places, name) = (&self.places, self.places.name());
+        let (at, message) = match (self.header, self.query) {
+            (Some(header), None) if self.prefix.is_none() => return Some(header),
+            (Some(_), None) => (
+                places.key("prefix"),
+                format!("{name}: prefix is only for a path in the query; remove it"),
+            ),
+            (Some(_), Some(_)) => (
+                places.key("query"),
+                format!("{name} has both header and query; write a fence for each"),
+            ),
+            (None, None) => (
+                places.at,
+                format!("{name} lacks the key \"header\" or \"query\", which says where the path is"),
+            ),
+            (None, Some(query)) => match prefix_of(path.as_str(), self.prefix.as_deref()) {
+                Some(prefix) => return Some(format!("{prefix}?{query}").into()),
+                None => (
+                    places.at,
+                    format!(
+                        "{name}: the prefix must be whole segments at the start of the rule's path, without a capture, as /webhdfs/v1"
+                    ),
+                ),
+            },
+        };
+        reader.problem(at, message);
+        None
+    }
+}
+
+/// The start of a rule's path that is missing from a path in the query. `None` if it doesn't fit that path.
+fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
+    const WEBHDFS: &str = "/webhdfs/v1/";
+    let usual = path.find(WEBHDFS).map(|at| &path[..at + WEBHDFS.len()]);
+    let prefix = written.or(usual).unwrap_or_default().trim_end_matches('/');
+    let fits = path.strip_prefix(prefix)?.starts_with('/') && !prefix.contains(['{', '?']);
+    (prefix.is_empty() || fits).then_some(prefix)
+}
+
+impl FenceKeys {
+    fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Placed<FenceRule>> {
+        reader.doubt(
+            &self.places,
+            "resource",
+            doubt_of_resource(&self.resource, path.captures()),
+        );
+        let resource = Template::parse(&self.resource, path);
+        let value = FenceRule {
+            resource: reader.made(&self.places, "resource", resource)?,
+            path_from: match self.path_from {
+                Some(from) => Some(from.build(reader, path)?),
+                None => None,
+            },
+            token: self.token.source,
+            format: self.token.form.format,
+            max_step: self.token.form.max_step,
+        };
+        let at = self.places.value("resource");
+        Some(Placed { at, value })
+    }
+}
+
+impl MatchKeys {
+    /// Warns of methods and fields that clients probably never send.
+    fn warn(&self, reader: &mut Reader, action: Action) {
+        let denied = self.methods.iter().flatten().filter(|_| action == Action::Deny);
+        let methods = denied.map(|method| ("methods", method.at, doubt_of_denied(&method.value)));
+        let headers = self.headers.iter().flatten();
+        let headers = headers.map(|(name, _)| ("headers", name.at, doubt_of_header(&name.value)));
+        let query = self.query.iter().flatten();
+        let query =
+            query.map(|(name, value)| ("query", name.at, doubt_of_query(&name.value, value.as_str())));
+        for (key, at, doubt) in methods.chain(headers).chain(query) {
+            if let Some(doubt) = doubt {
+                reader.warn(at, format!("{}: {doubt}", self.places.path(key)));
+            }
+        }
+    }
+}
+
+/// Warns of rules that take less than their authors probably mean.
+pub(super) fn warn_of_reach(
+    reader: &mut Reader,
+    (read, rules): (&[ReadRule<RuleKeys, FenceRule>], &[Rule]),
+    safe_methods: &[Placed<Box<str>>],
+    unmatched_writes: Policy,
+) {
+    let is_safe = |method: &str| safe_methods.iter().any(|safe| *safe.value == *method);
+    warn_of_shadows(reader, read, rules, |rule, earlier| {
+        rule.shadow(earlier.iter().copied(), is_safe)
+    });
+    let folders = Folders::of(rules, unmatched_writes);
+    for (rule, read) in rules.iter().zip(read) {
+        reader.doubt(&read.keys.r#match.places, "path", folders.doubt(rule));
+        if let Some((first, second)) = rule.clashing_fields() {
+            let message = format!(
+                "rule {:?} never matches: some backends take {first} and {second} for one field, so a request \
+                 with both is refused; keep one of them",
+                rule.name
+            );
+            reader.warn(read.terms.places.at, message);
+        }
+    }
+}
+
+impl RuleKeys {
+    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, FenceRule>> {
+        check_twins(
+            reader,
+            self.r#match.headers.iter().flatten().map(|(name, _)| name),
+        );
+        self.r#match.warn(reader, self.action);
+        if let Some(methods) = &self.r#match.methods {
+            reader.show_list(
+                &self.r#match.places,
+                "methods",
+                methods.iter().map(|method| &*method.value),
+            );
+        }
+        let single = (self.resource.take(), self.token.take());
+        let one = |places, resource, token| FenceKeys {
+            places,
+            resource,
+            token,
+            path_from: None,
+        };
+        let about = (&self.places, self.action);
+        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        let path = self.r#match.path.clone().unwrap_or_else(Pattern::any);
+        let fences = fences.into_iter().filter_map(|fence| fence.build(reader, &path));
+        Some(ReadRule {
+            fences: fences.collect(),
+            terms: self.terms.clone(),
+            keys: self,
+        })
+    }
+
+    pub(super) fn build(&self, fences: Box<[FenceRule]>, terms: RuleTerms) -> Rule {
+        let matches = &self.r#match;
+        let methods = matches.methods.as_ref();
+        Rule {
+            terms: RuleTerms {
+                action: self.action,
+                reads: self.reads,
+                fold_case: self.fold_case,
+                ..terms
+            },
+            path: matches.path.clone().unwrap_or_else(Pattern::any),
+            methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect()),
+            conditions: Conditions {
+                hosts: matches.host.clone().unwrap_or_default().into(),
+                headers: patterns(matches.headers.as_deref()),
+                query: patterns(matches.query.as_deref()),
+            },
+            fences,
+        }
+    }
+
+    /// Warns of conditions that are allowed, but risky.
+    pub(super) fn warn(&self, reader: &mut Reader, rule: &Rule, safe_methods: &[Placed<Box<str>>]) {
+        let matches = &self.r#match;
+        let is_safe = |method: &&Placed<Box<str>>| safe_methods.iter().any(|safe| safe.value == method.value);
+        for method in matches.methods.iter().flatten().filter(is_safe) {
+            let message = format!(
+                "{0}: {1} is a safe method, and methods has no effect on reads; if {1} writes here, remove it from \
+                 the listener's safe_methods",
+                matches.places.path("methods"),
+                method.value
+            );
+            reader.warn(method.at, message);
+        }
+        if rule.methods.is_none() {
+            self.warn_if_all_need_a_field(reader, rule);
+        }
+    }
+
+    /// If `path_from` names a field, every write without that field is refused.
+    fn warn_if_all_need_a_field(&self, reader: &mut Reader, rule: &Rule) {
+        let Conditions { headers, query, .. } = &rule.conditions;
+        let doubt = |field| match PathFrom::of(field) {
+            PathFrom::Header(field) => {
+                let is_condition = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(field));
+                (!is_condition).then_some((field, "list the methods that have it, as methods: [MOVE, COPY]"))
+            }
+            PathFrom::Query { name, .. } => query.is_empty().then_some((
+                name,
+                "match only the writes that have it, as query: { op: RENAME }",
+            )),
+        };
+        let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+        if let Some((field, cure)) = fields.find_map(doubt) {
+            let message = format!(
+                "{}: a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}",
+                self.places.path("match")
+            );
+            reader.warn(self.places.key("match"), message);
+        }
+    }
+}
+
+/// The name of a field with its place in the file, and the values that the rule takes.
+type FieldPattern = (Placed<Box<str>>, ValuePattern);
+
+/// Removes the places.
+fn patterns(pairs: Option<&[FieldPattern]>) -> Box<[(Box<str>, ValuePattern)]> {
+    let pairs = pairs.unwrap_or_default().iter();
+    pairs
+        .map(|(name, value)| (name.value.clone(), value.clone()))
+        .collect()
+}

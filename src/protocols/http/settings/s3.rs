@@ -1,0 +1,85 @@
+//! The key `s3` of a listener, and what it implies for the other keys.
+
+use super::{Errors, HttpKeys};
+use crate::config::{AnyNumber, Form, Reader};
+use crate::decide::rules::{Domains, HostPattern, Paths, Rule};
+use crate::{scalars, section};
+
+section! {
+    /// An S3 store.
+    pub struct S3Keys = "s3" => Domains {
+        /// The host names by which clients reach the store. BUCKET.DOMAIN names a bucket, so the store must
+        /// know each domain that clients use in this way. Other host names are refused. IP addresses and
+        /// localhost always work, with the bucket in the path: for them, `s3: {}` is enough.
+        domains: AnyNumber<Domain> => "[s3.example.com]",
+    }
+}
+
+scalars! {
+    /// A host name of the store.
+    Domain(Box<str>): "a host name", "host names", Form::Text, Domains::parse_one;
+}
+
+impl S3Keys {
+    #[expect(clippy::unnecessary_wraps, reason = "section! calls it")]
+    fn check(mut self, reader: &mut Reader) -> Option<Domains> {
+        self.domains.retain(|name| !Domains::is_address(name));
+        let domains = Domains::new(self.domains);
+        if let Some((inner, outer)) = domains.nested() {
+            let message = format!(
+                "{}: a store that only knows {outer} takes {inner} for a bucket, and then writes aren't fenced; use \
+                 both only if the store knows both",
+                self.places.path("domains")
+            );
+            reader.warn(self.places.value("domains"), message);
+        }
+        Some(domains)
+    }
+}
+
+/// Sets the defaults for an S3 store, or warns if a listener seems to have one and doesn't say so.
+pub(super) fn imply(reader: &mut Reader, keys: &mut HttpKeys) {
+    let places = &keys.places;
+    if keys.s3.is_none() {
+        if keys.errors == Errors::S3 {
+            let message = format!(
+                "{}: without the key s3, a stale holder can get past the rules by a bucket in the host name, or by keys \
+                 in a body; add s3: {{ domains: [the store's host names] }}",
+                places.path("errors")
+            );
+            reader.warn(places.key("errors"), message);
+        }
+        return;
+    }
+    if !places.has("errors") {
+        keys.errors = Errors::S3;
+        reader.imply(places, "errors", "s3");
+    }
+    if !places.has("paths") {
+        keys.paths = Paths::Lenient;
+        reader.imply(places, "paths", "lenient");
+    }
+}
+
+/// Refuses a rule for a host that names a bucket. It would never match, and its writes could pass unfenced.
+pub(super) fn check_hosts(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+    let Some(domains) = &keys.s3 else { return };
+    for rule in rules {
+        let mut hosts = rule.conditions.hosts.iter().map(HostPattern::as_str);
+        let names_bucket = |host: &&str| {
+            let sample = host.to_ascii_lowercase().replace('*', "any");
+            domains
+                .read(&sample)
+                .is_ok_and(|address| address.bucket.is_some())
+        };
+        if let Some(host) = hosts.find(names_bucket) {
+            let message = format!(
+                "{}: the rule {:?} asks for the host {host}, but rules see the bucket in the path and only the domain in \
+                 the host; remove host, and begin the path with the bucket",
+                keys.places.path("s3"),
+                rule.name
+            );
+            reader.problem(keys.places.key("s3"), message);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The protocols that a listener can speak. A new protocol is a folder with its
+//! [`Protocol`](crate::gate::Protocol), and a line here.
+
+pub mod http;
+pub mod redis;
+pub mod sql;
+pub mod tcp;
+
+use std::path::Path;
+
+use self::http::Http;
+use self::redis::Redis;
+use self::sql::Database;
+use self::sql::mysql::Mysql;
+use self::sql::postgres::Postgres;
+use self::tcp::Tcp;
+use crate::config;
+use crate::gate::{Entry, Loaded, entry};
+
+/// All protocols.
+pub static PROTOCOLS: &[&Entry] = &[
+    &entry::<Http>(),
+    &entry::<Tcp>(),
+    &entry::<Redis>(),
+    &entry::<Database<Postgres>>(),
+    &entry::<Database<Mysql>>(),
+];
+
+/// Reads and checks a configuration file. Warnings come with it.
+///
+/// # Errors
+/// All problems of the file.
+pub fn load(path: &Path) -> Loaded {
+    config::load(path, PROTOCOLS)
+}
+
+/// Checks the text of a configuration. `environment` gives the values of variables, and problems name `file`.
+///
+/// # Errors
+/// All problems of the text.
+pub fn parse(file: &str, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Loaded {
+    config::parse(file, text, environment, PROTOCOLS)
+}

@@ -1,0 +1,64 @@
+//! Finds out by the server's command table whether a command counts as a write.
+
+use super::keys::Keys;
+use crate::decide::rules::redis::{Command, RedisRules};
+
+/// What a command may write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Kind {
+    /// It counts as a write.
+    pub write: bool,
+    /// It may write keys that it doesn't name.
+    pub undeclared: bool,
+}
+
+impl Kind {
+    /// The kind of a command with these keys. `command` is its entry in the table.
+    #[must_use]
+    pub fn of(command: Option<&Command>, keys: &Keys, rules: &RedisRules) -> Kind {
+        let keyless = keys.is_empty();
+        let write = command.is_none_or(|command| {
+            let is_harmless =
+                || *keys != Keys::Unknown && is_harmless(&command.name) && !is_guarded(&command.name, rules);
+            command.writes() || keyless && !command.flags.readonly && !is_harmless()
+        });
+        let open = *keys == Keys::Unknown || command.is_none_or(Command::is_script);
+        Kind {
+            write,
+            undeclared: keyless && open,
+        }
+    }
+}
+
+/// Whether a rule asks for a harmless command by its name, and so makes it a write. A rule for `config` takes
+/// `config set`, but no subcommand that only shows something.
+fn is_guarded(name: &str, rules: &RedisRules) -> bool {
+    let guarded_by_container = |(container, below): (&str, &str)| {
+        rules.names_keyless(container) && !SHOWS.split(' ').any(|known| known == below)
+    };
+    rules.names_keyless(name) || name.split_once(' ').is_some_and(guarded_by_container)
+}
+
+/// Whether a command changes no data, although its server doesn't call it a read. It has no keys. All other
+/// commands count as writes, because a renamed command or one of a module could do anything.
+fn is_harmless(name: &str) -> bool {
+    let (known, name) = match name.split_once(' ') {
+        Some(("cluster", below)) => (CLUSTER_SHOWS, below),
+        Some(("script", below)) => ("load exists flush kill help", below),
+        Some(("module", below)) => ("list help", below),
+        Some(("function", below)) => ("list dump stats kill help", below),
+        Some((first, _)) => (
+            "config acl memory latency slowlog pubsub object xinfo xgroup",
+            first,
+        ),
+        None => (HARMLESS, name),
+    };
+    known.split(' ').any(|known| known == name)
+}
+
+const HARMLESS: &str = "ping echo info dbsize time publish spublish pubsub config acl memory latency slowlog lastsave role \
+    script function module cluster keys scan randomkey wait waitaof unwatch object readonly readwrite asking lolwut save bgsave \
+    bgrewriteaof xinfo xgroup";
+const CLUSTER_SHOWS: &str = "info nodes slots shards replicas slaves keyslot myid myshardid links countkeysinslot \
+    getkeysinslot count-failure-reports slot-stats help";
+const SHOWS: &str = "help get list dump stats exists info nodes slots shards replicas slaves keyslot myid links whoami cat users getuser len";

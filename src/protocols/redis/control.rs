@@ -1,0 +1,363 @@
+//! The control connection: the gate's own connection to the server. The gate uses it to read the server's
+//! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
+//!
+//! Each core has one. The command table is thrown away with the connection, because a server that was
+//! restarted may have other commands.
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+
+use super::keys::Keys;
+use super::tables;
+use super::{Settings, User};
+use crate::base::Buf;
+use crate::config::{Credentials, Listener};
+use crate::decide::rules::redis::{Table, Touched};
+use crate::gate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
+use crate::marks::keeper::Flight;
+use crate::wire::resp::{Replies, Value, write_command};
+
+/// The control connection of one core to one server.
+#[derive(Debug)]
+pub struct Control {
+    pool: Pool,
+    /// A user only for this connection. Without one, the connection uses `credentials`.
+    user: Option<Arc<User>>,
+    credentials: Option<Credentials<User>>,
+    patience: Duration,
+    /// Taken out while a question is under way: see [`Control::in_time`].
+    connection: Mutex<Option<OpenConnection>>,
+}
+
+/// An authenticated connection, and the command table that the server sent on it.
+#[derive(Debug)]
+struct OpenConnection {
+    conn: Conn,
+    table: Arc<Table>,
+    read_at: Instant,
+}
+
+/// Why the server could not be asked.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    /// The server can't be connected.
+    #[error(transparent)]
+    NoConn(#[from] NoConn),
+    /// The server has not answered. It may be busy with another client's slow command.
+    #[error("the backend has not answered the gate's own question within {0:?}")]
+    Late(Duration),
+    /// The connection broke, or the answer can't be read.
+    #[error("asking the backend failed: {0}")]
+    Broken(#[from] io::Error),
+    /// A Redis server does not answer like this.
+    #[error("the backend's answer to {what} doesn't look like the answer of a Redis server")]
+    NoServer {
+        /// What was asked.
+        what: &'static str,
+    },
+    /// The server refuses the question.
+    #[error("the backend refuses {what}: {text}{advice}")]
+    Refused {
+        /// What was asked.
+        what: &'static str,
+        /// The server's error.
+        text: String,
+        /// What to do about it, if that is known.
+        advice: &'static str,
+    },
+}
+
+impl ControlError {
+    /// The same for people who configure the gate. `secured`: the gate speaks TLS to the server.
+    pub fn into_amiss(self, secured: bool) -> Amiss {
+        let advice = match self {
+            ControlError::NoConn(NoConn::Unreachable(error)) => return Amiss::unreachable(error, secured),
+            ControlError::Broken(_) | ControlError::NoServer { .. } => {
+                "; upstream.url has to lead to a Redis server; if the server uses TLS, set upstream.tls"
+            }
+            ControlError::Late(_) => {
+                "; does upstream.url lead to a Redis server? If the server is only busy, the gate waits for it"
+            }
+            ControlError::NoConn(NoConn::Full) | ControlError::Refused { .. } => "",
+        };
+        Amiss {
+            problem: self.into(),
+            advice,
+        }
+    }
+}
+
+/// A larger answer is an error.
+const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A command that the table lacks may be new on the server. Then the table is read again, but only if it is
+/// older than this.
+const TABLE_AGE_MIN: Duration = Duration::from_secs(1);
+/// How long an open connection may take to answer a PING. After that a new one is tried, because the old one
+/// may be dead.
+const PING_MAX: Duration = Duration::from_secs(5);
+
+impl Control {
+    /// Makes a control connection to a listener's server. It is opened for the first question. Each question
+    /// may take as long as `patience`, and that includes the wait for earlier questions.
+    #[must_use]
+    pub fn new(listener: &Listener, settings: &Settings, patience: Duration) -> Control {
+        Control {
+            // It doesn't share the slots of the clients, because it must not wait until a client's connection
+            // ends.
+            pool: Pool::new(listener, Slots::new(1)),
+            user: settings.control_user.clone().map(Arc::new),
+            credentials: settings.credentials().cloned(),
+            patience,
+            connection: Mutex::new(None),
+        }
+    }
+
+    /// It leads to the same server as the clients' connections, and is reset with them.
+    pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Control {
+        let pool = self.pool.along(route);
+        Control { pool, ..self }
+    }
+
+    /// The command table of the server that runs now. It is right for every connection that was open before
+    /// this call, because they all lead to the server that answers here.
+    ///
+    /// # Errors
+    /// [`ControlError`].
+    pub async fn table(&self) -> Result<Arc<Table>, ControlError> {
+        self.read_table(false).await
+    }
+
+    /// The same, but the table is read again, unless that was done a moment ago.
+    ///
+    /// # Errors
+    /// [`ControlError`].
+    pub async fn newer_table(&self) -> Result<Arc<Table>, ControlError> {
+        self.read_table(true).await
+    }
+
+    async fn read_table(&self, anew: bool) -> Result<Arc<Table>, ControlError> {
+        self.in_time(async {
+            let mut held = self.connection.lock().await;
+            if let Some(mut connection) = held.take()
+                && match anew {
+                    true => connection.read_at.elapsed() < TABLE_AGE_MIN,
+                    false => is_alive(&mut connection.conn).await,
+                }
+            {
+                return Ok(Arc::clone(&held.insert(connection).table));
+            }
+            // The old connection is dropped before this, because there is only one slot.
+            let connection = self.open().await?;
+            Ok(Arc::clone(&held.insert(connection).table))
+        })
+        .await
+    }
+
+    /// The keys of a whole command that the table lacks, or whose keys it can't tell. The server does not
+    /// execute the command.
+    ///
+    /// # Errors
+    /// [`ControlError`].
+    pub async fn keys(&self, words: &[&[u8]]) -> Result<Keys, ControlError> {
+        // The table has a renamed command only under its first name. This question finds it by its new one.
+        let entry = tables::read_one(&self.exchange(&[b"COMMAND", b"INFO", words[0]]).await?);
+        let Some(command) = entry
+            .as_ref()
+            .and_then(|entry| entry.called(words.get(1).copied()))
+        else {
+            return Ok(Keys::Unknown);
+        };
+        match command.touched(words, words.len()) {
+            Touched::Keys(places) => return Ok(Keys::At(places)),
+            // The server knows of no keys, and the question would show the command's words in its logs.
+            _ if command.specs.is_empty() && !command.flags.movable => return Ok(Keys::Unknown),
+            Touched::Unclear | Touched::Later => {}
+        }
+        let question: [&[u8]; 2] = [b"COMMAND", b"GETKEYSANDFLAGS"];
+        let answer = self.exchange(&[&question[..], words].concat()).await?;
+        let keys = matches!(answer, Value::List(_)).then(|| answer.list().iter().map(key).collect());
+        let Some(mut keys): Option<Vec<_>> = keys.flatten() else {
+            return Ok(Keys::Unknown);
+        };
+        if command.understates(keys.iter().map(|(_, changes)| *changes)) {
+            keys.iter_mut().for_each(|(_, changes)| *changes = true);
+        }
+        Ok(Keys::Told(keys))
+    }
+
+    /// Ends the blocking command of a client with an error. Nothing happens if the client is not in one.
+    ///
+    /// # Errors
+    /// [`ControlError`].
+    pub async fn unblock(&self, client: i64) -> Result<(), ControlError> {
+        let id = client.to_string();
+        let question: [&[u8]; 4] = [b"CLIENT", b"UNBLOCK", id.as_bytes(), b"ERROR"];
+        match self.exchange(&question).await? {
+            Value::Integer(_unblocked) => Ok(()),
+            answer => Err(refused("CLIENT UNBLOCK", &answer)),
+        }
+    }
+
+    /// Asks on a connection of its own, which is closed after the answer.
+    pub(super) async fn ask_once(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
+        self.in_time(async {
+            let mut conn = self.logged_in().await?;
+            let answer = exchange(&mut conn, question).await?;
+            conn.close();
+            Ok(answer)
+        })
+        .await
+    }
+
+    /// Closes the connection.
+    pub fn close(&self) {
+        if let Ok(mut held) = self.connection.try_lock()
+            && let Some(connection) = held.take()
+        {
+            connection.conn.close();
+        }
+    }
+
+    async fn exchange(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
+        let [answer] = self.ask_all([question]).await?;
+        Ok(answer)
+    }
+
+    /// Asks on the open connection. If that fails, it asks again on a new one: a server may close a
+    /// connection that was idle. All answers come from one connection.
+    pub(super) async fn ask_all<const N: usize>(
+        &self,
+        questions: [&[&[u8]]; N],
+    ) -> Result<[Value; N], ControlError> {
+        self.in_time(async {
+            let mut held = self.connection.lock().await;
+            if let Some(mut connection) = held.take()
+                && let Ok(answers) = exchange_all(&mut connection.conn, questions).await
+            {
+                *held = Some(connection);
+                return Ok(answers);
+            }
+            let mut connection = self.open().await?;
+            let answers = exchange_all(&mut connection.conn, questions).await?;
+            *held = Some(connection);
+            Ok(answers)
+        })
+        .await
+    }
+
+    /// While a question is under way, the connection is taken out of `self.connection`. After an error or a
+    /// timeout it is dropped. If it went back, the next question would read this question's answer.
+    async fn in_time<T>(
+        &self,
+        question: impl Future<Output = Result<T, ControlError>>,
+    ) -> Result<T, ControlError> {
+        let answered = tokio::time::timeout(self.patience, question).await;
+        answered.unwrap_or(Err(ControlError::Late(self.patience)))
+    }
+
+    async fn logged_in(&self) -> Result<Conn, ControlError> {
+        let mut conn = self.pool.connect(Use::Other, self.patience).await?;
+        let shared = || self.credentials.as_ref().map(Credentials::current);
+        if let Some(user) = self.user.clone().or_else(shared) {
+            log_in(&mut conn, &user).await?;
+        }
+        Ok(conn)
+    }
+
+    async fn open(&self) -> Result<OpenConnection, ControlError> {
+        let mut conn = self.logged_in().await?;
+        let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
+        let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
+        tracing::debug!(commands = table.len(), "the backend's commands are read");
+        Ok(OpenConnection {
+            conn,
+            table: Arc::new(table),
+            read_at: Instant::now(),
+        })
+    }
+}
+
+/// Logs in on a new connection.
+///
+/// # Errors
+/// [`ControlError`].
+pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
+    let Value::Error(text) = exchange(conn, &user.auth()).await? else {
+        return Ok(());
+    };
+    // Only the error's code is kept, because a server that doesn't know AUTH repeats its arguments.
+    let code = text.iter().copied().take_while(u8::is_ascii_uppercase);
+    Err(ControlError::Refused {
+        what: "AUTH",
+        text: code.take(20).map(char::from).collect(),
+        advice: "; check the gate's username and password_file",
+    })
+}
+
+/// Whether the server behind an older connection answers on it.
+async fn is_alive(conn: &mut Conn) -> bool {
+    matches!(
+        tokio::time::timeout(PING_MAX, exchange(conn, &[b"PING"])).await,
+        Ok(Ok(_))
+    )
+}
+
+async fn exchange_all<const N: usize>(conn: &mut Conn, questions: [&[&[u8]]; N]) -> io::Result<[Value; N]> {
+    let mut answers = [const { Value::Null }; N];
+    for (answer, question) in answers.iter_mut().zip(questions) {
+        *answer = exchange(conn, question).await?;
+    }
+    Ok(answers)
+}
+
+async fn exchange(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Value> {
+    let mut outbox = Buf::default();
+    write_command(outbox.end(), words.iter().copied());
+    // The gate's questions change nothing that is fenced.
+    conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
+    let (mut replies, mut read) = (Replies::default(), 0);
+    loop {
+        let (taken, ended) = replies
+            .read(&conn.inbox.filled()[read..])
+            .map_err(io::Error::other)?;
+        read += taken;
+        if ended {
+            let answer = Value::read(&conn.inbox.filled()[..read]).map_err(io::Error::other);
+            conn.inbox.consume(read);
+            return answer;
+        }
+        if read > ANSWER_BYTES_MAX {
+            return Err(io::Error::other("the answer is too large"));
+        }
+        conn.inbox.end().reserve(read);
+        conn.read_more().await?;
+    }
+}
+
+/// A key, and whether the command may change it: always, unless the flags say that it only reads.
+fn key(entry: &Value) -> Option<(Vec<u8>, bool)> {
+    let (name, flags) = (entry.list().first()?.text()?, entry.list().get(1)?.list());
+    let reads = flags.iter().any(|flag| flag.text() == Some(b"RO"));
+    Some((name.to_vec(), !reads))
+}
+
+fn refused(what: &'static str, answer: &Value) -> ControlError {
+    let Value::Error(text) = answer else {
+        return ControlError::NoServer { what };
+    };
+    let lacks_rights = [&b"NOAUTH"[..], b"NOPERM", b"WRONGPASS"]
+        .iter()
+        .any(|word| text.starts_with(word));
+    ControlError::Refused {
+        what,
+        text: String::from_utf8_lossy(text).chars().take(200).collect(),
+        advice: match lacks_rights {
+            true => "; give upstream a username and a password_file of a user who may run this command",
+            false => "",
+        },
+    }
+}

@@ -1,0 +1,134 @@
+//! Writes a refusal as an error of RESP.
+//!
+//! The line begins with `-FENCED` and fixed words that a program can look for. Then come the resource, the
+//! rule, and the reason for people, as far as they are known.
+
+use std::fmt::Write as _;
+
+use crate::base::Reason;
+use crate::gate::admission::Refusal;
+use crate::observe::events::TEXT_BYTES_MAX;
+use crate::wire::resp::write_error;
+
+/// A refusal of a command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ErrorReply {
+    /// The part that all protocols have.
+    pub refusal: Refusal,
+    /// The index of the rule that refuses the command.
+    pub rule: Option<usize>,
+    /// The command's name, if it is known.
+    pub command: Option<String>,
+    /// The start of the command's first key, if it is known.
+    pub key: Option<Box<str>>,
+    /// The command would have changed the refusal's resource.
+    pub write: bool,
+}
+
+/// Longer names are cut in the answer. The log has them whole.
+const NAME_CHARS_MAX: usize = 200;
+
+impl ErrorReply {
+    /// A refusal that names nothing yet.
+    #[must_use]
+    pub fn new(reason: Reason, detail: impl Into<String>) -> ErrorReply {
+        ErrorReply::by(None, Refusal::new(reason, detail))
+    }
+
+    /// A refusal by this rule.
+    #[must_use]
+    pub fn by(rule: Option<usize>, refusal: Refusal) -> ErrorReply {
+        ErrorReply {
+            refusal,
+            rule,
+            command: None,
+            key: None,
+            write: false,
+        }
+    }
+
+    /// Adds the command's name.
+    #[must_use]
+    pub fn for_command(mut self, command: &str) -> ErrorReply {
+        self.command = Some(command.to_ascii_uppercase());
+        self
+    }
+
+    /// Adds the command's first key.
+    #[must_use]
+    pub fn for_key(mut self, key: Option<&[u8]>) -> ErrorReply {
+        // One byte more than is shown, so that a longer key gets its `…`.
+        let start = key.map(|key| &key[..key.len().min(TEXT_BYTES_MAX + 1)]);
+        self.key = start.map(|start| String::from_utf8_lossy(start).into());
+        self
+    }
+
+    /// The error as the client reads it. `rule` is the rule's name.
+    #[must_use]
+    pub fn line(&self, rule: Option<&str>) -> Vec<u8> {
+        let refusal = &self.refusal;
+        let mut text = format!("FENCED {}", words(refusal.reason));
+        if let (Reason::StaleToken | Reason::StepTooLarge, Some(token), Some(highest)) =
+            (refusal.reason, &refusal.token, &refusal.highest)
+        {
+            let stale = refusal.reason == Reason::StaleToken;
+            let sign = if stale { '<' } else { '>' };
+            let _ = write!(text, " {token} {sign} {highest}");
+        }
+        if let Some(resource) = &refusal.resource {
+            let shown: String = resource.chars().take(NAME_CHARS_MAX).collect();
+            let _ = write!(text, " resource={shown}");
+        }
+        if let Some(rule) = rule {
+            let _ = write!(text, " rule={rule}");
+        }
+        // For a stale token, the two numbers are enough, unless one is a floor.
+        if !refusal.detail.is_empty() && (refusal.reason != Reason::StaleToken || refusal.is_by_floor()) {
+            let _ = write!(text, ": {}", refusal.detail);
+        }
+        let mut line = Vec::new();
+        write_error(&mut line, &text);
+        line
+    }
+}
+
+/// The words behind `-FENCED`.
+fn words(reason: Reason) -> &'static str {
+    match reason {
+        Reason::StaleToken => "stale token",
+        Reason::MissingToken => "missing token",
+        Reason::MalformedToken => "malformed token",
+        Reason::StepTooLarge => "step too large",
+        Reason::UnmatchedWrite => "unmatched write",
+        Reason::UnknownToken => "unknown token",
+        Reason::WrongLock => "wrong lock",
+        Reason::NotAllowed => "not allowed",
+        Reason::Draining => "draining",
+        Reason::StoreUnavailable => "store unavailable",
+        Reason::NotOwner => "not owner",
+        Reason::Overloaded => "overloaded",
+        Reason::UpstreamUnreachable => "upstream unreachable",
+        Reason::UpstreamFailed => "upstream failed",
+        Reason::UpstreamTimeout => "upstream timeout",
+        Reason::BadRequest => "bad request",
+        Reason::AmbiguousPath | Reason::MethodOverride | Reason::UpgradeRefused => "refused",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ErrorReply;
+    use crate::base::Reason;
+
+    #[test]
+    fn a_stale_token_reads_as_documented() {
+        let mut error = ErrorReply::new(Reason::StaleToken, "");
+        error.refusal.resource = Some("orders/1\r\n+OK".into());
+        error.refusal.token = Some("33".into());
+        error.refusal.highest = Some("34".into());
+        assert_eq!(
+            String::from_utf8(error.line(Some("orders"))).unwrap(),
+            "-FENCED stale token 33 < 34 resource=orders/1  +OK rule=orders\r\n"
+        );
+    }
+}

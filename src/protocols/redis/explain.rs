@@ -1,0 +1,204 @@
+//! `fencegate explain` for Redis: says what the gate would do with a command. It asks the server about the
+//! command, which is not executed.
+
+use std::sync::Arc;
+
+use super::classify::Kind;
+use super::command::ConnectionCommand;
+use super::control::ControlError;
+use super::credentials::{TOUCHES_SECRETS, touches_secrets};
+use super::keys::Keys;
+use super::sentinel::{NO_SENTINEL, asks_for_addresses};
+use super::{Settings, control_for_people};
+use crate::config::{Credentials, Listener};
+use crate::decide::rules::redis::{Act, Carrier, Identity, Notes, Place, RedisRules, Table, Touched, Unread};
+use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::decide::rules::{BY_LOCK, Missing, Scope, Sender};
+use crate::gate::upstream::Following;
+use crate::gate::{Asked, Lines, Unit};
+
+/// Explains the command that is asked about.
+pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    let labels = asked
+        .labels()
+        .ok_or("a command has no header fields; its token is given by --token")?;
+    if asked.words.is_empty() {
+        return Err("write the command and its arguments, as SET orders:1 x".into());
+    }
+    let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect();
+    let mut identity = Identity::default();
+    if let Some(token) = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK)) {
+        let change = settings
+            .rules
+            .read_labelled(Carrier::Fence, token.as_bytes(), labels);
+        let change = change.map_err(|unread| match unread {
+            Unread::Token => format!("{token:?} is not a token that a rule of this listener reads"),
+            Unread::Locks(why) => why.to_owned(),
+        })?;
+        // The first place in a transaction counts under both scopes.
+        let presented = settings.rules.present(&mut identity, &change, Place::First);
+        presented.map_err(|misplaced| misplaced.words().1)?;
+    } else if labels.name_a_lock() {
+        return Err("a lock's name comes with a token; give --token too".into());
+    }
+    let mut lines = Lines::about(listener);
+    if !lines.add_client(settings.credentials().and_then(Credentials::clients), asked.from) {
+        return Ok(lines.0);
+    }
+    let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
+    let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
+    let refusal = refusal.or_else(|| asks_for_addresses(&words).then(|| format!("refused: {NO_SENTINEL}")));
+    let of_scope = of_scope(&settings.rules, &words);
+    if let Some(decision) = refusal
+        .as_deref()
+        .or(of_scope)
+        .or(super::command::explain(&words))
+    {
+        lines.add("decision", decision);
+        return Ok(lines.0);
+    }
+    let (table, keys) = ask(listener, settings, &words)?;
+    let command = table.find(words[0], words.get(1).copied());
+    let written = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
+    let name = command.map_or(&*written, |command| &command.name);
+    let Kind { write, undeclared } = Kind::of(command, &keys, &settings.rules);
+    let kind = match (write, command) {
+        (true, Some(_)) => "a write",
+        (false, _) => "no write",
+        (true, None) => "unknown to the server, so it counts as a write",
+    };
+    lines.add("command", &format!("{name}, {kind}"));
+    match &keys {
+        Keys::Unknown => lines.add("keys", "unknown"),
+        keys if keys.is_empty() => lines.add("keys", "none"),
+        keys => {
+            for key in keys.of(&words, write) {
+                let how = if key.write { "written" } else { "read" };
+                lines.add("key", &format!("{}, {how}", key.name.escape_ascii()));
+            }
+        }
+    }
+    let act = Act {
+        name,
+        write,
+        undeclared,
+        identity: &identity,
+        from: Sender::at(asked.from),
+    };
+    for key in keys.of(&words, write) {
+        if let Some(captures) = settings.rules.show_captures(&act, key) {
+            lines.add("captures", &captures);
+        }
+    }
+    let mut notes = Notes::default();
+    settings.rules.extract(&act, keys.of(&words, write), &mut notes);
+    for claim in notes.claims.all() {
+        let rule = &settings.rules.rules[claim.rule];
+        let token = match claim.token {
+            Some(token) => format!("token {}", claim.format.show(token)),
+            None => "no token".into(),
+        };
+        lines.add(
+            "resource",
+            &format!("{} by rule {}, {token}", claim.resource, rule.name),
+        );
+    }
+    let rules = &settings.rules;
+    let mut takers = notes
+        .claims
+        .all()
+        .map(|claim| claim.rule)
+        .chain(notes.claims.rule());
+    if takers.any(|rule| rules.former.scope(&rules.rules[rule]) == Scope::Transaction) {
+        let scope = "transaction: a token counts only as FENCE at the start of this command's MULTI, and is compared again at EXEC";
+        lines.add("scope", scope);
+    }
+    lines.add("decision", &decision(settings, &notes.claims));
+    Ok(lines.0)
+}
+
+/// What the gate does with a command that presents a token, if `scope: transaction` changes that.
+fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
+    if !rules.has_scope(Scope::Transaction) {
+        return None;
+    }
+    Some(
+        match (
+            ConnectionCommand::read(words)?,
+            rules.takes_tokens_of_connections(),
+        ) {
+            (ConnectionCommand::Fence, false) => {
+                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; elsewhere it is refused (scope: transaction)"
+            }
+            (ConnectionCommand::Fence, true) => {
+                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; outside a transaction it presents the connection's token, which doesn't count for rules with scope: transaction"
+            }
+            (
+                ConnectionCommand::SetName(_) | ConnectionCommand::Hello { .. } | ConnectionCommand::Auth(_),
+                false,
+            ) => {
+                "passes, unless a name has a token: that is refused, because no transaction would carry it (scope: transaction)"
+            }
+            _ => return None,
+        },
+    )
+}
+
+/// Asks the server for its command table, and for the keys of the command if the table can't tell them.
+fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc<Table>, Keys), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("the async runtime can't be started: {error}"))?;
+    let answered = runtime.block_on(async {
+        let search = |guide| Some(super::follow::search(guide, settings));
+        let following = Following::start(&Arc::new(listener.clone()), None, None, search);
+        following.primary().await.map_err(std::io::Error::other)?;
+        let control = control_for_people(listener, settings).along(Some(following.route()));
+        let table = control.table().await?;
+        let command = table.find(words[0], words.get(1).copied());
+        let keys = match command.map(|command| command.touched(words, words.len())) {
+            Some(Touched::Keys(places)) => Keys::At(places),
+            Some(Touched::Unclear | Touched::Later) | None => control.keys(words).await?,
+        };
+        Ok((table, keys))
+    });
+    answered.map_err(|error: ControlError| {
+        format!(
+            "only the server knows which keys a command touches, and {} can't be asked: {error}",
+            listener.upstream
+        )
+    })
+}
+
+fn decision(settings: &Settings, claims: &Claims) -> String {
+    let rules = &settings.rules.rules;
+    let observed = claims.observers().filter_map(|observer| {
+        let (rule, reason) = (&rules[observer.rule].name, observer.objection?.reason().as_str());
+        Some(format!("; rule {rule} observes, and would refuse it ({reason})"))
+    });
+    let without_token = claims.enforced().filter(|claim| claim.token.is_none());
+    let mut decision = match claims.verdict() {
+        Verdict::Pass if claims.has_foreign_read() => Unit::Read.foreign().into(),
+        Verdict::Pass => "passes without a comparison".into(),
+        Verdict::Observe if claims.objection().is_some() => "passes without a comparison".into(),
+        Verdict::Observe => "passes; its rules only observe".into(),
+        Verdict::Refuse(objection) => {
+            let rule = objection
+                .rule
+                .map(|rule| format!(" by rule {}", rules[rule].name));
+            let (reason, detail) = (objection.reason().as_str(), claims.detail(objection));
+            format!("refused{} ({reason}): {detail}", rule.unwrap_or_default())
+        }
+        Verdict::Compare => match without_token.map(|claim| claim.missing).reduce(Missing::stricter) {
+            None => "compared with the highest token seen: a lower one is refused, a higher one raises it",
+            Some(Missing::Pass) => "passes without a token, and counts as older than every token",
+            Some(Missing::PassUntilFenced | Missing::Deny) => {
+                "passes without a token until its resource has seen one"
+            }
+        }
+        .to_owned(),
+    };
+    decision.extend(observed);
+    decision
+}

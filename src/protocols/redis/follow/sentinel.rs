@@ -1,0 +1,126 @@
+//! Asks one Sentinel for its view of the primary, and listens to its announcements. An announcement only makes
+//! the gate ask at once, because it has no epoch.
+
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::choice::View;
+use super::server::refusal;
+use crate::base::url::Host;
+use crate::config::{Upstream, Url};
+use crate::gate::upstream::{Member, Unheard};
+use crate::protocols::redis::credentials::User;
+use crate::protocols::redis::link::{Link, OwnUser};
+use crate::wire::resp::Value;
+
+pub(super) struct Sentinel {
+    pub(super) upstream: Upstream,
+    /// The name by which it knows the primary.
+    pub(super) name: String,
+    pub(super) user: Option<User>,
+    /// For a Sentinel that asks for a login although `user` is `None`.
+    pub(super) spare: OwnUser,
+}
+
+impl Member for Sentinel {
+    type Link = Link;
+    type Answer = View;
+
+    async fn open(&self) -> Result<Link, Unheard> {
+        let mut link = Link::open(&self.upstream).await?;
+        if let Some(user) = &self.user {
+            link.log_in(user, KEYS).await?;
+        } else if let Some(user) = self.spare.current()
+            && matches!(link.ask(&[b"PING"]).await?, Value::Error(text) if text.starts_with(b"NOAUTH"))
+        {
+            link.log_in(&user, KEYS).await?;
+        }
+        Ok(link)
+    }
+
+    /// The epoch is asked for before the address, so that a new epoch never comes with an old address.
+    async fn ask(&self, link: &mut Link) -> Result<View, Unheard> {
+        let name = self.name.as_bytes();
+        let questions: [&[&[u8]]; 4] = [
+            &[b"SENTINEL", b"MASTER", name],
+            &[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name],
+            &[b"SENTINEL", b"CKQUORUM", name],
+            &[b"SENTINEL", b"MYID"],
+        ];
+        link.send(&questions).await?;
+        let about = link.reply().await?;
+        if let Value::Error(text) = &about {
+            let cure = match text {
+                _ if text.starts_with(b"NO") => format!("check {KEYS}"),
+                _ => "upstream.url must name Sentinels, and a master that they monitor".to_owned(),
+            };
+            return Err(refusal("SENTINEL MASTER", &about, &cure));
+        }
+        let (address, quorum, id) = (link.reply().await?, link.reply().await?, link.reply().await?);
+        let id = text(&id).map_or_else(|| self.upstream.url.to_string(), str::to_owned);
+        view(id, &about, &address, &quorum).ok_or_else(|| {
+            let cure = format!("check {KEYS}");
+            refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &cure)
+        })
+    }
+}
+
+impl Sentinel {
+    /// Notifies `hurry` of each step of a failover, for ever.
+    pub(super) async fn listen(&self, hurry: &Notify) {
+        loop {
+            // A subscription is silent, so the gate would not notice that its connection is dead.
+            if timeout(SUBSCRIPTION_MAX, self.subscribe(hurry)).await.is_ok() {
+                sleep(SUBSCRIPTION_PAUSE).await;
+            }
+        }
+    }
+
+    async fn subscribe(&self, hurry: &Notify) -> Result<(), Unheard> {
+        let mut link = self.open().await?;
+        let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
+        link.send(&[&words]).await?;
+        loop {
+            // After an error nothing comes, and the gate only polls.
+            link.reply().await?;
+            hurry.notify_one();
+        }
+    }
+}
+
+fn view(id: String, about: &Value, address: &Value, quorum: &Value) -> Option<View> {
+    let field = |name: &str| about.get(name.as_bytes()).and_then(text);
+    let step = field("failover-state").unwrap_or_default();
+    // Until its failover has ended, a Sentinel names the new primary, and describes the old one.
+    let (name, port) = match (step, address.list()) {
+        ("reconf_slaves" | "update_config", [name, port]) => (text(name)?, text(port)?),
+        ("reconf_slaves" | "update_config", _) => return None,
+        _ => (field("ip")?, field("port")?),
+    };
+    let (name, port) = (name.to_owned(), port.parse().ok()?);
+    // In `wait_start` a Sentinel waits for votes that it may never get. A forced failover needs none.
+    let is_forced = field("flags")?.contains("force_failover");
+    Some(View {
+        id,
+        primary: Url::of_address(&Host { name, port: None }.address(port))?,
+        epoch: field("config-epoch")?.parse().ok()?,
+        voters: field("num-other-sentinels")?
+            .parse::<usize>()
+            .ok()?
+            .saturating_add(1),
+        reaches_majority: quorum.text().is_some_and(|said| said.starts_with(b"OK")),
+        is_promoting: matches!(step, "select_slave" | "send_slaveof_noone" | "wait_promotion")
+            || step == "wait_start" && is_forced,
+    })
+}
+
+fn text(value: &Value) -> Option<&str> {
+    str::from_utf8(value.text()?).ok()
+}
+
+const KEYS: &str = "upstream.sentinel_username and upstream.sentinel_password_file";
+const SUBSCRIBE: &str = "SUBSCRIBE +switch-master +try-failover +failover-state-select-slave +promoted-slave";
+const SUBSCRIPTION_MAX: Duration = Duration::from_secs(60);
+const SUBSCRIPTION_PAUSE: Duration = Duration::from_secs(2);

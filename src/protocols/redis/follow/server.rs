@@ -1,0 +1,74 @@
+//! The question for a server's role.
+
+use crate::config::Upstream;
+use crate::gate::upstream::{Member, Standing, Unheard};
+use crate::protocols::redis::link::{Link, OwnUser};
+use crate::wire::resp::Value;
+
+/// A server that has data.
+pub(super) struct Server {
+    pub(super) upstream: Upstream,
+    pub(super) user: OwnUser,
+}
+
+impl Member for Server {
+    type Link = Link;
+    type Answer = Standing;
+
+    async fn open(&self) -> Result<Link, Unheard> {
+        let mut link = Link::open(&self.upstream).await?;
+        if let Some(user) = self.user.current() {
+            link.log_in(&user, "upstream.username and upstream.password_file")
+                .await?;
+        }
+        Ok(link)
+    }
+
+    /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
+    async fn ask(&self, link: &mut Link) -> Result<Standing, Unheard> {
+        let hello = link.ask(&[b"HELLO", b"2"]).await?;
+        let role = match hello.get(b"role") {
+            Some(role) => role.clone(),
+            None => match link.ask(&[b"ROLE"]).await? {
+                Value::List(parts) => parts.into_iter().next().unwrap_or(Value::Null),
+                other => other,
+            },
+        };
+        let replica = match &role {
+            Value::Text(role) if [&b"master"[..], b"primary"].contains(&&role[..]) => None,
+            Value::Text(role) if role == b"sentinel" => Some("it is a Sentinel"),
+            Value::Text(_) => Some("it is a replica"),
+            other => {
+                let cure = "give upstream a username and a password_file of a user who may log in there";
+                return Err(refusal("ROLE", other, cure));
+            }
+        };
+        let is_cluster_up = match hello.get(b"mode") {
+            Some(Value::Text(mode)) if mode == b"cluster" => {
+                let info = link.ask(&[b"CLUSTER", b"INFO"]).await?;
+                Some(!matches!(info, Value::Text(info) if info.starts_with(b"cluster_state:fail")))
+            }
+            _ => None,
+        };
+        Ok(Standing {
+            replica,
+            is_cluster_up,
+            ..Standing::default()
+        })
+    }
+}
+
+/// For a reply that is not the answer.
+pub(super) fn refusal(question: &str, reply: &Value, cure: &str) -> Unheard {
+    let Value::Error(text) = reply else {
+        return Unheard::Refuses(format!("it doesn't answer {question} like Redis"));
+    };
+    let text = Unheard::quoted(String::from_utf8_lossy(text));
+    match ["BUSY", "LOADING", "ERR max number"]
+        .iter()
+        .any(|word| text.starts_with(word))
+    {
+        true => Unheard::Silent(text),
+        false => Unheard::Refuses(format!("it answers {question} with \"{text}\"; {cure}")),
+    }
+}

@@ -1,0 +1,266 @@
+//! The Redis gate. Each client has a connection of its own to the server, because a connection has a state:
+//! its database, its user, a transaction, subscriptions.
+//!
+//! [`session::Session`] serves a client. It finds a command's keys by the server's own command table, matches
+//! the rules, compares the tokens, sends the command, and settles it with its reply. Commands and replies
+//! keep their order, and a refusal takes the place of the reply.
+
+mod classify;
+mod command;
+mod control;
+mod credentials;
+mod doubts;
+mod error_reply;
+mod explain;
+mod follow;
+mod keys;
+mod link;
+mod nodes;
+mod proof;
+mod sentinel;
+mod session;
+mod settings;
+mod tables;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::net::TcpStream;
+
+use self::control::Control;
+pub use self::credentials::User;
+use self::error_reply::ErrorReply;
+use self::proof::Survey;
+use self::session::{Connection, Resource, Session};
+pub use self::settings::{RedisKeys, Settings};
+use crate::base::{ClientCert, Idle};
+use crate::config::{Configured, Credentials, Listener, Reader};
+use crate::decide::proof::{Case, Finding};
+use crate::decide::rules::Sender;
+use crate::decide::rules::redis::RedisRules;
+use crate::decide::rules::verdict::Claims;
+use crate::gate::admission;
+use crate::gate::upstream::{Amiss, Guide, Pool, Search};
+use crate::gate::{self, Asked, CurrentGate, Protocol};
+use crate::marks::keeper::Keeper;
+use crate::net::Watched;
+use crate::observe::statement::Stated;
+use crate::observe::{Decision, events};
+
+/// RESP, the protocol of Redis.
+#[derive(Debug)]
+pub struct Redis;
+
+type Gate = gate::Gate<Redis>;
+
+impl Protocol for Redis {
+    const WORD: &'static str = "redis";
+    const ABOUT: &'static str = "Clients speak RESP, the protocol of Redis.";
+    const FAILS_OVER: bool = true;
+    type Keys = RedisKeys;
+    type Settings = Settings;
+    type Rules = RedisRules;
+    type Core = Core;
+
+    fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings>> {
+        settings::check(reader, keys)
+    }
+
+    fn rules(settings: &Settings) -> &Arc<RedisRules> {
+        &settings.rules
+    }
+
+    fn max_waiting(settings: &Settings) -> usize {
+        settings.keys.limits.max_waiting
+    }
+
+    fn credentials(settings: &Settings) -> Option<Arc<dyn Watched>> {
+        settings.credentials().map(Credentials::watched)
+    }
+
+    fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+        explain::explain(listener, settings, asked)
+    }
+
+    fn core(gate: &Gate) -> Core {
+        // A server that is busy with another client's slow command answers late. A client waits for the
+        // answer to the gate's question as long as it would for its own reply.
+        let patience = gate.settings.keys.upstream.response_timeout;
+        Core {
+            pool: gate.pool(),
+            spare: gate.pool().into_spare(),
+            control: Control::new(&gate.listener, &gate.settings, patience).along(gate.route()),
+            survey: Survey::default(),
+        }
+    }
+
+    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, address: SocketAddr, idle: Arc<Idle>) {
+        let serving = current_gate.get();
+        let gate = &serving.gate;
+        // A client may be silent for hours. This finds out that it has disappeared without closing its
+        // connection.
+        let _best_effort = socket2::SockRef::from(&socket).set_keepalive(true);
+        let Some(stream) = gate.accept(socket, address, HANDSHAKE_MAX, &idle).await else {
+            return;
+        };
+        let peer = Peer {
+            ip: address.ip().to_canonical(),
+            cert: stream.peer_names(),
+        };
+        // The connection keeps this keeper. It ends with its first refusal after the keeper has lost
+        // ownership.
+        let keeper = gate.current_keeper.get();
+        let mut connection = Connection::new(stream);
+        loop {
+            let serving = current_gate.get();
+            let mut session = Session::new((&current_gate, &serving), &keeper, (&peer, &idle), connection);
+            if !serving.gate.settings.keeps_login_of(&gate.settings) {
+                session.end();
+            }
+            match session.run().await {
+                Some(goes_on) => connection = goes_on,
+                None => return,
+            }
+        }
+    }
+
+    /// If the listener has another server now, the old configuration stays, because a connection stays with its
+    /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them.
+    fn follows(gate: &Gate, new: &Gate) -> bool {
+        gate.settings.credentials().is_some()
+            || new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
+    }
+
+    async fn probe(gate: &Gate) -> Result<(), Amiss> {
+        gate.primary().await?;
+        let control = control_for_people(&gate.listener, &gate.settings).along(gate.route());
+        let table = control.table().await;
+        control.close();
+        match table {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.into_amiss(gate.listener.upstream.tls.is_some())),
+        }
+    }
+
+    fn search(guide: Guide, settings: &Settings) -> Option<Search> {
+        Some(follow::search(guide, settings))
+    }
+
+    fn records_sessions(settings: &Settings) -> bool {
+        settings.keys.upstream.proof
+    }
+
+    fn proves_alone(settings: &Settings) -> bool {
+        settings.keys.upstream.proof
+    }
+
+    async fn prove(gate: &Gate, cases: &[Arc<Case>]) -> Vec<Finding> {
+        proof::prove(&gate.listener.upstream, gate.route(), &gate.settings, cases).await
+    }
+
+    fn end(core: &Core) {
+        core.control.close();
+    }
+}
+
+impl Gate {
+    /// Counts `n` commands that were admitted by a rule.
+    fn count_admitted(&self, rule: usize, n: u64) {
+        if n > 0 {
+            self.decisions(Some(rule)).count_many(Decision::Admitted, n);
+        }
+    }
+
+    /// Counts a command that goes through without a comparison.
+    fn count_free(&self, claims: &Claims) {
+        self.decisions(claims.rule()).count(Decision::Passed);
+        if claims.writes_unmatched() {
+            self.decisions(None).count_unfenced();
+        }
+    }
+
+    /// Counts a command that is let through: as a decision of the first of its rules, and as unfenced
+    /// for each rule whose token it lacks.
+    fn count_through(&self, resources: &[Resource], raised: bool) {
+        let decision = match (raised, resources.iter().any(Resource::has_token)) {
+            (true, _) => Decision::Raised,
+            (false, true) => Decision::Admitted,
+            (false, false) => Decision::Passed,
+        };
+        self.decisions(resources.iter().map(Resource::rule).min())
+            .count(decision);
+        let mut lacking = SmallVec::<[usize; 4]>::new();
+        for resource in resources.iter().filter(|resource| !resource.has_token()) {
+            if !lacking.contains(&resource.rule()) {
+                lacking.push(resource.rule());
+                self.decisions(Some(resource.rule())).count_unfenced();
+            }
+        }
+    }
+
+    /// Counts and logs a refusal. Gives the error that the client reads.
+    fn refuse(&self, error: &ErrorReply, peer: &Peer, stated: &Stated, keeper: &Keeper) -> Vec<u8> {
+        self.decisions(error.rule)
+            .count_refused(error.refusal.reason, false);
+        self.tell(error, false, peer, stated, keeper);
+        error.line(error.rule.map(|rule| self.rule_name(rule)))
+    }
+
+    /// Logs a refusal. `observed`: the rule only observes, and the command goes on.
+    fn tell(&self, error: &ErrorReply, observed: bool, peer: &Peer, stated: &Stated, keeper: &Keeper) {
+        let refusal = &error.refusal;
+        let event = events::Refusal {
+            rule: error.rule.map(|rule| self.rule_name(rule)),
+            observed,
+            command: error.command.as_deref(),
+            subject: error.key.as_deref(),
+            ..refusal.event(&self.listener.name, peer.ip, keeper)
+        };
+        admission::report(&self.metrics, keeper, stated, error.write, event);
+    }
+
+    fn rule_name(&self, rule: usize) -> &str {
+        &self.settings.rules.rules[rule].name
+    }
+}
+
+/// A control connection for commands such as `fencegate explain`. A person waits for the answer, so it gives
+/// up earlier.
+fn control_for_people(listener: &Listener, settings: &Settings) -> Control {
+    let patience = settings.keys.upstream.response_timeout.min(ANSWER_MAX);
+    Control::new(listener, settings, patience)
+}
+
+/// The longest time that a person has to wait for the server's answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// How long a client's TLS handshake may take.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// What one core keeps for one gate.
+#[derive(Debug)]
+pub struct Core {
+    pool: Pool,
+    /// See `session/room.rs`.
+    spare: Pool,
+    control: Control,
+    survey: Survey,
+}
+
+/// The client, as the rules see it.
+#[derive(Clone, Debug)]
+struct Peer {
+    ip: IpAddr,
+    cert: Option<ClientCert>,
+}
+
+impl Peer {
+    fn sender(&self) -> Sender<'_> {
+        Sender {
+            ip: self.ip,
+            cert: self.cert.as_ref(),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! How a server knows one of the gate's connections, and how that is read from its answers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Target, Url};
+use crate::wire::resp::Value;
+
+pub(in crate::protocols::redis) const CLIENT_ID: &[&[u8]] = &[b"CLIENT", b"ID"];
+pub(in crate::protocols::redis) const INFO: &[&[u8]] = &[b"INFO", b"server"];
+
+/// One connection at one run of a server. A run never uses an id twice, but the next run does.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(in crate::protocols::redis) struct SessionId {
+    /// The version of this record.
+    redis: u32,
+    /// The host and port that the gate has connected to. `None` for a Unix socket.
+    server: Option<(String, u16)>,
+    pub(super) run_id: String,
+    pub(super) id: i64,
+}
+
+const VERSION: u32 = 1;
+/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
+/// don't read this version.
+const VERSION_UNCOVERED: u32 = 2;
+
+impl SessionId {
+    pub(in crate::protocols::redis) fn new(
+        server: Option<&Url>,
+        run_id: String,
+        id: i64,
+        is_covered: bool,
+    ) -> SessionId {
+        let server = server.and_then(|server| match &server.target {
+            Target::Tcp { host, port } => Some((host.clone(), *port)),
+            Target::Unix { .. } => None,
+        });
+        SessionId {
+            redis: if is_covered { VERSION } else { VERSION_UNCOVERED },
+            server,
+            run_id,
+            id,
+        }
+    }
+
+    pub(in crate::protocols::redis) fn text(&self) -> String {
+        serde_json::to_string(self).expect("texts and numbers can be written")
+    }
+
+    pub(super) fn parse(text: &str) -> Option<SessionId> {
+        let session: SessionId = serde_json::from_str(text).ok()?;
+        (matches!(session.redis, VERSION | VERSION_UNCOVERED) && session.id > 0).then_some(session)
+    }
+
+    pub(super) fn server(&self) -> Option<Url> {
+        let (host, port) = self.server.clone()?;
+        Some(Url {
+            scheme: "tcp",
+            target: Target::Tcp { host, port },
+        })
+    }
+}
+
+/// The `run_id` in an answer to [`INFO`]. A proxy's answer may have several, or one that it has made up of zeros.
+pub(in crate::protocols::redis) fn run_id(info: &Value) -> Option<String> {
+    let mut all = text(info)?
+        .lines()
+        .filter_map(|line| line.strip_prefix("run_id:"));
+    let (run_id, None) = (all.next()?, all.next()) else {
+        return None;
+    };
+    let is_random = (16..=64).contains(&run_id.len())
+        && run_id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && run_id.bytes().any(|byte| byte != b'0');
+    is_random.then(|| run_id.to_owned())
+}
+
+/// The id in an answer to [`CLIENT_ID`] or to `HELLO`.
+pub(in crate::protocols::redis) fn client_id(answer: &Value) -> Option<i64> {
+    let id = answer.get(b"id").unwrap_or(answer).integer();
+    id.filter(|id| *id > 0)
+}
+
+/// The client's address in an answer to `CLIENT INFO` or to `CLIENT LIST ID`. Clients at a Unix socket have none.
+pub(in crate::protocols::redis) fn client_address(answer: &Value) -> Option<&str> {
+    let address = text(answer)?
+        .split(' ')
+        .find_map(|field| field.strip_prefix("addr="));
+    address.filter(|address| !address.ends_with(":0"))
+}
+
+/// Whether the answer is an error with this code.
+pub(in crate::protocols::redis) fn is_error(answer: &Value, code: &str) -> bool {
+    matches!(answer, Value::Error(text) if text.split(|byte| *byte == b' ').next() == Some(code.as_bytes()))
+}
+
+/// The names and values in an answer to [`INFO`].
+pub(super) fn fields(info: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let lines = text(info).unwrap_or_default().lines();
+    lines.filter_map(|line| line.split_once(':'))
+}
+
+fn text(answer: &Value) -> Option<&str> {
+    std::str::from_utf8(answer.text()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SessionId, Value, client_address, run_id};
+
+    const RUN: &str = "5c1f0d2a9b8e4c7d6f3a1b0e9d8c7b6a5f4e3d2c";
+
+    #[test]
+    fn a_stored_identity_stays_readable_and_another_version_is_not_guessed_at() {
+        let stored = format!(r#"{{"redis":1,"server":["::1",6379],"run_id":"{RUN}","id":7}}"#);
+        let session = SessionId::parse(&stored).unwrap();
+        assert_eq!(session.server().unwrap().to_string(), "tcp://[::1]:6379");
+        assert_eq!(session.text(), stored);
+        assert_eq!(SessionId::parse(&stored.replace(":1,", ":3,")), None);
+        assert_eq!(SessionId::parse(r#"{"pid":7}"#), None);
+    }
+
+    #[test]
+    fn only_one_random_run_id_counts() {
+        let of = |text: String| run_id(&Value::Text(text.into_bytes()));
+        let line = format!("run_id:{RUN}\r\n");
+        assert_eq!(of(format!("txt:# Server\r\n{line}")).as_deref(), Some(RUN));
+        assert_eq!(of(line.repeat(2)), None);
+        assert_eq!(of(format!("run_id:{}\r\n", "0".repeat(40))), None);
+        assert_eq!(of("run_id:\r\n".into()), None);
+    }
+
+    #[test]
+    fn a_unix_socket_tells_no_clients_apart() {
+        let line = |address: &str| Value::Text(format!("id=3 addr={address} laddr=a:1").into_bytes());
+        assert_eq!(client_address(&line("10.0.0.1:50")), Some("10.0.0.1:50"));
+        assert_eq!(client_address(&line("/run/redis.sock:0")), None);
+    }
+}

@@ -1,0 +1,255 @@
+//! Proof for Redis: ends old sessions at their server, and sees that they are gone.
+//!
+//! A server runs one command at a time. So when it says that it has no client with an id, no command of that client
+//! runs, and none will. Only the run that gave the id is asked to end it. `parts.rs` finds the servers for which
+//! this doesn't hold.
+
+pub(super) mod identity;
+mod loans;
+pub(super) mod parts;
+mod survey;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use self::identity::{CLIENT_ID, INFO, SessionId, client_id, is_error, run_id};
+pub(super) use self::loans::Loan;
+use self::loans::Login;
+use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
+pub(super) use self::survey::{Survey, Surveyed};
+use super::link::{Link, OwnUser};
+use super::settings::Settings;
+use crate::config::{Cover, Credentials, Upstream, Url};
+use crate::decide::proof::{Case, Finding};
+use crate::gate::upstream::{Route, Unheard};
+use crate::wire::resp::Value;
+
+/// Ends the sessions of these cases, and gives a finding for each.
+pub(super) async fn prove(
+    upstream: &Upstream,
+    route: Option<&Arc<Route>>,
+    settings: &Settings,
+    cases: &[Arc<Case>],
+) -> Vec<Finding> {
+    let deadline = Instant::now() + LOOK_MAX;
+    let (logins, cover) = (logins(upstream, settings), settings.cover());
+    let present = route.and_then(|route| route.server());
+    let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
+    let mut servers = by_server(upstream, cases);
+    servers.sort_by_key(|(server, _)| Some(server) != present.as_ref());
+    for (server, sessions) in servers {
+        // A primary that was replaced may be frozen or busy for ever, and must not hold up the new one.
+        let is_former = present.as_ref().is_some_and(|present| *present != server);
+        let (places, sessions): (Vec<usize>, Vec<SessionId>) = sessions.into_iter().unzip();
+        let deadline = match is_former {
+            true => deadline.min(Instant::now() + FORMER_LOOK_MAX),
+            false => deadline,
+        };
+        let server = match upstream.url.names_several() {
+            true => upstream.at(&server),
+            false => upstream.clone(),
+        };
+        let looked = timeout_at(deadline, look_as_anyone(&server, &logins, &cover, &sessions)).await;
+        let for_all = |finding| vec![finding; sessions.len()];
+        let found = match looked {
+            Ok(Ok(found)) => found,
+            // The script may be the old session's, and the server doesn't say.
+            Ok(Err(Hindrance::Busy)) if !is_former => for_all(Finding::Alive),
+            Ok(Err(Hindrance::Busy)) => for_all(unprovable("the former primary is busy with a script")),
+            Ok(Err(Hindrance::Rights)) => for_all(unprovable(NO_RIGHTS)),
+            Ok(Err(Hindrance::Other(why))) => for_all(unprovable(&why)),
+            Err(_elapsed) => for_all(unprovable("the session's server doesn't answer")),
+        };
+        for (place, finding) in places.into_iter().zip(found) {
+            findings[place] = finding;
+        }
+    }
+    findings
+}
+
+/// The sessions of each server, with their places among the cases.
+fn by_server(upstream: &Upstream, cases: &[Arc<Case>]) -> Vec<(Url, Vec<(usize, SessionId)>)> {
+    let mut servers: Vec<(Url, Vec<_>)> = Vec::new();
+    for (place, case) in cases.iter().enumerate() {
+        let Some(session) = case.session.identity.as_deref().and_then(SessionId::parse) else {
+            continue;
+        };
+        let server = match upstream.url.names_several() {
+            true => session.server(),
+            false => Some(upstream.url.clone()),
+        };
+        let Some(server) = server else { continue };
+        match servers.iter_mut().find(|(known, _)| *known == server) {
+            Some((_, sessions)) => sessions.push((place, session)),
+            None => servers.push((server, vec![(place, session)])),
+        }
+    }
+    servers
+}
+
+/// The gate's own users, and then those of waiting clients.
+fn logins(upstream: &Upstream, settings: &Settings) -> Vec<Login> {
+    let mut logins = vec![OwnUser::of(settings).current()];
+    let shared = settings.credentials().map(Credentials::current);
+    for login in shared.map(Some).into_iter().chain(loans::lent(&upstream.url)) {
+        if logins.len() < LOGINS_MAX && !logins.contains(&login) {
+            logins.push(login);
+        }
+    }
+    logins
+}
+
+/// Why a server has said nothing about the sessions.
+enum Hindrance {
+    Rights,
+    Busy,
+    Other(String),
+}
+
+impl From<Unheard> for Hindrance {
+    fn from(unheard: Unheard) -> Hindrance {
+        match unheard {
+            Unheard::Down => {
+                Hindrance::Other("nothing listens at the address of the session's server".into())
+            }
+            Unheard::Refuses(_) => Hindrance::Rights,
+            Unheard::Silent(why) => Hindrance::Other(format!("the session's server can't be asked: {why}")),
+        }
+    }
+}
+
+impl From<io::Error> for Hindrance {
+    fn from(error: io::Error) -> Hindrance {
+        Unheard::from(error).into()
+    }
+}
+
+impl Hindrance {
+    /// For an answer that is not the expected one.
+    fn of(question: &str, answer: &Value) -> Hindrance {
+        if is_error(answer, "BUSY") {
+            return Hindrance::Busy;
+        }
+        if is_error(answer, "NOPERM") || is_error(answer, "NOAUTH") {
+            return Hindrance::Rights;
+        }
+        Hindrance::Other(match answer {
+            Value::Error(text) => {
+                // The rest may repeat the session's id.
+                let text = text
+                    .split(|byte| matches!(byte, b',' | b'.'))
+                    .next()
+                    .unwrap_or_default();
+                format!(
+                    "it refuses {question}: {}",
+                    text[..text.len().min(100)].escape_ascii()
+                )
+            }
+            _ => {
+                format!("it doesn't answer {question} like Redis; behind a proxy, set upstream.proof: false")
+            }
+        })
+    }
+}
+
+async fn look_as_anyone(
+    server: &Upstream,
+    logins: &[Login],
+    cover: &Cover,
+    sessions: &[SessionId],
+) -> Result<Vec<Finding>, Hindrance> {
+    for login in logins {
+        match look(server, login, cover, sessions).await {
+            Err(Hindrance::Rights) => {}
+            looked => return looked,
+        }
+    }
+    Err(Hindrance::Rights)
+}
+
+/// All questions go over one connection, so the run that has named itself is the one that ends the sessions.
+async fn look(
+    server: &Upstream,
+    login: &Login,
+    cover: &Cover,
+    sessions: &[SessionId],
+) -> Result<Vec<Finding>, Hindrance> {
+    let mut link = Link::open(server).await?;
+    if let Some(user) = login {
+        link.log_in(user, "upstream.username").await?;
+    }
+    let info = link.ask(INFO).await?;
+    let run_id = run_id(&info).ok_or_else(|| Hindrance::of("INFO", &info))?;
+    let mut parts = Vec::from_iter(other_product(&info));
+    // Each of its proxies counts its own clients, so a kill could hit another one.
+    if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
+        return Ok(vec![Finding::Unprovable(why); sessions.len()]);
+    }
+    let own_id = client_id(&link.ask(CLIENT_ID).await?);
+    let obstacle = |session: &SessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
+        (false, _) => Some(unprovable(OTHER_RUN)),
+        (true, true) => Some(unprovable(SHARED)),
+        (true, false) => None,
+    };
+    let mut findings = Vec::with_capacity(sessions.len());
+    for sessions in sessions.chunks(KILLS_MAX) {
+        let own = sessions.iter().filter(|session| obstacle(session).is_none());
+        let ids: Vec<String> = own.map(|session| session.id.to_string()).collect();
+        let kills = ids
+            .iter()
+            .map(|id| ["CLIENT", "KILL", "ID", id].map(str::as_bytes));
+        let kills: Vec<[&[u8]; 4]> = kills.collect();
+        // A server may close a client later than it answers. So only a second kill that finds nobody is proof.
+        let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect();
+        link.send(&twice).await?;
+        for session in sessions {
+            findings.push(match obstacle(session) {
+                Some(finding) => (finding, false),
+                None => read_kills(&mut link).await?,
+            });
+        }
+    }
+    // After the kills, because until then a session could call a module that was loaded a moment ago.
+    parts.extend(match modules(&link.ask(HELLO).await?) {
+        Some(names) => names,
+        None => modules_or_unlisted(&link.ask(MODULE_LIST).await?),
+    });
+    let gap = cover.gap(&parts);
+    let weighed = findings.into_iter().map(|found| match (found, &gap) {
+        // Its last command may have begun just now, so the time has to count from here.
+        ((Finding::Gone, true), Some(_)) => Finding::Alive,
+        ((Finding::Gone, false), Some(why)) => Finding::Unprovable(Arc::clone(why)),
+        ((finding, _), _) => finding,
+    });
+    Ok(weighed.collect())
+}
+
+/// Also says whether the first kill has found the session.
+async fn read_kills(link: &mut Link) -> Result<(Finding, bool), Hindrance> {
+    match (link.reply().await?, link.reply().await?) {
+        (first, Value::Integer(0)) => Ok((Finding::Gone, first.integer() != Some(0))),
+        (_, Value::Integer(1)) => Ok((Finding::Alive, true)),
+        (_, answer) => Err(Hindrance::of("CLIENT KILL", &answer)),
+    }
+}
+
+fn unprovable(why: &str) -> Finding {
+    Finding::Unprovable(why.into())
+}
+
+/// Longer than the 5 s for which a server with a running script is silent by default, and below `PROOF_MAX`.
+const LOOK_MAX: Duration = Duration::from_secs(8);
+const FORMER_LOOK_MAX: Duration = Duration::from_millis(500);
+/// Further users are not tried in one look.
+const LOGINS_MAX: usize = 8;
+/// So many sessions are ended before the answers are read.
+const KILLS_MAX: usize = 256;
+
+const NO_RIGHTS: &str = "the gate may not end old sessions; give upstream a username and a password_file of a user with \
+                         +info +client|kill";
+const OTHER_RUN: &str = "the server has restarted since, or another one answers at its address";
+pub(super) const SHARED: &str =
+    "a proxy shares its connection to the server between clients; set upstream.proof: false";

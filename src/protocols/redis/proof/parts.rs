@@ -1,0 +1,62 @@
+//! Finds the parts of a server that can go on with a command after its client is gone.
+//!
+//! A module can give a command to a thread. A script or a change of a key can start that too, so the modules of the
+//! server count, and not the commands of the session.
+
+use super::identity::fields;
+use crate::config::Cover;
+use crate::protocols::redis::control::{Control, ControlError};
+use crate::wire::resp::Value;
+
+/// Its answer lists the modules, and every user may send it.
+pub(super) const HELLO: &[&[u8]] = &[b"HELLO", b"2"];
+/// For servers before version 6.
+pub(super) const MODULE_LIST: &[&[u8]] = &[b"MODULE", b"LIST"];
+/// Redis Enterprise, which is also sold as Redis Software and Redis Cloud.
+pub(super) const ENTERPRISE: &str = "enterprise";
+
+/// These modules come with Redis 8 or Valkey. Their threads only read: `VADD … CAS` writes when it replies, and so
+/// only while its client is there.
+const WRITE_IN_PLACE: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
+
+/// All other modules, from an answer to [`HELLO`] or [`MODULE_LIST`]. `None` if the answer has no list.
+pub(super) fn modules(answer: &Value) -> Option<Vec<String>> {
+    let Value::List(all) = answer.get(b"modules").unwrap_or(answer) else {
+        return None;
+    };
+    // In a cluster, `search` passes changes of an index on to the other nodes.
+    let is_alone = answer.get(b"mode").and_then(Value::text) == Some(b"standalone");
+    let name = |module: &Value| Some(String::from_utf8_lossy(module.get(b"name")?.text()?).into_owned());
+    let mut names: Vec<String> = all.iter().map(name).collect::<Option<_>>()?;
+    names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_alone && name == "search"));
+    names.sort();
+    Some(names)
+}
+
+/// The same for the last answer that could have a list.
+pub(super) fn modules_or_unlisted(answer: &Value) -> Vec<String> {
+    modules(answer).unwrap_or_else(|| vec![Cover::UNLISTED.into()])
+}
+
+/// Asks for these modules on the control connection.
+pub(in crate::protocols::redis) async fn ask_modules(control: &Control) -> Result<Vec<String>, ControlError> {
+    let [hello] = control.ask_all([HELLO]).await?;
+    match modules(&hello) {
+        Some(names) => Ok(names),
+        None => Ok(modules_or_unlisted(&control.ask_all([MODULE_LIST]).await?[0])),
+    }
+}
+
+/// The product that has answered `INFO server`, unless it is known to run one command at a time.
+pub(in crate::protocols::redis) fn other_product(info: &Value) -> Option<String> {
+    fields(info).find_map(|(name, value)| match name.strip_suffix("_version") {
+        Some("redis" | "valkey" | "redict" | "gcc") => None,
+        Some("rlec") => Some(ENTERPRISE.to_owned()),
+        Some(product) => Some(product.to_owned()),
+        // Its proxies make the answer up, and name no version of their own.
+        None if name == "redis_build_id" && value.len() > 16 && value.bytes().all(|digit| digit == b'0') => {
+            Some(ENTERPRISE.to_owned())
+        }
+        None => None,
+    })
+}

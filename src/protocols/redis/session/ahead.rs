@@ -1,0 +1,267 @@
+//! While a command waits for its raise, this starts the raises of the commands that have come behind it. They then
+//! share a commit of the store, and don't wait for one each.
+//!
+//! Nothing is decided here: each command is judged again when it is its turn. But a raise can't be taken back, so
+//! this starts only those that the commands would start themselves. It stops at a command that the server could
+//! answer in a way that changes the meaning of later ones, and before a raise could make an earlier command stale.
+
+use std::collections::{HashMap, VecDeque};
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use super::client::{Transaction, Words};
+use super::resource::{Resource, Resources, asks};
+use super::{Session, fence};
+use crate::decide::fence::Claim;
+use crate::decide::rules::redis::{Act, Identity, Notes, Place, Table, Touched};
+use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::gate::admission::ask;
+use crate::marks::keeper::{Ask, Begun};
+use crate::observe::events::Actor;
+use crate::observe::statement::Stated;
+use crate::protocols::redis::classify::Kind;
+use crate::protocols::redis::command::{ConnectionCommand, may_block};
+use crate::protocols::redis::credentials::touches_secrets;
+use crate::protocols::redis::keys::Keys;
+use crate::wire::resp::{Read, Requests};
+
+/// The commands whose raises were started before their turn.
+#[derive(Debug, Default)]
+pub(super) struct RaisedAhead {
+    /// Their numbers, in order. A join counts too, and shows only later whether it raises.
+    numbers: VecDeque<(u64, Begun)>,
+    /// The number of the present command. It counts only while there are `numbers`.
+    present: u64,
+}
+
+impl RaisedAhead {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.numbers.is_empty()
+    }
+
+    /// Whether the present command is one of them, and has raised a mark.
+    pub(super) fn has_present(&self) -> bool {
+        self.of_present().is_some_and(Begun::has_raised)
+    }
+
+    fn of_present(&self) -> Option<&Begun> {
+        let (number, begun) = self.numbers.front()?;
+        (*number == self.present).then_some(begun)
+    }
+
+    /// The present command was sent or answered.
+    pub(super) fn next_command(&mut self) {
+        if self.of_present().is_some() {
+            self.numbers.pop_front();
+        }
+        self.present += 1;
+    }
+}
+
+/// A command, or the `EXEC` of a transaction, that would start a raise.
+struct Raise {
+    number: u64,
+    resources: Resources,
+    write: bool,
+    stated: Stated,
+}
+
+/// Follows the connection through commands that are not taken yet.
+struct Scout<'s, 'a> {
+    session: &'s Session<'a>,
+    table: &'s Table,
+    identity: Identity,
+    transaction: Option<Transaction>,
+    notes: Notes,
+    presented: Presented,
+    /// The number of the command that is looked at.
+    number: u64,
+    raises: Vec<Raise>,
+}
+
+/// The token and the `max_step` with which the commands so far have named each resource.
+#[derive(Default)]
+struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
+
+impl Session<'_> {
+    /// Polls the admission of the present command, whose client has logged in. If it has to wait, this starts the
+    /// raises of the commands in `behind` too. After `Pending` the caller has to poll it with a waker of its own.
+    pub(super) fn arrive_with_next<T>(
+        &mut self,
+        mut admission: Pin<&mut impl Future<Output = T>>,
+        resources: &[Resource],
+        behind: &[u8],
+    ) -> Poll<T> {
+        let keeper = self.keeper;
+        // A request that the server has not got yet could be cut by one of the raises.
+        let is_settled = !self.server.has_requests() && !self.is_ending && !self.serving.is_replaced();
+        let mut outcome = Poll::Pending;
+        if !behind.is_empty() && self.ahead.is_empty() && is_settled && !keeper.store_is_failing() {
+            keeper.raise_together(|| {
+                outcome = admission.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                if outcome.is_pending() {
+                    self.raise_ahead(resources, behind);
+                }
+            });
+        }
+        outcome
+    }
+
+    fn raise_ahead(&mut self, resources: &[Resource], behind: &[u8]) {
+        let (gate, keeper) = (self.gate, self.keeper);
+        for raise in self.find_raises(resources, behind) {
+            let asks = asks(&raise.resources);
+            let admission = keeper.admit(&asks, &gate.wait_limit, raise.write, Actor::Client(self.peer.ip));
+            let mut admission = admission.described(&raise.stated, |index| raise.resources[index].access());
+            // The raise goes on without its admission, which would keep a place of `max_waiting` from others.
+            let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
+            self.ahead
+                .numbers
+                .extend(admission.begun().map(|begun| (raise.number, begun)));
+        }
+    }
+
+    fn find_raises(&self, resources: &[Resource], mut behind: &[u8]) -> Vec<Raise> {
+        let Some(table) = &self.server.table else {
+            return Vec::new();
+        };
+        let mut scout = Scout {
+            session: self,
+            table,
+            identity: self.profile.identity.clone(),
+            transaction: None,
+            notes: Notes::default(),
+            presented: Presented::default(),
+            number: self.ahead.present,
+            raises: Vec::new(),
+        };
+        // In a transaction, only its `EXEC` waits.
+        scout.identity.end_transaction();
+        for resource in resources {
+            scout.presented.agrees(&resource.ask());
+        }
+        let (mut parser, room) = (Requests::default(), self.gate.wait_limit.free());
+        while scout.raises.len() < room {
+            let len = match parser.read(behind) {
+                Ok(Read::Nothing(len)) => len,
+                Ok(Read::Command(len)) => {
+                    let words: Words<'_> = parser.words(behind).collect();
+                    if scout.follow(&words).is_none() {
+                        break;
+                    }
+                    len
+                }
+                Ok(Read::More) | Err(_) => break,
+            };
+            behind = &behind[len..];
+        }
+        scout.raises
+    }
+}
+
+impl Scout<'_, '_> {
+    /// Follows one command. `None` if nothing behind it is certain.
+    fn follow(&mut self, words: &[&[u8]]) -> Option<()> {
+        self.number += 1;
+        let settings = &self.session.gate.settings;
+        if settings.credentials().is_some() && touches_secrets(words, true) {
+            return None;
+        }
+        let Some(command) = ConnectionCommand::read(words) else {
+            return self.follow_by_keys(words);
+        };
+        match (command, &mut self.transaction, words) {
+            (ConnectionCommand::Fence, transaction, [_, arguments @ ..]) => {
+                let place = transaction.as_ref().map_or(Place::Outside, Transaction::place);
+                let change = fence::read(&settings.rules, arguments).ok()?;
+                settings.rules.present(&mut self.identity, &change, place).ok()?;
+            }
+            (ConnectionCommand::Multi, None, [_]) if self.session.server.state.takes_multi => {
+                self.transaction = Some(Transaction::default());
+            }
+            (ConnectionCommand::Exec, Some(transaction), [_]) => {
+                let queued = transaction.take();
+                let raise = queued.and_then(|queued| self.raise_of(&queued.claims, queued.write));
+                self.raises.extend(raise);
+                self.transaction = None;
+                self.identity.end_transaction();
+            }
+            (ConnectionCommand::Harmless, _, [name, ..]) if is_idle(name) => self.note_command(),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn follow_by_keys(&mut self, words: &[&[u8]]) -> Option<()> {
+        let command = self.table.find(words[0], words.get(1).copied())?;
+        let Touched::Keys(places) = command.touched(words, words.len()) else {
+            return None;
+        };
+        // The commands behind one that blocks may never get their turn.
+        if self.transaction.is_none() && may_block(&command.name, command.flags.blocking, words) {
+            return None;
+        }
+        let (rules, keys) = (&self.session.gate.settings.rules, Keys::At(places));
+        let Kind { write, undeclared } = Kind::of(Some(command), &keys, rules);
+        let act = Act {
+            name: &command.name,
+            write,
+            undeclared,
+            identity: &self.identity,
+            from: self.session.peer.sender(),
+        };
+        rules.extract(&act, keys.of(words, write), &mut self.notes);
+        self.note_command();
+        let claims = &self.notes.claims;
+        if matches!(claims.verdict(), Verdict::Refuse(_)) {
+            if let Some(transaction) = &mut self.transaction {
+                transaction.abort();
+            }
+            return Some(());
+        }
+        let mut named = claims.enforced().map(ask);
+        if !named.all(|ask| self.presented.agrees(&ask)) {
+            return None;
+        }
+        match &mut self.transaction {
+            Some(transaction) => transaction.add(claims, write).ok()?,
+            None => self.raises.extend(self.raise_of(claims, write)),
+        }
+        Some(())
+    }
+
+    fn note_command(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.note_command();
+        }
+    }
+
+    fn raise_of(&self, claims: &Claims, write: bool) -> Option<Raise> {
+        if claims.verdict() != Verdict::Compare {
+            return None;
+        }
+        let resources = Resource::all_of(claims);
+        let would_raise = self.session.keeper.would_raise(&asks(&resources));
+        would_raise.then(|| Raise {
+            number: self.number,
+            resources,
+            write,
+            stated: Stated::of(self.identity.holder(), self.identity.lock()),
+        })
+    }
+}
+
+impl Presented {
+    /// Notes an ask. False if an earlier command has named its resource in another way.
+    fn agrees(&mut self, ask: &Ask<'_>) -> bool {
+        let terms = (ask.claim, ask.max_step);
+        *self.0.entry(ask.name.into()).or_insert(terms) == terms
+    }
+}
+
+/// Whether a command of the connection changes nothing.
+fn is_idle(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"ping") || name.eq_ignore_ascii_case(b"echo")
+}

@@ -1,0 +1,176 @@
+//! What a client has set for its connection: its token, whether it wants replies, and its transaction.
+
+use super::elements::OwnElements;
+use crate::decide::rules::redis::{Identity, Place};
+use crate::decide::rules::verdict::{Claims, Objection};
+use crate::observe::statement::Stated;
+use crate::protocols::redis::session::pending::ReplyKind;
+
+/// The client's settings. Those that the server has to accept are noted after its reply.
+#[derive(Debug, Default)]
+pub struct Profile {
+    /// The tokens that the connection presents.
+    pub identity: Identity,
+    /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
+    /// writes.
+    pub is_holder: bool,
+    pub transaction: Option<Transaction>,
+    /// `CLIENT REPLY OFF`.
+    replies_off: bool,
+    /// `CLIENT REPLY SKIP`.
+    skips_next: bool,
+}
+
+/// The commands between `MULTI` and `EXEC`. Their tokens are compared as they come, and raise no mark before
+/// `EXEC`.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// A command was refused, or `EXEC` was tried already, so the transaction must not be executed.
+    aborted: bool,
+    /// The claims of the commands, each with the token that the connection had then.
+    pub claims: Claims,
+    /// One of the commands with claims may change something.
+    pub write: bool,
+    /// One of the commands may change something without a token that is compared.
+    pub writes_without_token: bool,
+    /// One of the commands may change something with a token that names its lock.
+    pub writes_by_lock: bool,
+    has_commands: bool,
+    pub own_elements: OwnElements,
+}
+
+impl Profile {
+    /// `RESET`.
+    pub fn reset(&mut self) {
+        *self = Profile {
+            is_holder: self.is_holder,
+            ..Profile::default()
+        };
+    }
+
+    /// Who the client says it is.
+    pub fn stated(&self) -> Stated {
+        Stated::of(self.identity.holder(), self.identity.lock())
+    }
+
+    /// Whether the client wants the replies to all commands.
+    pub fn wants_all_replies(&self) -> bool {
+        !self.replies_off && !self.skips_next
+    }
+
+    /// `CLIENT REPLY OFF` and `ON`.
+    pub fn want_replies(&mut self, on: bool) {
+        (self.replies_off, self.skips_next) = (!on, false);
+    }
+
+    /// `CLIENT REPLY SKIP`.
+    pub fn skip_next_reply(&mut self) {
+        self.skips_next = !self.replies_off;
+    }
+
+    /// Whether the client wants no reply to the next command, whose reply is of this kind. As with Redis, it
+    /// always gets confirmations of subscriptions, and `RESET` turns replies on before its own reply.
+    pub fn mutes(&mut self, kind: &ReplyKind) -> bool {
+        let skipped = std::mem::take(&mut self.skips_next);
+        match kind {
+            kind if kind.is_subscription() => false,
+            ReplyKind::Reset => skipped,
+            _ => skipped || self.replies_off,
+        }
+    }
+
+    /// A command was refused. If there is a transaction, it must not be executed.
+    pub fn abort_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.abort();
+        }
+    }
+
+    /// The transaction is over, and a token that was presented only for it counts no more.
+    pub fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.identity.end_transaction();
+    }
+}
+
+impl Transaction {
+    pub fn abort(&mut self) {
+        self.aborted = true;
+    }
+
+    /// A command goes to the server, which queues it.
+    pub fn note_command(&mut self) {
+        self.has_commands = true;
+        self.own_elements.note_command();
+    }
+
+    /// Where a `FENCE` stands that comes now.
+    pub fn place(&self) -> Place {
+        if self.has_commands {
+            Place::Later
+        } else {
+            Place::First
+        }
+    }
+
+    /// Adds a command with these claims. Conflicts with the claims of other commands count at `EXEC`.
+    ///
+    /// # Errors
+    /// The transaction has become too large, so the command must be refused.
+    pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
+        self.write |= write && claims.enforced().next().is_some();
+        self.writes_without_token |= write && claims.writes_without_token();
+        self.claims.absorb(claims)
+    }
+
+    /// For `EXEC`: all that was queued. `None` if the transaction is aborted, and from the second call on.
+    pub fn take(&mut self) -> Option<Transaction> {
+        let mut queued = std::mem::take(self);
+        // The reply to `EXEC` needs them.
+        std::mem::swap(&mut self.own_elements, &mut queued.own_elements);
+        self.aborted = true;
+        (!queued.aborted).then_some(queued)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_taken_only_once() {
+        let mut transaction = Transaction::default();
+        assert!(transaction.take().is_some());
+        assert!(transaction.take().is_none(), "nothing of it may go uncompared");
+    }
+
+    #[test]
+    fn a_skipped_reply_is_one_reply() {
+        let mut profile = Profile::default();
+        profile.skip_next_reply();
+        assert!(!profile.wants_all_replies());
+        assert!(profile.mutes(&ReplyKind::Plain));
+        assert!(!profile.mutes(&ReplyKind::Plain));
+        profile.want_replies(false);
+        // SKIP does nothing while all replies are off. It must not drop the first reply after they are turned
+        // on again.
+        profile.skip_next_reply();
+        assert!(profile.mutes(&ReplyKind::Plain));
+        profile.want_replies(true);
+        assert!(!profile.mutes(&ReplyKind::Plain));
+    }
+
+    #[test]
+    fn a_reset_ends_the_transaction_and_takes_the_token() {
+        let mut profile = Profile {
+            is_holder: true,
+            transaction: Some(Transaction::default()),
+            ..Profile::default()
+        };
+        profile.want_replies(false);
+        assert!(!profile.mutes(&ReplyKind::Reset), "its own reply comes");
+        profile.reset();
+        assert!(profile.transaction.is_none() && profile.wants_all_replies());
+        assert!(profile.is_holder, "the connection to the server is the same");
+    }
+}

@@ -1,0 +1,109 @@
+//! The command `FENCE`, which the gate answers itself: `FENCE token`, with labels behind it, or `FENCE TOKENS list`.
+
+use super::Session;
+use super::client::Transaction;
+use super::commands::{Decision, NotSent};
+use crate::base::{Labels, Reason};
+use crate::decide::rules::redis::{Carrier, Change, Misplaced, Place, RedisRules, Unread};
+use crate::decide::rules::{BY_LOCK, Scope};
+use crate::protocols::redis::error_reply::ErrorReply;
+
+/// Why the arguments of a `FENCE` present nothing.
+pub(super) enum Unfit<'w> {
+    Empty,
+    /// The words behind the token are wrong. This is the error.
+    Words(&'static str),
+    /// No rule reads this token, or its labels are malformed.
+    Text(&'w [u8], Unread),
+}
+
+/// Reads the arguments of a `FENCE`.
+pub(super) fn read<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Change, Unfit<'w>> {
+    let (text, rest) = match arguments {
+        [] => return Err(Unfit::Empty),
+        [first, _, ..] if first.eq_ignore_ascii_case(b"tokens") => (BY_LOCK.as_bytes(), arguments),
+        [token, rest @ ..] => (*token, rest),
+    };
+    let labels = Labels::read(rest.iter().copied()).ok_or(Unfit::Words(match rest.len() % 2 {
+        1 => WRONG_COUNT,
+        _ => WRONG_WORDS,
+    }))?;
+    let change = rules.read_labelled(Carrier::Fence, text, labels);
+    change.map_err(|unread| Unfit::Text(text, unread))
+}
+
+impl<'a> Session<'a> {
+    /// Decides about a `FENCE`. In a transaction it is answered like a command that the server has queued.
+    pub(super) fn fence(&mut self, arguments: &[&[u8]]) -> Result<Decision<'a>, NotSent> {
+        if let Err(not_sent) = self.present(arguments) {
+            self.profile.abort_transaction();
+            return Err(not_sent);
+        }
+        self.profile.is_holder = true;
+        let Some(transaction) = &mut self.profile.transaction else {
+            return Ok(Decision::Answer(b"+OK\r\n".to_vec()));
+        };
+        match transaction.own_elements.add() {
+            true => Ok(Decision::Answer(b"+QUEUED\r\n".to_vec())),
+            false => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
+        }
+    }
+
+    fn present(&mut self, arguments: &[&[u8]]) -> Result<(), NotSent> {
+        let rules = &self.gate.settings.rules;
+        let place = self
+            .profile
+            .transaction
+            .as_ref()
+            .map_or(Place::Outside, Transaction::place);
+        // After a malformed token the connection has none, unless that token was meant for a transaction.
+        let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
+        let change = read(rules, arguments).map_err(|unfit| match unfit {
+            Unfit::Empty => NotSent::Error(WRONG_COUNT.into()),
+            Unfit::Words(error) => {
+                if is_for_connection {
+                    self.profile.identity.fail(Carrier::Fence);
+                }
+                NotSent::Error(error.into())
+            }
+            Unfit::Text(text, unread) if is_for_connection => {
+                self.refuse_token(Carrier::Fence, text, unread).into()
+            }
+            Unfit::Text(text, unread) => {
+                ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
+            }
+        })?;
+        let presented = rules.present(&mut self.profile.identity, &change, place);
+        presented.map_err(|misplaced| {
+            if misplaced == Misplaced::NoTransaction && !self.profile.wants_all_replies() {
+                // The client doesn't get the error.
+                self.profile.identity.fail(Carrier::Fence);
+            }
+            let (reason, detail) = misplaced.words();
+            ErrorReply::new(reason, detail).into()
+        })
+    }
+
+    /// The error for a malformed token of the connection.
+    pub(super) fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
+        // A client that has turned replies off doesn't get the error.
+        match self.profile.wants_all_replies() {
+            true => self.profile.identity.clear(),
+            false => self.profile.identity.fail(carrier),
+        }
+        let detail = why_unread(text, unread) + "; the connection now has no token";
+        ErrorReply::new(Reason::MalformedToken, detail)
+    }
+}
+
+fn why_unread(text: &[u8], unread: Unread) -> String {
+    let shown: String = text.escape_ascii().map(char::from).take(60).collect();
+    match unread {
+        Unread::Token => format!("{shown:?} contains no token that a rule of this listener reads"),
+        Unread::Locks(why) => why.to_owned(),
+    }
+}
+
+const WRONG_COUNT: &str = "ERR wrong number of arguments for 'fence' command";
+const WRONG_WORDS: &str = "ERR syntax error; write FENCE token [LOCK name] [HOLDER text], or FENCE TOKENS name=token,name=token [HOLDER text]";
+const TOO_OFTEN: &str = "the transaction has FENCE more than 100000 times; split it";

@@ -1,0 +1,390 @@
+//! The replies that the client still has to get, in the order of its commands.
+//!
+//! Each entry says whether the reply comes from the server or from the gate, and has the flight that the
+//! reply settles. The requests stand in the server's outbox in the same order, without gaps, and each entry
+//! knows the place of its request.
+
+mod reply;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use smallvec::SmallVec;
+
+pub use self::reply::{Naming, PendingReply, ReplyKind};
+use super::resource::Resources;
+use crate::gate::upstream::QueuedRequest;
+use crate::marks::keeper::{Flight, LapseWaiter, Recorded, Watch, Work};
+use crate::protocols::redis::Gate;
+use crate::protocols::redis::command::SubscriptionKind;
+use crate::wire::resp::addresses::is_redirect;
+use crate::wire::resp::{Frame, short_reply};
+
+/// The row of pending replies.
+#[derive(Debug, Default)]
+pub struct PendingReplies<'a> {
+    row: VecDeque<PendingReply<'a>>,
+    /// The number of entries at the front for which nothing has to be sent any more.
+    sent: usize,
+    /// The size of the gate's own answers. It is reset only when the row is empty, so it may be too high
+    /// meanwhile.
+    own_bytes: usize,
+    /// Wakes this task when this instance ceases to be the owner. It is set with the first fenced request.
+    ownership: Option<LapseWaiter>,
+}
+
+/// How many commands may be under way at once.
+const PENDING_MAX: usize = 512;
+/// How many bytes of the gate's own answers may wait behind the server's replies.
+const OWN_BYTES_MAX: usize = 256 * 1024;
+
+impl<'a> PendingReplies<'a> {
+    /// Adds the reply to a request that stands at this place in the server's outbox.
+    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
+    pub fn push(
+        &mut self,
+        gate: &'a Gate,
+        kind: ReplyKind,
+        mut flight: Flight<'a>,
+        place: Range<u64>,
+    ) -> &mut PendingReply<'a> {
+        if matches!(kind, ReplyKind::Blocking { .. }) {
+            flight.count_as(Work::IdleWrite);
+        }
+        if self.ownership.is_none() {
+            self.ownership = flight.lapse_waiter();
+        }
+        self.row.push_back(PendingReply {
+            kind,
+            request: QueuedRequest {
+                flight,
+                begins: place.start,
+                ends: place.end,
+            },
+            sent: None,
+            in_transaction: false,
+            muted: false,
+            gate,
+            resources: Resources::new(),
+        });
+        self.row.back_mut().expect("pushed above")
+    }
+
+    /// Adds an answer of the gate's own.
+    pub fn push_own(&mut self, gate: &'a Gate, answer: Vec<u8>, muted: bool) {
+        self.own_bytes += answer.len();
+        self.push(gate, ReplyKind::Own(answer), Flight::unfenced(), 0..0)
+            .muted = muted;
+    }
+
+    /// Notes where the last request ends: it has now come whole from the client.
+    pub fn end_last_at(&mut self, ends: u64) {
+        if let Some(last) = self.row.back_mut() {
+            last.request.ends = ends;
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.row.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.row.len() >= PENDING_MAX || self.own_bytes >= OWN_BYTES_MAX
+    }
+
+    pub fn first(&self) -> Option<&PendingReply<'a>> {
+        self.row.front()
+    }
+
+    pub fn last(&self) -> Option<&PendingReply<'a>> {
+        self.row.back()
+    }
+
+    /// Whether the next command has to wait for the last reply.
+    pub fn ends_with_barrier(&self) -> bool {
+        self.row.back().is_some_and(|last| last.kind.is_barrier())
+    }
+
+    /// Whether all requests were sent, and none of them blocks or changes the connection.
+    pub fn is_calm(&self) -> bool {
+        self.sent == self.row.len() && !self.ends_with_barrier()
+    }
+
+    /// Whether any reply of the server is to come.
+    pub fn awaits_server(&self) -> bool {
+        self.row.iter().any(|reply| reply.kind.is_the_servers())
+    }
+
+    /// Whether the server may have got a fenced write to which it has not replied.
+    pub fn has_committed_write(&self) -> bool {
+        let mut flights = self.row.iter().map(|reply| &reply.request.flight);
+        flights.any(|flight| flight.is_fenced_write() && flight.is_committed())
+    }
+
+    // ---- requests
+
+    /// The requests that were not sent whole.
+    pub fn unsent(&mut self) -> impl Iterator<Item = &mut QueuedRequest<'a>> {
+        self.row
+            .range_mut(self.sent..)
+            .filter(|reply| reply.kind.is_the_servers())
+            .map(|reply| &mut reply.request)
+    }
+
+    /// Notes that the server's socket has taken `sent` bytes in all. True if the server had nothing to do
+    /// before, so that its time begins now.
+    pub fn note_sent(&mut self, sent: u64, now: Instant) -> bool {
+        let mut idle = !self
+            .row
+            .range(..self.sent)
+            .any(|reply| reply.kind.is_the_servers());
+        let mut begins = false;
+        for reply in self.row.range_mut(self.sent..) {
+            if reply.kind.is_the_servers() {
+                if reply.request.ends > sent {
+                    break;
+                }
+                reply.sent = Some(now);
+                begins |= std::mem::take(&mut idle);
+            }
+            self.sent += 1;
+        }
+        begins
+    }
+
+    /// The first entry whose request was not sent whole.
+    pub fn next_unsent(&self) -> Option<&PendingReply<'a>> {
+        self.row.get(self.next_unsent_index()?)
+    }
+
+    fn next_unsent_index(&self) -> Option<usize> {
+        (self.sent..self.row.len()).find(|index| self.row[*index].kind.is_the_servers())
+    }
+
+    /// The first entry whose request was not sent whole and may not be sent any more.
+    pub fn first_stale(&self) -> Option<&PendingReply<'a>> {
+        let mut unsent = self.row.range(self.sent..);
+        unsent.find(|reply| !reply.request.flight.is_current())
+    }
+
+    /// Replaces the first request that was not sent whole by this answer for the client. No byte of the
+    /// request may have been sent. Returns the request's length: the caller has to remove so many bytes from
+    /// the outbox.
+    pub fn refuse_next(&mut self, answer: Vec<u8>) -> u64 {
+        let Some(index) = self.next_unsent_index() else {
+            return 0;
+        };
+        let reply = &mut self.row[index];
+        let len = reply.request.ends - reply.request.begins;
+        self.own_bytes += answer.len();
+        reply.kind = ReplyKind::Own(answer);
+        // Dropping the old flight ends it, because it has not committed.
+        reply.request.flight = Flight::unfenced();
+        for later in self.row.range_mut(index + 1..) {
+            if later.kind.is_the_servers() {
+                later.request.begins -= len;
+                // A request that is still coming from the client has no end yet.
+                if later.request.ends != u64::MAX {
+                    later.request.ends -= len;
+                }
+            }
+        }
+        len
+    }
+
+    /// Drops the first entry whose request was not sent whole, and all entries behind it. Returns the first
+    /// one.
+    pub fn drop_unsent(&mut self) -> Option<PendingReply<'a>> {
+        let index = self.next_unsent_index()?;
+        self.row.drain(index..).next()
+    }
+
+    /// Drops the last entry, if its request is still coming from the client.
+    pub fn drop_half_come(&mut self) {
+        if self.row.back().is_some_and(|last| last.request.ends == u64::MAX) {
+            self.row.pop_back();
+            self.sent = self.sent.min(self.row.len());
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.row.clear();
+        self.sent = 0;
+    }
+
+    // ---- replies
+
+    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
+    /// bytes. `log` gets the time at which fenced writes were sent, and their number. Returns the length of
+    /// the settled replies, and whether one of them was no error.
+    pub fn settle_short(
+        &mut self,
+        bytes: &[u8],
+        sent: u64,
+        mut log: impl FnMut(Instant, u64),
+    ) -> (usize, bool) {
+        let (mut settled, mut fine, mut count) = (0, false, 0);
+        let mut writes: Option<(Instant, u64)> = None;
+        for reply in &mut self.row {
+            let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
+            if !plain || reply.request.ends > sent {
+                break;
+            }
+            let Some(len) = short_reply(&bytes[settled..]) else {
+                break;
+            };
+            let text = &bytes[settled..settled + len];
+            if text == b"+QUEUED\r\n"
+                || text[0] == b'-' && (is_redirect(&text[1..]) || Frame::breaks_off(&text[1..]))
+            {
+                break;
+            }
+            fine |= text[0] != b'-';
+            settled += len;
+            count += 1;
+            if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
+                match &mut writes {
+                    Some((at, n)) if *at == sent => *n += 1,
+                    _ => writes
+                        .replace((sent, 1))
+                        .into_iter()
+                        .for_each(|(at, n)| log(at, n)),
+                }
+            }
+            reply.request.flight.settle_here();
+        }
+        writes.into_iter().for_each(|(at, n)| log(at, n));
+        self.sent = self.sent.saturating_sub(count);
+        self.row.drain(..count);
+        if self.row.is_empty() {
+            // The next entries then begin at the front again, where the memory is still in the processor's
+            // cache.
+            self.row.clear();
+            self.own_bytes = 0;
+        }
+        (settled, fine)
+    }
+
+    /// Takes the first entry, whose reply has come whole. `None` if another reply to the same command is to
+    /// come.
+    pub fn complete_first(&mut self, frame: &Frame) -> Option<PendingReply<'a>> {
+        if let ReplyKind::ShardSubscriptions { confirmed, failed } = &mut self.row.front_mut()?.kind
+            && !*confirmed
+            && !*failed
+            && frame.is_error()
+        {
+            // The reply to the PING is still to come.
+            *failed = true;
+            return None;
+        }
+        self.pop()
+    }
+
+    /// Notes that the server has confirmed a subscription. Returns the command if that was its last
+    /// confirmation.
+    pub fn confirm(&mut self, confirmed_kind: SubscriptionKind) -> Option<PendingReply<'a>> {
+        match &mut self.row.front_mut()?.kind {
+            ReplyKind::ShardSubscriptions { confirmed, .. } => *confirmed = true,
+            ReplyKind::Subscriptions { kind, left } if *kind == confirmed_kind => {
+                *left -= 1;
+                if *left == 0 {
+                    return self.pop();
+                }
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Takes the first entry if it is an answer of the gate's own. The answer is empty if the client wants
+    /// none.
+    pub fn next_own(&mut self) -> Option<Vec<u8>> {
+        let first = self.row.front_mut()?;
+        let ReplyKind::Own(answer) = &mut first.kind else {
+            return None;
+        };
+        let answer = std::mem::take(answer);
+        let muted = self.pop().is_some_and(|own| own.muted);
+        Some(if muted { Vec::new() } else { answer })
+    }
+
+    /// Takes the first entry.
+    pub fn pop(&mut self) -> Option<PendingReply<'a>> {
+        let first = self.row.pop_front();
+        self.sent = self.sent.saturating_sub(1);
+        if self.row.is_empty() {
+            self.own_bytes = 0;
+        }
+        first
+    }
+
+    // ---- blocking commands
+
+    /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
+    /// No command is behind it.
+    pub fn is_blocked(&self) -> bool {
+        let first = self.row.front().filter(|_| self.sent > 0);
+        first.is_some_and(|first| matches!(first.kind, ReplyKind::Blocking { unblocking: None }))
+    }
+
+    /// Whether the first command has to be ended.
+    pub fn is_unblocking(&self) -> bool {
+        let first = self.row.front().map(|first| &first.kind);
+        matches!(first, Some(ReplyKind::Blocking { unblocking: Some(_) }))
+    }
+
+    /// From now on the command that blocks has to be ended, if there is one.
+    pub fn unblock(&mut self) {
+        if self.is_blocked() {
+            let unblocking = Some(Instant::now());
+            self.row[0].kind = ReplyKind::Blocking { unblocking };
+        }
+    }
+
+    // ---- waiting
+
+    /// Watches the fences for which this client may delay a raise: those of a command that can still be cut,
+    /// or else of one that blocks. If the client takes no replies, also those of the commands that were sent,
+    /// once for each resource.
+    pub fn watches(&self, takes_replies: bool) -> SmallVec<[Watch<'a>; 1]> {
+        let next = self.next_unsent().filter(|reply| reply.is_fenced_write());
+        let blocked = || {
+            self.first()
+                .filter(|reply| self.is_blocked() && reply.is_fenced_write())
+        };
+        let watch = |reply: &PendingReply<'a>| reply.request.flight.watch();
+        let mut watches: SmallVec<[Watch<'a>; 1]> = next.or_else(blocked).map(watch).into_iter().collect();
+        if !takes_replies {
+            let mut seen = HashSet::new();
+            let sent = self
+                .row
+                .range(..self.sent)
+                .filter(|reply| reply.is_fenced_write());
+            let first = sent.filter(|reply| {
+                let mut resources = reply.resources.iter();
+                resources.any(|resource| seen.insert(resource.ask().name))
+            });
+            watches.extend(first.map(watch));
+        }
+        watches
+    }
+
+    /// Ready if this instance has ceased to be the owner while something fenced was under way.
+    pub fn poll_lapsed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match &mut self.ownership {
+            Some(place) => place.poll_lapsed(cx),
+            None => Poll::Pending,
+        }
+    }
+
+    /// Gives all replies up. Each write that was sent to the server is in doubt from now on.
+    pub(super) fn give_up(self, reason: &'static str, mut session: Option<&mut Recorded>) {
+        for reply in self.row {
+            reply.lose(reason, session.as_deref_mut());
+        }
+    }
+}

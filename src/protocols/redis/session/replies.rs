@@ -1,0 +1,238 @@
+//! Passes the server's replies on to the client, and does what each reply says about the connection.
+
+use std::io;
+use std::time::Instant;
+
+use super::client::Transaction;
+use super::pending::{PendingReply, ReplyKind};
+use super::server::Reply;
+use super::{End, Session};
+use crate::base::Reason;
+use crate::observe::paced;
+use crate::protocols::redis::command::SubscriptionKind;
+use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::Piece;
+
+impl<'a> Session<'a> {
+    /// Takes the server's replies, as long as the client takes them.
+    pub(super) fn take_replies(&mut self) -> Result<bool, End> {
+        let mut moved = false;
+        while self.server.is_connected() && self.client.takes_replies() {
+            while self.settle_short_replies() || self.take_reply()? {
+                moved = true;
+            }
+            match self.server.read() {
+                Ok(1..) => moved = true,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(0) | Err(_) => {
+                    self.server_left()?;
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(moved)
+    }
+
+    /// The server has closed the connection. If no reply was to come, the client's connection ends in order.
+    pub(super) fn server_left(&mut self) -> Result<(), End> {
+        if self.pending.awaits_server() || !self.server.is_between_replies() {
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        self.server.disconnect();
+        self.is_ending = true;
+        Ok(())
+    }
+
+    /// Takes a piece of a reply. False if more bytes must come first.
+    fn take_reply(&mut self) -> Result<bool, End> {
+        let is_exec = self
+            .pending
+            .first()
+            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
+        let give = |piece: Piece<'_>| match (&mut self.profile.transaction, piece) {
+            (Some(transaction), Piece::Plain(bytes)) if is_exec => {
+                transaction
+                    .own_elements
+                    .pass(bytes, |bytes| self.client.reply(bytes));
+            }
+            (Some(transaction), Piece::Listing(listing, value)) if is_exec => {
+                self.client
+                    .reply_piece(self.gate, Piece::Listing(listing, value.clone()));
+                transaction
+                    .own_elements
+                    .pass_replaced(&value, |bytes| self.client.reply(bytes));
+            }
+            (_, piece) => self.client.reply_piece(self.gate, piece),
+        };
+        match self.server.next_reply(self.pending.first(), give) {
+            Ok(Reply::None) => return Ok(false),
+            Ok(Reply::Part) => {}
+            Ok(Reply::Whole(frame)) => self.complete(&frame)?,
+            Ok(Reply::Unasked(frame)) => self.note_unasked(&frame)?,
+            // Its flight is not fenced, so it can simply be dropped.
+            Ok(Reply::Replication) => drop(self.pending.pop()),
+            Err(error) => {
+                paced!(warn, %error, "the backend's reply can't be read");
+                return Err(End::Lost(Reason::UpstreamFailed));
+            }
+        }
+        Ok(true)
+    }
+
+    /// The reply to a command has come whole.
+    fn complete(&mut self, frame: &Frame) -> Result<(), End> {
+        let Some(reply) = self.pending.complete_first(frame) else {
+            return Ok(());
+        };
+        if reply.request.ends > self.server.sent() {
+            // The server has replied before it got the whole command. The rest must not be sent.
+            self.pending.clear();
+            self.server.drop_requests();
+            self.is_ending = true;
+            return Ok(());
+        }
+        check_transaction(&reply, frame)?;
+        self.settle(reply, frame);
+        self.give_own_answers();
+        Ok(())
+    }
+
+    /// Settles a command, and notes what its reply says about the connection.
+    fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
+        if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
+            self.gate.metrics.upstream_seconds.observe(sent.elapsed());
+        }
+        let fine = !frame.is_error();
+        if fine {
+            self.server.state.is_authenticated = Some(true);
+        }
+        if let (Some(transaction), true) = (&mut self.profile.transaction, reply.in_transaction) {
+            transaction.own_elements.note_reply(fine);
+        }
+        match &reply.kind {
+            ReplyKind::Multi => self.server.state.takes_multi = fine,
+            ReplyKind::Naming(_) => self.server.state.takes_multi = false,
+            _ => {}
+        }
+        match &reply.kind {
+            ReplyKind::AuthProbe => {
+                // Any other error shows that the client is authenticated.
+                self.server.state.is_authenticated = Some(!frame.starts_with(b"-NOAUTH"));
+            }
+            ReplyKind::ClientId => self.server.state.client_id = Some(frame.integer()),
+            ReplyKind::Exec => {
+                self.profile.end_transaction();
+                if !fine && !frame.starts_with(b"-EXECABORT") {
+                    // An old server may still have the transaction's commands.
+                    self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
+                }
+            }
+            ReplyKind::Quit => self.is_ending = true,
+            ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
+                self.tell_why_unblocked(&reply, self.may_run_on(&reply, frame));
+            }
+            ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
+            ReplyKind::Discard if fine => self.profile.end_transaction(),
+            ReplyKind::Reset if fine => {
+                self.profile.reset();
+                self.server.state.reset();
+                self.log_in_again();
+            }
+            ReplyKind::Login if !fine => {
+                let listener = &*self.gate.listener.name;
+                paced!(
+                    warn,
+                    listener,
+                    "the backend refuses upstream.credentials after RESET; the connection ends"
+                );
+                self.is_ending = true;
+            }
+            ReplyKind::Monitor if fine => self.server.state.is_monitor = true,
+            ReplyKind::Naming(naming) if fine => {
+                for change in &naming.changes {
+                    self.profile.identity.apply(change);
+                }
+                if naming.login.is_some() {
+                    self.server.state.login.clone_from(&naming.login);
+                }
+                if naming.hello {
+                    self.server.state.is_resp3 = frame.kind() == b'%';
+                }
+            }
+            ReplyKind::Naming(naming) => {
+                for change in &naming.changes {
+                    self.profile.identity.refuse(change);
+                }
+            }
+            // Other commands, and those that have failed, change nothing.
+            _ => {}
+        }
+        match self.may_run_on(&reply, frame) {
+            true => self.leave_running(reply),
+            false => reply.request.flight.settle(),
+        }
+    }
+
+    /// Notes a message, a confirmation, or another push of RESP3.
+    fn note_unasked(&mut self, frame: &Frame) -> Result<(), End> {
+        if let Some(kind) = frame.word().and_then(SubscriptionKind::of) {
+            let state = &mut self.server.state;
+            state
+                .subscriptions
+                .note(kind, frame.integer().unwrap_or_default());
+            state.is_authenticated = Some(true);
+            if let Some(reply) = self.pending.confirm(kind) {
+                if reply.sent.is_none() {
+                    // The server has replied to a command that it has not got. So the next replies can't be
+                    // matched to commands.
+                    return Err(End::Lost(Reason::UpstreamFailed));
+                }
+                reply.request.flight.settle();
+            }
+        }
+        self.give_own_answers();
+        Ok(())
+    }
+
+    /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
+    /// finished first.
+    pub(super) fn give_own_answers(&mut self) {
+        while self.server.is_between_replies()
+            && let Some(answer) = self.pending.next_own()
+        {
+            self.client.reply(&answer);
+        }
+    }
+
+    /// Writes replies to the client's socket.
+    pub(super) fn give_replies(&mut self) -> Result<bool, End> {
+        let was_full = !self.client.takes_replies();
+        let moved = self.client.write();
+        if was_full && self.client.takes_replies() {
+            // The server's replies were not read meanwhile, so its time begins again.
+            self.server.heard_at = Some(Instant::now());
+        }
+        if self.client.is_gone {
+            // The session goes on only for the replies to writes that were sent (S8).
+            if !self.pending.has_committed_write() {
+                return Err(End::Gone);
+            }
+            self.pending.unblock();
+        }
+        Ok(moved)
+    }
+}
+
+/// Checks that the server agrees on whether the command stands in a transaction: there it is queued or
+/// refused, and elsewhere it is never queued. If they disagree, nothing more may be sent.
+fn check_transaction(reply: &PendingReply<'_>, frame: &Frame) -> Result<(), End> {
+    let queued = frame.starts_with(b"+QUEUED\r\n");
+    if queued == reply.in_transaction || reply.in_transaction && frame.is_error() {
+        return Ok(());
+    }
+    paced!(
+        warn,
+        "the backend and the gate disagree on whether a command is a part of a transaction"
+    );
+    Err(End::Lost(Reason::UpstreamFailed))
+}

@@ -1,0 +1,396 @@
+//! The keys of a listener that speaks RESP, the protocol of Redis, and what must hold between them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::credentials::{CredentialKeys, User};
+use super::doubts::{doubt_in_rule, doubt_of_name};
+use crate::base::url::Host;
+use crate::config::{
+    Choice, Configured, Count, Cover, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
+    ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
+    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file,
+    settle_after, warn_of_shadows,
+};
+use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
+use crate::decide::rules::{Action, Former, Reads, RuleTerms, Scope};
+use crate::{scalars, section};
+
+/// The checked keys of a listener for Redis.
+#[derive(Debug)]
+pub struct Settings {
+    /// The keys, as they are read.
+    pub keys: RedisKeys,
+    /// The user of the gate's own connection, on which it asks the server about commands.
+    pub control_user: Option<User>,
+    /// The rules, and what happens to commands that no rule matches.
+    pub rules: Arc<RedisRules>,
+}
+
+impl Settings {
+    /// The credentials with which the gate logs in for its clients.
+    pub(super) fn credentials(&self) -> Option<&Credentials<User>> {
+        self.keys.upstream.credentials.as_ref()
+    }
+
+    pub(super) fn cover(&self) -> Cover {
+        Cover::new(self.keys.upstream.proof_covers.as_deref().unwrap_or_default())
+    }
+
+    /// Whether a connection that was opened under `earlier` has the user and the server that it would get now.
+    pub(super) fn keeps_login_of(&self, earlier: &Settings) -> bool {
+        let login = |settings: &Settings| {
+            let user = settings.credentials()?.current();
+            Some((user.username.clone(), settings.keys.upstream.url.clone()))
+        };
+        login(self) == login(earlier)
+    }
+}
+
+section! {
+    /// A listener that speaks the protocol of Redis.
+    pub struct RedisKeys = "a listener" {
+        ..listener: ListenerKeys,
+        /// The address at which clients reach this listener, as HOST or HOST:PORT. Clients of a cluster get it in
+        /// place of the server's address. If left out, the address in bind; if that stands for all addresses, the
+        /// one that the client has connected to.
+        advertise: Optional<Advertised> => "gate.example.com:7001",
+        /// The server.
+        upstream: RedisUpstreamKeys,
+        /// Limits for clients.
+        limits: Limits = "{}",
+        /// What happens to keys that no rule matches, and to commands that write without naming a key.
+        unmatched: UnmatchedKeys = "{}",
+        /// The rules, in order. The first rule that takes a key counts for it.
+        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
+    }
+}
+
+section! {
+    /// The server.
+    pub struct RedisUpstreamKeys = "an upstream" {
+        /// The server's address: tcp://HOST:PORT or unix:/PATH. For the primary that Sentinels name:
+        /// redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME.
+        url: RedisUrl => "tcp://127.0.0.1:6379",
+        /// How long the server may take from a command's last byte to its reply. Commands that block are
+        /// exempt.
+        response_timeout: Positive = "60s",
+        /// How long a write whose reply was lost may still take effect. If left out, response_timeout.
+        settle_after: Optional<Positive> => "5s",
+        /// The user of the gate's own connection, on which it asks the server about commands. If left out, the
+        /// user in credentials.
+        username: Optional<Text> => "gate",
+        /// The file with that user's password.
+        password_file: Optional<File> => "/run/secrets/redis",
+        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// send. fencegate reads the files again when they change.
+        credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
+        /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
+        /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
+        proof: Flag = "true",
+        /// Modules that write nothing once their client is gone or unblocked, as the log names them. With any other
+        /// module that fencegate doesn't know, a new holder waits for settle_after in place of proof.
+        proof_covers: Optional<List<Text>> => "[my_module]",
+        ..shared: UpstreamKeys,
+        ..sentinels: SentinelKeys,
+    }
+}
+
+section! {
+    /// Limits for clients.
+    pub struct Limits = "limits" {
+        /// How long a client may be silent. If left out, for ever.
+        idle_timeout: Optional<Positive> => "1h",
+        /// How many commands may wait at once for older writes.
+        max_waiting: Count = "1024",
+    }
+}
+
+section! {
+    /// One rule.
+    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, RedisFence> {
+        ..terms: TermKeys,
+        /// The keys and commands that the rule takes.
+        r#match: MatchKeys,
+        /// The name of the resource. {name} stands for a part of the key.
+        resource: Optional<Text> => "orders/{id}",
+        /// Where the token comes from.
+        token: Optional<TokenKeys>,
+        /// Several resources, each with its token, in place of resource and token.
+        fences: Optional<List<FenceKeys>>,
+        /// How long a token counts. session: for its connection. transaction: each transaction presents its own
+        /// token, so the connections can come from a pool.
+        scope: Choice<Scope> = "session",
+        /// ignore lets reads pass as if their connection had no token.
+        reads: Choice<Reads> = "raise",
+        /// Whether the resource's name is put into lower case, so that captures which differ only in letter case
+        /// give the same resource. The fixed text of a pattern must still match exactly.
+        fold_case: Flag = "false",
+        /// deny refuses the writes that the rule matches.
+        action: Choice<Action> = "fence",
+    }
+}
+
+section! {
+    /// Which keys and commands a rule takes.
+    pub struct MatchKeys = "match" => MatchKeys {
+        /// The keys. {name} stands for everything up to the fixed text after it, or else up to the next colon.
+        /// A * at the end stands for the rest. {{ and }} are the braces of a hash tag.
+        keys: Optional<Doubted<KeyName>> => "orders:{id}*",
+        /// The commands, such as FLUSHALL or CONFIG SET. If keys is left out, the rule also takes commands
+        /// that name no key.
+        commands: Optional<List<Doubted<CommandName>>> => "[FLUSHALL]",
+        /// Whether the rule takes writes whose keys are unknown: scripts that declare none, and unknown
+        /// commands.
+        undeclared_keys: Flag = "false",
+    }
+}
+
+section! {
+    /// A resource and its token.
+    pub struct FenceKeys = "a fence" {
+        /// The name of the resource. {name} stands for a part of the key.
+        resource: Text => "orders/{id}",
+        /// Where the token comes from.
+        token: TokenKeys,
+    }
+}
+
+section! {
+    /// Where a token comes from.
+    pub struct TokenKeys = "token" => TokenKeys {
+        /// Must be true: the connection presents the token, by fencing-token=N in the client's name or by the
+        /// command FENCE N.
+        connection: True => "true",
+        /// For a token that is not written as fencing-token=N: a regular expression that finds it in the
+        /// client's or the user's name.
+        pattern: Optional<TokenExpression> => "token=(\\d+)",
+        ..form: FormatKeys,
+    }
+}
+
+scalars! {
+    /// Which keys a rule takes.
+    KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", Form::Text, KeyPattern::parse;
+    /// The name of a command.
+    CommandName(Box<str>): "the name of a command", "names of commands", Form::Text, command;
+    /// A host, and perhaps a port.
+    Advertised((String, Option<u16>)): "HOST or HOST:PORT", "addresses", Form::Text, advertised;
+}
+
+impl Doubtful for KeyName {
+    fn doubt(text: &str) -> Option<String> {
+        KeyPattern::doubt(text)
+    }
+}
+
+impl Doubtful for CommandName {
+    fn doubt(text: &str) -> Option<String> {
+        doubt_of_name(text)
+    }
+}
+
+impl MatchKeys {
+    /// Warns of keys and commands that don't fit the rest of their rule.
+    fn warn(&self, reader: &mut Reader, action: Action, fences: &[FenceKeys]) {
+        for name in self.commands.iter().flatten() {
+            reader.doubt(
+                &self.places,
+                "commands",
+                doubt_in_rule(name, self.keys.is_some(), action),
+            );
+        }
+        let Some(keys) = &self.keys else {
+            return;
+        };
+        let is_used = |name: &str| {
+            fences
+                .iter()
+                .any(|fence| fence.resource.contains(&format!("{{{name}}}")))
+        };
+        reader.doubt(&self.places, "keys", keys.doubt_of_hash_tag(is_used));
+        for fence in fences {
+            reader.doubt(
+                &fence.places,
+                "resource",
+                doubt_of_resource(&fence.resource, keys.captures()),
+            );
+        }
+    }
+
+    fn check(self, reader: &mut Reader) -> Option<MatchKeys> {
+        let places = &self.places;
+        if self.keys.is_none() && self.commands.is_none() && !self.undeclared_keys {
+            let name = places.name();
+            let message = format!("{name} matches nothing; give it keys, commands, or undeclared_keys: true");
+            reader.problem(places.at, message);
+            return None;
+        }
+        if self.keys.is_some() && self.undeclared_keys {
+            let path = places.path("undeclared_keys");
+            let message = format!(
+                "{path} matches commands without keys, so it can't be used together with keys; make it a rule of its own"
+            );
+            reader.problem(places.key("undeclared_keys"), message);
+            return None;
+        }
+        Some(self)
+    }
+}
+
+impl TokenKeys {
+    fn check(self, reader: &mut Reader) -> Option<TokenKeys> {
+        self.form.check_step(reader);
+        Some(self)
+    }
+}
+
+impl FenceKeys {
+    fn build(self, reader: &mut Reader, keys: Option<&KeyPattern>) -> Option<Placed<RedisFence>> {
+        let resource = KeyTemplate::parse(&self.resource, keys);
+        let value = RedisFence {
+            resource: reader.made(&self.places, "resource", resource)?,
+            pattern: self.token.pattern,
+            format: self.token.form.format,
+            max_step: self.token.form.max_step,
+            slot: 0,
+        };
+        let at = self.places.value("resource");
+        Some(Placed { at, value })
+    }
+}
+
+impl RuleKeys {
+    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, RedisFence>> {
+        let single = (self.resource.take(), self.token.take());
+        let one = |places, resource, token| FenceKeys {
+            places,
+            resource,
+            token,
+        };
+        let about = (&self.places, self.action);
+        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        self.r#match.warn(reader, self.action, &fences);
+        for token in fences.iter().map(|fence| &fence.token) {
+            let is_unused = self.scope == Scope::Transaction && token.pattern.is_some();
+            let doubt =
+                "it finds tokens in names, and under scope: transaction only FENCE counts; leave it out";
+            reader.doubt(&token.places, "pattern", is_unused.then(|| doubt.into()));
+        }
+        let keys = self.r#match.keys.as_ref();
+        let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));
+        Some(ReadRule {
+            fences: fences.collect(),
+            terms: self.terms.clone(),
+            keys: self,
+        })
+    }
+
+    fn build(&self, fences: Box<[RedisFence]>, terms: RuleTerms) -> RedisRule {
+        RedisRule {
+            terms: RuleTerms {
+                action: self.action,
+                reads: self.reads,
+                fold_case: self.fold_case,
+                ..terms
+            },
+            keys: self.r#match.keys.clone(),
+            commands: self.r#match.commands.clone().map(Into::into),
+            undeclared_keys: self.r#match.undeclared_keys,
+            fences,
+        }
+    }
+}
+
+/// Checks the keys of a listener. `None` means that a problem was reported.
+pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings>> {
+    let backend = &keys.upstream;
+    let settle_after = settle_after(
+        reader,
+        &backend.places,
+        backend.settle_after,
+        backend.response_timeout,
+    );
+    let control_user = control_user(reader, backend)?;
+    let listener = keys.listener.listener_with(
+        reader,
+        &[],
+        (&backend.shared, Some(&backend.sentinels)),
+        &backend.url,
+        settle_after,
+    )?;
+    let read = keys.rules.as_deref().unwrap_or_default();
+    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    warn_of_shadows(reader, read, &rules, |rule, earlier| {
+        rule.shadow(earlier.iter().copied())
+    });
+    if let Some(credentials) = &backend.credentials {
+        credentials.check_clients(reader, &keys.listener, &backend.places);
+        rules
+            .iter_mut()
+            .for_each(|rule| rule.terms.lends_credentials = true);
+    }
+    Some(Configured {
+        listener,
+        rules: rules.len(),
+        fences,
+        settings: Settings {
+            control_user,
+            rules: Arc::new(
+                RedisRules {
+                    rules: rules.into(),
+                    unmatched: keys.unmatched,
+                    former: Former::under(reader.guards())
+                        .with_scopes(read.iter().map(|rule| rule.keys.scope)),
+                }
+                .with_shortcuts(),
+            ),
+            keys,
+        },
+    })
+}
+
+/// The outer `None` means that a problem was reported, the inner one that none are set.
+#[allow(clippy::option_option)]
+fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<User>> {
+    match (&keys.username, &keys.password_file) {
+        (username, Some(path)) => Some(Some(User {
+            username: username.clone(),
+            password: in_file(reader, &keys.places, "password_file", path)?,
+        })),
+        (None, None) => Some(None),
+        (Some(_), None) => {
+            let message = format!("{} needs a password_file too", keys.places.path("username"));
+            reader.problem(keys.places.key("username"), message);
+            None
+        }
+    }
+}
+
+fn advertised(text: &str) -> Result<(String, Option<u16>), String> {
+    let is_host = |name: &str| match name.parse::<IpAddr>() {
+        Ok(ip) => !ip.is_unspecified(),
+        Err(_) => {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+                && name.bytes().any(|byte| byte.is_ascii_alphabetic())
+        }
+    };
+    let host = Host::read(text).filter(|host| is_host(&host.name) && host.port != Some(0));
+    host.map(|host| (host.name, host.port)).ok_or_else(|| {
+        "clients can't connect to this; write it as gate.example.com, 10.0.0.5:7001 or \"[fd00::5]:7001\""
+            .into()
+    })
+}
+
+/// The name of a command in lower case. It has one word, or two as `CONFIG SET`.
+fn command(text: &str) -> Result<Box<str>, String> {
+    let words: Vec<&str> = text.split(' ').collect();
+    let plain = |word: &&str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic());
+    match words.len() <= 2 && words.iter().all(plain) {
+        true => Ok(text.to_ascii_lowercase().into()),
+        false => Err(format!(
+            "{text:?} is not the name of a command; write it as FLUSHALL, or with a subcommand as CONFIG SET"
+        )),
+    }
+}

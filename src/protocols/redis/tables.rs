@@ -1,0 +1,113 @@
+//! Reads the server's reply to `COMMAND` as a [`Table`]. If the reply describes a command's keys in a way
+//! that the gate doesn't know, the keys count as unknown.
+
+#[cfg(test)]
+pub mod tests;
+
+use super::command::{ConnectionCommand, may_block};
+use crate::decide::rules::redis::{Access, Begin, Command, Find, Flags, KeySpec, Table};
+use crate::wire::resp::Value;
+
+/// `None` if this is not a reply to `COMMAND`.
+pub fn read(reply: &Value) -> Option<Table> {
+    let mut table = Table::default();
+    for entry in reply.list() {
+        if let Some(mut command) = command(entry) {
+            let own = ConnectionCommand::read(&[command.name.as_bytes()]).is_some();
+            let blocks = may_block(&command.name, command.flags.blocking, &[b"block"]);
+            command.usual = command.one_key().filter(|_| !own && !blocks);
+            table.add(command);
+        }
+    }
+    (!table.is_empty()).then_some(table)
+}
+
+/// Reads the reply to `COMMAND INFO` for one name. `None` if the server has no such command.
+pub fn read_one(reply: &Value) -> Option<Command> {
+    command(reply.list().first()?)
+}
+
+/// Name, arity, flags, first, last, step; from version 7 on: categories, tips, key specifications,
+/// subcommands.
+fn command(entry: &Value) -> Option<Command> {
+    let parts = entry.list();
+    let name = String::from_utf8(parts.first()?.text()?.to_ascii_lowercase()).ok()?;
+    let at = |index: usize| parts.get(index).and_then(Value::integer);
+    let list = |index: usize| parts.get(index).map(Value::list).unwrap_or_default();
+    let flags = flags(list(2));
+    let mut command = Command {
+        name: name.replace('|', " ").into(),
+        flags,
+        specs: list(8).iter().map(|value| spec(value, flags.movable)).collect(),
+        range: (at(3)?, at(4)?, at(5)?),
+        ..Command::default()
+    };
+    for below in list(9) {
+        if let Some(below) = self::command(below) {
+            let own = below.name.rsplit(' ').next().unwrap_or_default();
+            command.below.insert(own.as_bytes().into(), below);
+        }
+    }
+    Some(command)
+}
+
+fn flags(words: &[Value]) -> Flags {
+    let has = |flag: &[u8]| words.iter().any(|word| word.text() == Some(flag));
+    Flags {
+        write: has(b"write"),
+        readonly: has(b"readonly"),
+        blocking: has(b"blocking"),
+        movable: has(b"movablekeys"),
+    }
+}
+
+fn spec(value: &Value, movable: bool) -> KeySpec {
+    let flags = value.get(b"flags").map(Value::list).unwrap_or_default();
+    let has = |flag: &[u8]| flags.iter().any(|word| word.text() == Some(flag));
+    KeySpec {
+        begin: value
+            .get(b"begin_search")
+            .and_then(begin)
+            .unwrap_or(Begin::Unknown),
+        find: value.get(b"find_keys").and_then(find).unwrap_or(Find::Unknown),
+        access: match (has(b"not_key"), has(b"RO")) {
+            (true, _) => Access::None,
+            (false, true) => Access::Read,
+            // Also if there is no flag.
+            (false, false) => Access::Write,
+        },
+        // A module that finds its keys by a function of its own gets these two flags. The specification then
+        // has only the keys that it declared at its start.
+        incomplete: has(b"incomplete") || movable && has(b"variable_flags"),
+    }
+}
+
+fn begin(value: &Value) -> Option<Begin> {
+    let spec = value.get(b"spec")?;
+    match value.get(b"type")?.text()? {
+        b"index" => Some(Begin::Index(spec.get(b"index")?.integer()?)),
+        b"keyword" => Some(Begin::Keyword(
+            spec.get(b"keyword")?.text()?.into(),
+            spec.get(b"startfrom")?.integer()?,
+        )),
+        _ => None,
+    }
+}
+
+fn find(value: &Value) -> Option<Find> {
+    let spec = value.get(b"spec")?;
+    let number = |key: &[u8]| spec.get(key).and_then(Value::integer);
+    match value.get(b"type")?.text()? {
+        b"range" => Some(Find::Range {
+            last: number(b"lastkey")?,
+            step: number(b"keystep")?,
+            limit: number(b"limit")?,
+        }),
+        b"keynum" => Some(Find::Count {
+            count_at: number(b"keynumidx")?,
+            first: number(b"firstkey")?,
+            step: number(b"keystep")?,
+        }),
+        _ => None,
+    }
+}

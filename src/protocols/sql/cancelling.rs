@@ -1,0 +1,48 @@
+//! Cancels a session's statements, and says when the gate stops waiting for their answers.
+
+use std::future::{pending, poll_fn};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::{Database, Dialect};
+use crate::gate::Gate;
+use crate::marks::keeper::LapseWaiter;
+
+/// Asks the server again and again, because a request stops one statement, and only if that has begun. False if a
+/// request may still be on its way at the end.
+pub(super) async fn cancel_until<D: Dialect>(
+    dialect: &D,
+    gate: &Gate<Database<D>>,
+    has_ended: &Notify,
+) -> bool {
+    let mut is_calm = true;
+    for millis in (10..1000).step_by(10).chain(std::iter::repeat(1000)) {
+        let pause = Duration::from_millis(millis);
+        if timeout(pause, has_ended.notified()).await.is_ok() {
+            break;
+        }
+        is_calm &= timeout(CANCEL_MAX, dialect.cancel(gate, false)).await.is_ok();
+    }
+    is_calm && timeout(CANCEL_MAX, dialect.cancels_ended()).await.is_ok()
+}
+
+/// Ends when a cancelled statement has had its `response_timeout`.
+pub(super) async fn overdue<D: Dialect>(dialect: &D, gate: &Gate<Database<D>>) {
+    sleep(gate.settings.response_timeout).await;
+    // A statement that was never cancelled could run on for longer than the doubt lasts.
+    while dialect.is_cancel_deferred() {
+        sleep(gate.settings.response_timeout).await;
+    }
+}
+
+/// Ends when this instance stops being the owner.
+pub(super) async fn lapsed(waiter: Option<LapseWaiter>) {
+    match waiter {
+        Some(mut waiter) => poll_fn(|cx| waiter.poll_lapsed(cx)).await,
+        None => pending().await,
+    }
+}
+
+pub(super) const CANCEL_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,78 @@
+//! `fencegate explain` for databases: says what the gate would do with a login.
+
+use crate::config::Listener;
+use crate::decide::rules::database::{DatabaseRules, Label, Login, LoginField, Naming};
+use crate::decide::rules::{Scope, Scratch, Sender};
+use crate::gate::{Asked, Lines, Unit};
+
+/// Explains the login that is asked about.
+pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Result<String, String> {
+    let login = login(rules, asked)?;
+    let mut scratch = Scratch::default();
+    let rule = rules.extract(&login, &Sender::at(asked.from), &mut scratch.claims);
+    let mut lines = Lines::about(listener);
+    lines.add(
+        "login",
+        &format!("user {:?}, database {:?}", login.user, login.database),
+    );
+    lines.add("rule", rule.map_or("none matches", |rule| &rule.name));
+    lines.add_claims(
+        &scratch,
+        asked
+            .token
+            .as_deref()
+            .filter(|_| scratch.claims.objection().is_some()),
+    );
+    let unit = match rules.scope(rule) {
+        Scope::Session => Unit::Session,
+        Scope::Transaction => Unit::Transaction,
+    };
+    let passes = match rule {
+        Some(_) if unit == Unit::Transaction => {
+            "passes without a fence: it names no resource and has no token"
+        }
+        Some(_) => "passes: it has no token, so it starts as read-only",
+        None => "passes without a fence",
+    };
+    lines.add_verdict(unit, &scratch.claims, rule.map(|rule| &rule.terms), passes);
+    Ok(lines.0)
+}
+
+fn login(rules: &DatabaseRules, asked: &Asked) -> Result<Login, String> {
+    let mut login = Login {
+        renewed: asked.token.clone().map(String::into_bytes),
+        ..Login::default()
+    };
+    let labels = asked.labels().filter(|_| !asked.words.is_empty()).ok_or(USAGE)?;
+    for (label, value) in [(Label::Lock, labels.lock), (Label::Tokens, labels.tokens)] {
+        let name = format!("fencegate.{}", label.word());
+        login
+            .settings
+            .extend(value.map(|value| (name.into(), value.into())));
+    }
+    for word in &asked.words {
+        match word.split_once('=').ok_or(USAGE)? {
+            ("user", user) => user.clone_into(&mut login.user),
+            ("database", database) => database.clone_into(&mut login.database),
+            (name, value) => login.settings.push((name.into(), value.into())),
+        }
+    }
+    let fence = rules.rule_of(&login).and_then(|rule| rule.fences.first());
+    if let (Some(Naming::Client(source)), Some(resource)) =
+        (fence.map(|fence| &fence.resource), &asked.resource)
+    {
+        match &source.field {
+            LoginField::Setting(name) => login
+                .settings
+                .push((name.clone().into(), resource.clone().into())),
+            LoginField::Tlv(kind) => login.tlvs.push((*kind, resource.clone().into())),
+            LoginField::User => {
+                return Err("the rule takes the resource from the user's name; give user=NAME".into());
+            }
+        }
+    }
+    Ok(login)
+}
+
+const USAGE: &str = "describe the login as NAME=VALUE, for example: database=ledger user=app --token 34; other names are \
+                     startup options or connection attributes";

@@ -1,0 +1,494 @@
+//! The client of a session as the fences see it: its rule, its resources and its tokens.
+
+mod record;
+mod scope;
+mod uncompared;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) use self::record::Record;
+use super::link::{ClientLink, End};
+use super::proof::{Remote, Sight};
+use super::{Database, Dialect, Settings};
+use crate::base::{Buf, ClientCert, Reason};
+use crate::decide::fence::Claim;
+use crate::decide::rules::database::{DatabaseRule, Label, Login};
+use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::decide::rules::{Missing, Rules, Said, Scope, Sender};
+use crate::gate::admission::{self, Entrance, Refusal, ask, asks_of};
+use crate::gate::upstream::{Conn, Use};
+use crate::gate::{
+    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
+};
+use crate::marks::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
+use crate::net::{Alarm, Stream};
+use crate::observe::Decisions;
+use crate::observe::events::{self, Actor};
+use crate::observe::statement::Stated;
+use crate::wire::proxy::Header;
+
+/// The client of one session.
+#[derive(Debug)]
+pub struct Holder<'k, D: Dialect> {
+    /// The session was started as read-only, because it has no token for its resources.
+    pub is_read_only: bool,
+    pub(super) sight: Sight,
+    pub(super) remote: Remote,
+    current_gate: CurrentGate<Database<D>>,
+    serving: Arc<GateOnCore<Database<D>>>,
+    /// Tells that a reload ends the session.
+    open: OpenSession<Settings<D::Options>>,
+    /// The session keeps this while the server runs a statement that earlier rules didn't fence.
+    loose_before: Option<Earlier<D>>,
+    keeper: &'k Arc<Keeper>,
+    origin: Origin,
+    cert: Option<ClientCert>,
+    login: Login,
+    /// The scope of the first login's rule.
+    scope: Option<Scope>,
+    /// Who the login says the client is.
+    stated: Stated,
+    login_deadline: Instant,
+    /// The session's rule, resources and tokens.
+    claims: Claims,
+    has_unread_token: bool,
+    /// There is one once the session was admitted with its present tokens.
+    watch: Option<SessionWatch<'k>>,
+    /// There is one during a statement or a transaction, so that a stop waits for its end.
+    busy: Option<Busy<'k>>,
+    alarm: Alarm,
+}
+
+/// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
+#[derive(Debug)]
+struct Earlier<D: Dialect> {
+    _open: OpenSession<Settings<D::Options>>,
+    /// A reload finds only the gates that are still in use.
+    _serving: Arc<GateOnCore<Database<D>>>,
+}
+
+impl<'k, D: Dialect> Holder<'k, D> {
+    pub(super) fn new(
+        current_gate: CurrentGate<Database<D>>,
+        keeper: &'k Arc<Keeper>,
+        peer: SocketAddr,
+    ) -> Self {
+        let serving = current_gate.get();
+        let mut claims = Claims::default();
+        let fault = Fault::Unreadable(Reason::BadRequest, "the client has not logged in");
+        claims.object(Objection::new(fault, None));
+        Holder {
+            is_read_only: false,
+            sight: Sight::default(),
+            remote: Remote::default(),
+            login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
+            open: serving.gate.sessions.open(),
+            loose_before: None,
+            current_gate,
+            serving,
+            keeper,
+            origin: Origin::at(peer),
+            cert: None,
+            login: Login::default(),
+            scope: None,
+            stated: Stated::default(),
+            claims,
+            has_unread_token: false,
+            watch: None,
+            busy: None,
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// The gate whose rules the session is under.
+    #[must_use]
+    pub fn gate(&self) -> &Arc<Gate<Database<D>>> {
+        &self.serving.gate
+    }
+
+    // ---- the login
+
+    /// Reads the PROXY header, if the listener expects one. `None` if the connection has ended.
+    pub(super) async fn accept(&mut self, socket: TcpStream) -> Option<ClientLink> {
+        if self.gate().settings.accept_proxy {
+            let mut bytes = Vec::new();
+            let read = timeout_at(
+                self.login_deadline,
+                read_proxy_header(&socket, PROXY_MAX, &mut bytes),
+            )
+            .await;
+            if let Err(wrong) = read.unwrap_or(Err(Some("no PROXY header came within login_timeout"))) {
+                self.refuse(&Refusal::new(Reason::BadRequest, wrong?));
+                return None;
+            }
+            let (header, _) = Header::parse(&bytes, PROXY_MAX).ok()??;
+            self.origin.announced = header.addresses.map(|addresses| addresses.source);
+            self.login.tlvs = header
+                .tlvs()
+                .map(|(kind, value)| (kind, value.to_vec()))
+                .collect();
+        }
+        let stream = Stream::tcp(socket);
+        stream.keep_alive();
+        (!self.gate().phase.is_closed()).then(|| ClientLink {
+            stream,
+            inbox: Buf::default(),
+        })
+    }
+
+    /// Runs a step of the login. All steps together may take `login_timeout`.
+    ///
+    /// # Errors
+    /// The step failed, or the time is over.
+    pub async fn in_time<T>(&self, step: impl Future<Output = Result<T, End>>) -> Result<T, End> {
+        let late = |_| End::new(Reason::BadRequest, "the login did not end within login_timeout");
+        timeout_at(self.login_deadline, step).await.map_err(late)?
+    }
+
+    /// Gives the session another `login_timeout`, for a new login.
+    pub fn restart_login(&mut self) {
+        self.login_deadline = Instant::now() + self.gate().settings.limits.login_timeout;
+    }
+
+    /// Makes the TLS handshake with the client. `None` if it fails.
+    pub async fn start_tls(&mut self, client: ClientLink) -> Option<ClientLink> {
+        let patience = self.login_deadline.saturating_duration_since(Instant::now());
+        let stream = self
+            .gate()
+            .handshake(client.stream.into_tcp()?, self.origin, patience)
+            .await?;
+        self.cert = stream.peer_names();
+        Some(ClientLink {
+            stream,
+            inbox: Buf::default(),
+        })
+    }
+
+    /// Connects to the server, still without TLS. Only a session that could be a holder's may have one of
+    /// the reserved connections.
+    ///
+    /// # Errors
+    /// There is no connection.
+    pub async fn connect(&self, wanted: Use) -> Result<Conn, End> {
+        let server = admission::connect_early(&self.serving.core.pool, wanted).await?;
+        server.stream().keep_alive();
+        Ok(server)
+    }
+
+    /// The core's part of the gate, the keeper, and what the session presents.
+    pub(super) fn standing(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
+        (&self.serving.core, self.keeper, &self.claims)
+    }
+
+    // ---- the rules
+
+    /// What the client has said about its session.
+    #[must_use]
+    pub fn login(&self) -> &Login {
+        &self.login
+    }
+
+    /// The client has sent a login.
+    pub fn present(&mut self, user: &[u8], database: &[u8], settings: Vec<(Vec<u8>, Vec<u8>)>) {
+        self.login.user = String::from_utf8_lossy(user).into_owned();
+        self.login.database = String::from_utf8_lossy(database).into_owned();
+        (self.login.settings, self.has_unread_token) = (settings, false);
+        self.judge();
+        self.scope = self.scope.or(Some(self.scope_of_rule()));
+    }
+
+    /// The client has sent a token in its open session.
+    pub fn renew(&mut self, token: &[u8]) {
+        self.login.renewed = Some(token.to_vec());
+        self.judge();
+    }
+
+    /// A statement has changed what the client says about its session.
+    pub(crate) fn change_login(&mut self, login: Login) {
+        self.login = login;
+        self.judge();
+    }
+
+    /// Refuses what a client has sent, unless its session passes without a fence anyway.
+    pub(crate) fn object(&self, refusal: Refusal) -> Result<(), End> {
+        if self.claims.is_enforced() {
+            return Err(refusal.into());
+        }
+        if self.rule().is_some() {
+            self.decisions().count_refused(refusal.reason, true);
+            self.tell(&refusal, true);
+        }
+        Ok(())
+    }
+
+    /// Whether the session would be under other fences or have other tokens if `login` were its login.
+    #[must_use]
+    pub fn would_change(&self, login: &Login) -> bool {
+        let (old, new) = (&self.claims, self.claims_of(login));
+        match (old.is_enforced(), new.is_enforced()) {
+            (true, true) => old.verdict() != new.verdict() || fences(old).ne(fences(&new)),
+            (was_enforced, is_enforced) => was_enforced != is_enforced,
+        }
+    }
+
+    /// The session's rule.
+    #[must_use]
+    pub fn rule(&self) -> Option<&DatabaseRule> {
+        let rules = &self.gate().settings.rules.rules;
+        self.claims.rule().map(|index| &rules[index])
+    }
+
+    /// Whether the session presents a token.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.claims.all().any(|claim| claim.token.is_some())
+    }
+
+    /// Whether the session has to start as read-only.
+    #[must_use]
+    pub fn must_only_read(&self) -> bool {
+        self.claims.is_enforced() && self.claims.verdict() == Verdict::Pass
+    }
+
+    /// Whether the session is read-only because it only has tokens of other locks.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.is_read_only && self.claims.has_foreign_read()
+    }
+
+    fn judge(&mut self) {
+        (self.claims, self.watch) = (self.claims_of(&self.login), None);
+        self.look_for_unread_token();
+        let said = |label| match self.login.said(label, self.rule()) {
+            Said::Once(text) => Some(text),
+            Said::Nothing | Said::Twice => None,
+        };
+        self.stated = Stated::of(said(Label::Holder), said(Label::Lock));
+    }
+
+    fn claims_of(&self, login: &Login) -> Claims {
+        let mut claims = Claims::default();
+        self.gate()
+            .settings
+            .rules
+            .extract(login, &self.sender(), &mut claims);
+        claims
+    }
+
+    /// The listener's gate of this moment.
+    pub(super) fn latest_gate(&self) -> Arc<GateOnCore<Database<D>>> {
+        self.current_gate.get()
+    }
+
+    /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
+    pub(super) fn has_new_rules(&self) -> bool {
+        self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
+    }
+
+    /// Whether these rules could stop a write that the session's present rules let through.
+    pub(super) fn has_stricter_rules(&self) -> bool {
+        self.has_new_rules()
+            && self
+                .latest_gate()
+                .gate
+                .settings
+                .rules
+                .is_stricter_than(&self.gate().settings.rules)
+    }
+
+    /// Puts the session under the rules of the last reload. False if these put it under other fences.
+    pub(super) fn keeps_fences_under_new_rules(&mut self) -> bool {
+        let before = std::mem::take(&mut self.claims);
+        self.take_new_rules();
+        fences(&before).eq(fences(&self.claims))
+    }
+
+    /// Puts the session under the rules of the last reload. It has to be admitted again after that.
+    pub(super) fn take_new_rules(&mut self) {
+        if self.has_new_rules() {
+            let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
+            let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
+            if open.is_loose() {
+                self.loose_before = Some(Earlier {
+                    _open: open,
+                    _serving: serving,
+                });
+            }
+            self.judge();
+        }
+    }
+
+    /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
+    #[inline]
+    pub(super) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
+        self.open
+            .set_loose(flight.is_some_and(|flight| !flight.is_fenced_write()));
+        self.loose_before = None;
+    }
+
+    /// Whether the server works on something that no fence binds, although the rules have become stricter.
+    pub(super) fn is_overruled(&self) -> bool {
+        self.loose_before.is_some() || self.open.is_loose() && self.open.is_outdated()
+    }
+
+    // ---- the fences
+
+    /// Why the session's next statement would be refused. Nothing is raised.
+    #[must_use]
+    pub fn look(&self) -> Option<Refusal> {
+        match self.claims.verdict() {
+            Verdict::Pass | Verdict::Observe => None,
+            Verdict::Refuse(objection) => Some(Refusal::objected(objection, &self.claims)),
+            Verdict::Compare => {
+                let asks = asks_of(&self.claims);
+                let refused = self.keeper.look(&asks)?;
+                Some(Refusal::refused(refused, &asks, self.keeper))
+            }
+        }
+    }
+
+    /// Compares the session's tokens, and waits for older writes where that is needed.
+    ///
+    /// # Errors
+    /// The session may not run a statement.
+    pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+        self.admit_as(client, true).await
+    }
+
+    /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
+    pub(super) async fn admit_as(&mut self, client: &Stream, is_at_rest: bool) -> Result<Flight<'k>, End> {
+        self.take_new_rules();
+        self.check_is_current()?;
+        self.require_read_only();
+        let gate = &self.serving.gate;
+        let entrance = Entrance {
+            decisions: gate.decisions(self.claims.rule()),
+            wait_limit: &gate.wait_limit,
+            write: true,
+            by: Actor::Client(self.origin.client()),
+            stated: &self.stated,
+        };
+        let entered = admission::enter(
+            self.keeper,
+            &self.claims,
+            entrance,
+            &mut self.alarm,
+            client.left(),
+        )
+        .await?;
+        if let Some(observed) = &entered.observed {
+            self.tell(observed, true);
+        }
+        self.warn_of_unread_token();
+        // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
+        // that began before the raise must end (S15).
+        if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
+            && !is_at_rest
+        {
+            return Err(self.cut(watch.cut()).into());
+        }
+        self.watch
+            .get_or_insert_with(|| SessionWatch::of(&entered.flight));
+        Ok(entered.flight.settles_after(gate.listener.upstream.settle_after))
+    }
+
+    /// A session that a rule lets pass without claims must have started as read-only.
+    fn require_read_only(&mut self) {
+        if !self.is_read_only
+            && !self.is_per_transaction()
+            && self.claims.verdict() == Verdict::Pass
+            && let Some(rule) = self.rule()
+        {
+            let fault = match self.claims.has_foreign_read() {
+                true => Fault::Unreadable(
+                    Reason::WrongLock,
+                    "the session doesn't hold the lock of its resource, and did not start as read-only",
+                ),
+                false => Fault::Unreadable(
+                    Reason::MissingToken,
+                    "the session has no token, and did not start as read-only",
+                ),
+            };
+            let objection = Objection::new(fault, Some(rule));
+            self.claims.object(objection);
+        }
+    }
+
+    /// Ready when a newer holder has come, when this instance has stopped being the owner, or when a reload
+    /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
+    pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
+        if is_at_rest == self.busy.is_some() {
+            self.busy = (!is_at_rest).then(|| self.keeper.busy(Work::Transaction));
+        }
+        if self.open.poll_outdated(cx).is_ready() {
+            return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));
+        }
+        let Some(Poll::Ready(cut)) = self.watch.as_mut().map(|watch| watch.poll_cut(cx)) else {
+            return Poll::Pending;
+        };
+        self.watch = None;
+        let passes = self.claims.all().all(|claim| claim.missing == Missing::Pass);
+        match cut {
+            // Its next statement waits for the raise, and then passes.
+            Cut::Fenced { .. } if passes && is_at_rest => Poll::Pending,
+            cut => Poll::Ready(self.cut(cut)),
+        }
+    }
+
+    pub(super) fn cut(&self, cut: Cut) -> Refusal {
+        Refusal::cut(cut, &asks_of(&self.claims), self.keeper)
+    }
+
+    /// Whether the session was admitted with its present tokens.
+    pub(super) fn is_admitted(&self) -> bool {
+        self.watch.is_some()
+    }
+
+    /// Counts and logs a refusal. Returns its text for the client.
+    pub fn refuse(&self, refusal: &Refusal) -> String {
+        self.decisions().count_refused(refusal.reason, false);
+        self.tell(refusal, false);
+        text_for_client(refusal)
+    }
+
+    fn tell(&self, refusal: &Refusal, observed: bool) {
+        let Login { database, user, .. } = &self.login;
+        let subject = (!user.is_empty()).then(|| format!("database={database} user={user}"));
+        let event = events::Refusal {
+            subject: subject.as_deref(),
+            rule: self.rule().map(|rule| &*rule.name),
+            observed,
+            peer: self.origin.via(),
+            ..refusal.event(&self.gate().listener.name, self.origin.client(), self.keeper)
+        };
+        let write = refusal.is_of_a_write(&self.claims);
+        admission::report(&self.gate().metrics, self.keeper, &self.stated, write, event);
+    }
+
+    fn decisions(&self) -> &Decisions {
+        self.gate().decisions(self.claims.rule())
+    }
+
+    fn sender(&self) -> Sender<'_> {
+        Sender {
+            ip: self.origin.peer(),
+            cert: self.cert.as_ref(),
+        }
+    }
+}
+
+/// The text of a refusal in the client's error.
+pub(super) fn text_for_client(refusal: &Refusal) -> String {
+    format!("fencegate: {}: {}", refusal.reason.as_str(), refusal.detail)
+}
+
+/// The resources whose marks a session is compared with, each with what the session presents.
+fn fences(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
+    claims.enforced().map(ask).map(|ask| (ask.name, ask.claim))
+}
+
+const PROXY_MAX: usize = 64 * 1024;

@@ -1,0 +1,120 @@
+//! The record of a session, which is durable before its first fenced message leaves, and its lost answers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+
+use super::Holder;
+use crate::base::Reason;
+use crate::config::Listener;
+use crate::decide::proof::Session;
+use crate::marks::keeper::{Flight, Lost, Recorded};
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::link::End;
+
+/// A session's record, if it has one, and the listener for which it was made. Drop it after the connection is
+/// closed. Unless [`Record::ended`] was called, the session is a case from then on.
+#[derive(Debug, Default)]
+pub(in crate::protocols::sql) struct Record {
+    made: Option<Box<(Recorded, Arc<Listener>)>>,
+    /// Until then, an interrupted statement may still take effect. The run after a crash needs the record to know that.
+    kept_until: Option<Instant>,
+}
+
+impl Record {
+    /// The server has answered all statements of the session.
+    pub fn ended(self) {
+        let is_settled = self.kept_until.is_none_or(|until| until <= Instant::now());
+        if let Some(record) = self.made.filter(|_| is_settled) {
+            record.0.ended();
+        }
+    }
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    /// Makes sure that the session may carry this flight.
+    #[inline]
+    pub(in crate::protocols::sql) async fn record(
+        &self,
+        flight: &Flight<'_>,
+        record: &mut Record,
+    ) -> Result<(), End> {
+        let gate = self.gate();
+        let is_valid = |(recorded, listener): &(Recorded, Arc<Listener>)| {
+            recorded.is_for(self.keeper) && Arc::ptr_eq(listener, &gate.listener)
+        };
+        let is_needed = flight.is_fenced_write() && D::records_sessions(&gate.settings.options);
+        match is_needed && !record.made.as_deref().is_some_and(is_valid) {
+            true => Box::pin(self.record_anew(record)).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn record_anew(&self, record: &mut Record) -> Result<(), End> {
+        let listener = Arc::clone(&self.gate().listener);
+        let upstream = listener.upstream.to_string();
+        // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
+        if let Some((recorded, before)) = record.made.as_deref_mut()
+            && recorded.is_for(self.keeper)
+            && before.upstream.to_string() == upstream
+            && before.upstream.settle_after == listener.upstream.settle_after
+        {
+            *before = listener;
+            return Ok(());
+        }
+        let identity = self.identity();
+        let recording = self
+            .keeper
+            .record(Session { upstream, identity }, listener.upstream.settle_after);
+        let Ok(Ok(recorded)) = timeout(RECORD_MAX, recording).await else {
+            let detail = "the session could not be recorded, so nothing was sent; try again";
+            return Err(End::new(Reason::StoreUnavailable, detail));
+        };
+        if let Some(earlier) = record.made.replace(Box::new((recorded, listener))) {
+            earlier.0.ended();
+        }
+        Ok(())
+    }
+
+    /// The flight ends without an answer, so it is in doubt from now on. Its connection has to be reset before.
+    pub(in crate::protocols::sql) fn lose(&self, flight: Flight<'_>, mut record: Record, reason: Reason) {
+        self.leave_doubt(
+            flight,
+            record.made.as_mut().map(|made| &mut made.0),
+            reason.as_str(),
+        );
+    }
+
+    /// The flight has its answers, but its work may go on elsewhere. Only time settles it.
+    pub(in crate::protocols::sql) fn leave_running(
+        &self,
+        flight: Flight<'_>,
+        record: &mut Record,
+        why: &Arc<str>,
+    ) {
+        let listener = &self.gate().listener;
+        let resources = self.claims.enforced().map(|claim| claim.resource);
+        self.keeper
+            .tell_interrupted(&listener.name, resources, listener.upstream.settle_after, why);
+        self.leave_doubt(flight, None, "interrupted");
+        record.kept_until = record
+            .kept_until
+            .max(Some(Instant::now() + listener.upstream.settle_after));
+    }
+
+    fn leave_doubt(&self, flight: Flight<'_>, session: Option<&mut Recorded>, reason: &'static str) {
+        let lost = Lost {
+            reason,
+            listener: &self.gate().listener.name,
+            rule: self.rule().map(|rule| &*rule.name),
+            resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
+        };
+        match session {
+            Some(session) => flight.lose_in(session, &lost),
+            None => flight.lose_known(&lost),
+        }
+    }
+}
+
+const RECORD_MAX: Duration = Duration::from_secs(30);

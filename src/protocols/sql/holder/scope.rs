@@ -1,0 +1,88 @@
+//! What a holder does differently if its tokens belong to its transactions.
+
+use super::Holder;
+use crate::base::Reason;
+use crate::decide::rules::Scope;
+use crate::decide::rules::database::Login;
+use crate::gate::OUTDATED;
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::LapseWaiter;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::link::End;
+
+impl<D: Dialect> Holder<'_, D> {
+    /// Whether each transaction of the session presents its own tokens. The first login decides that.
+    pub(crate) fn is_per_transaction(&self) -> bool {
+        self.scope == Some(Scope::Transaction)
+    }
+
+    /// The scope of the session's present rule.
+    pub(super) fn scope_of_rule(&self) -> Scope {
+        self.gate().settings.rules.scope(self.rule())
+    }
+
+    /// Refuses a second login under a rule of the other scope, and a token that no transaction would carry.
+    pub(crate) fn check_scope(&self) -> Result<(), End> {
+        if self.scope != Some(self.scope_of_rule()) {
+            let detail = "this user's rule has another scope than the first login's; open a new connection";
+            return Err(End::new(Reason::NotAllowed, detail));
+        }
+        if !self.is_per_transaction() {
+            return Ok(());
+        }
+        if self.rule().is_some_and(|rule| rule.has_any_token(&self.login)) {
+            self.object(Refusal::new(Reason::NotAllowed, TOKEN_IN_LOGIN))?;
+        }
+        match self.claims.is_enforced() && !self.keeper.is_owner() {
+            true => Err(self.not_owner()),
+            false => Ok(()),
+        }
+    }
+
+    /// Ends a session that can't go on under the rules of the last reload.
+    pub(in crate::protocols::sql) fn check_is_current(&self) -> Result<(), End> {
+        match self.open.is_outdated() || self.scope.is_some_and(|scope| scope != self.scope_of_rule()) {
+            true => Err(End::new(Reason::Draining, OUTDATED)),
+            false => Ok(()),
+        }
+    }
+
+    /// Changes what the client says about its transaction.
+    pub(in crate::protocols::sql) fn edit_login(&mut self, edit: impl FnOnce(&mut Login)) {
+        edit(&mut self.login);
+        self.judge();
+    }
+
+    /// Whether a later transaction could be under other fences if `login` were the session's login.
+    pub(crate) fn would_change_rule(&self, login: &Login) -> bool {
+        let rule = self.gate().settings.rules.rule_of(login);
+        self.is_per_transaction() && rule.map(|rule| rule.index) != self.claims.rule()
+    }
+
+    /// The session has changed to a database with the same fences.
+    pub(crate) fn note_database(&mut self, database: String) {
+        self.login.database = database;
+    }
+
+    /// A newer holder doesn't concern the session any more.
+    pub(in crate::protocols::sql) fn stop_watching(&mut self) {
+        self.watch = None;
+    }
+
+    /// Whether the session's rule refuses what it objects to.
+    pub(in crate::protocols::sql) fn is_enforced(&self) -> bool {
+        self.claims.is_enforced()
+    }
+
+    /// With this, a session without a token learns that this instance has stopped being the owner.
+    pub(in crate::protocols::sql) fn lapse_waiter(&self) -> Option<LapseWaiter> {
+        self.keeper.lapse_waiter()
+    }
+
+    pub(in crate::protocols::sql) fn not_owner(&self) -> End {
+        Refusal::not_owner(self.keeper).into()
+    }
+}
+
+const TOKEN_IN_LOGIN: &str = "the rule has scope: transaction, so a login can't have a token; present it in each \
+    transaction, or log in under a rule with scope: session";

@@ -1,0 +1,27 @@
+//! Warns of a session that has a token, and whose statements pass without a fence.
+
+use super::Holder;
+use crate::protocols::sql::Dialect;
+
+impl<D: Dialect> Holder<'_, D> {
+    /// A statement gives a value to one of the gate's names. Under a rule, that takes effect or is refused.
+    pub(crate) fn note_assignment(&mut self, name: &[u8]) {
+        self.has_unread_token |= self.rule().is_none() && self.gate().settings.rules.is_name_of_token(name);
+    }
+
+    /// The session has new claims.
+    pub(super) fn look_for_unread_token(&mut self) {
+        let rules = &self.gate().settings.rules;
+        self.has_unread_token =
+            self.claims.is_uncompared() && (self.has_unread_token || rules.carries_token(&self.login));
+    }
+
+    /// A login or a statement was admitted. The gate takes each for a write.
+    #[inline]
+    pub(super) fn warn_of_unread_token(&self) {
+        if self.has_unread_token {
+            let (warnings, rules) = (&self.gate().decisions(None).warnings, &self.gate().settings.rules);
+            warnings.passed(warnings.sample(|| rules.miss(&self.login)), self.origin.client());
+        }
+    }
+}

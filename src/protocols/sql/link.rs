@@ -1,0 +1,130 @@
+//! The two connections of a session, and why a session ends.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::base::{Buf, Reason};
+use crate::gate::admission::Refusal;
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::Flight;
+use crate::net::{Alarm, Stream, linger};
+use crate::wire::Malformed;
+
+/// The connections of a session whose login has ended.
+#[derive(Debug)]
+pub struct Link<C> {
+    /// To the client.
+    pub client: ClientLink,
+    /// To the server.
+    pub server: Conn,
+    /// What has passed between them.
+    pub conversation: C,
+}
+
+/// Why a session ends.
+#[derive(Debug)]
+pub enum End {
+    /// The gate ends it, and tells the client why.
+    Refused(Box<Refusal>),
+    /// The client has left, or the server has told it why the session ends.
+    Over,
+}
+
+impl End {
+    /// The gate ends the session for this reason.
+    pub fn new(reason: Reason, detail: impl Into<String>) -> End {
+        Refusal::new(reason, detail).into()
+    }
+
+    /// The connection to the server failed while nothing was in flight.
+    pub fn unreachable(why: impl Display) -> End {
+        End::new(
+            Reason::UpstreamUnreachable,
+            format!("the connection to the server failed: {why}"),
+        )
+    }
+}
+
+impl From<Refusal> for End {
+    fn from(refusal: Refusal) -> End {
+        End::Refused(Box::new(refusal))
+    }
+}
+
+impl From<Malformed> for End {
+    fn from(malformed: Malformed) -> End {
+        End::new(Reason::BadRequest, malformed.0)
+    }
+}
+
+/// The connection to a client.
+#[derive(Debug)]
+pub struct ClientLink {
+    /// The connection.
+    pub stream: Stream,
+    /// Bytes that have come and were not handled yet.
+    pub inbox: Buf,
+}
+
+impl ClientLink {
+    /// The client's next `len` bytes. They stay in the inbox. It reads no further, because the bytes behind
+    /// them may belong to TLS. If the caller gives up the wait, no byte is lost.
+    ///
+    /// # Errors
+    /// The client has left.
+    pub async fn read(&mut self, len: usize) -> Result<&[u8], End> {
+        self.stream
+            .fill(&mut self.inbox, len)
+            .await
+            .map_err(|_| End::Over)
+    }
+
+    /// Sends a message of the gate or of the login.
+    ///
+    /// # Errors
+    /// The client has left, or doesn't read.
+    pub async fn send(&mut self, bytes: &[u8]) -> Result<(), End> {
+        let sent = timeout(SEND_MAX, self.stream.write_all(bytes)).await;
+        sent.ok().and_then(Result::ok).ok_or(End::Over)
+    }
+
+    /// Sends a last message, and closes the connection so that the client can read it.
+    pub async fn close(mut self, last: &[u8]) {
+        if self.send(last).await.is_ok() {
+            linger::close(self.stream, &mut Alarm::default()).await;
+        }
+    }
+}
+
+/// The server's next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
+///
+/// # Errors
+/// The connection broke.
+pub async fn read_server(server: &mut Conn, len: usize) -> Result<&[u8], End> {
+    if len > MESSAGE_MAX {
+        return Err(End::unreachable("it speaks another protocol"));
+    }
+    while server.inbox.len() < len {
+        server.read_more().await.map_err(End::unreachable)?;
+    }
+    Ok(&server.inbox.filled()[..len])
+}
+
+/// Sends a message without a flight. The message must not be able to change data.
+///
+/// # Errors
+/// The connection broke.
+pub async fn send_server(server: &mut Conn, message: &[u8]) -> Result<(), End> {
+    let mut outbox = Buf::default();
+    outbox.end().extend_from_slice(message);
+    server
+        .send_whole(&mut Flight::unfenced(), &mut outbox)
+        .await
+        .map_err(End::unreachable)
+}
+
+const SEND_MAX: Duration = Duration::from_secs(10);
+/// The longest message of the server that the gate reads whole.
+const MESSAGE_MAX: usize = 256 * 1024;

@@ -1,0 +1,174 @@
+//! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
+//! connection before the statement has ended, so the gate would not learn when it has.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
+use parking_lot::Mutex;
+
+use super::packets::Packets;
+use crate::base::Secret;
+use crate::config::{Target, Url};
+use crate::gate::upstream::Conn;
+use crate::observe::paced;
+use crate::protocols::sql::{End, ServerKeys};
+use crate::wire::mysql::{LoginPacket, OK};
+
+/// The sessions whose statements are to be stopped by the next holder that waits at the same server.
+static OVERTAKEN: Mutex<Vec<Arc<Victim>>> = Mutex::new(Vec::new());
+
+/// A server, and the number that it has given to a session.
+#[derive(Debug)]
+pub struct ServerSession {
+    victim: Arc<Victim>,
+    /// How often the session was put into [`OVERTAKEN`].
+    listings: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Victim {
+    server: Url,
+    id: u64,
+    /// It stays locked until a new holder's `KILL QUERY` is answered.
+    order: tokio::sync::Mutex<Order>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Order {
+    Stands,
+    /// The new holder has left before the answer came.
+    Unanswered,
+}
+
+impl ServerSession {
+    pub fn new(server: Url, id: u64) -> ServerSession {
+        let order = tokio::sync::Mutex::new(Order::Stands);
+        ServerSession {
+            victim: Arc::new(Victim { server, id, order }),
+            listings: AtomicU64::new(0),
+        }
+    }
+
+    pub fn url(&self) -> &Url {
+        &self.victim.server
+    }
+
+    fn is(&self, victim: &Arc<Victim>) -> bool {
+        Arc::ptr_eq(&self.victim, victim)
+    }
+
+    /// The statement has ended, and the session goes on. False if a `KILL QUERY` could still hit its next one.
+    pub async fn withdraw(&self) -> bool {
+        OVERTAKEN.lock().retain(|victim| !self.is(victim));
+        self.listings.store(0, Ordering::Relaxed);
+        *self.victim.order.lock().await == Order::Stands
+    }
+
+    /// Whether the statement is left to a new holder, and none has come yet.
+    pub fn awaits_new_holder(&self) -> bool {
+        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().iter().any(|victim| self.is(victim))
+    }
+
+    /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
+    pub async fn kill(&self, killer: Option<&Killer>) {
+        let Victim { server, id, .. } = &*self.victim;
+        if let Some(killer) = killer {
+            let Err(error) = killer.kill(server, *id).await else {
+                return;
+            };
+            paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
+        }
+        let mut overtaken = OVERTAKEN.lock();
+        if !overtaken.iter().any(|victim| self.is(victim)) {
+            overtaken.push(Arc::clone(&self.victim));
+            self.listings.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ServerSession {
+    fn drop(&mut self) {
+        OVERTAKEN.lock().retain(|victim| !self.is(victim));
+    }
+}
+
+/// While a new holder waits, its idle connection to the server `url` stops the statements of older ones.
+pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+    let victims: Vec<_> = OVERTAKEN
+        .lock()
+        .iter()
+        .filter(|victim| victim.server == *url)
+        .cloned()
+        .collect();
+    for victim in victims {
+        let mut order = victim.order.lock().await;
+        // Its session may have withdrawn it meanwhile.
+        if OVERTAKEN
+            .lock()
+            .extract_if(.., |other| Arc::ptr_eq(other, &victim))
+            .count()
+            == 0
+        {
+            continue;
+        }
+        let before = std::mem::replace(&mut *order, Order::Unanswered);
+        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", victim.id))).await?;
+        *order = before;
+        if answer.first() != Some(&OK) {
+            paced!(warn, server = %url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
+        }
+    }
+    Ok(())
+}
+
+/// The gate's own user at the server.
+#[derive(Clone, Debug)]
+pub struct Killer {
+    user: String,
+    password: Option<Secret>,
+    tls: Option<SslOpts>,
+}
+
+impl Killer {
+    pub(super) fn new(user: String, password: Option<Secret>, server: &ServerKeys) -> Killer {
+        let tls = server.shared.tls.clone().map(|keys| {
+            let pair = keys.cert_file.zip(keys.key_file);
+            SslOpts::default()
+                .with_disable_built_in_roots(keys.ca_file.is_some())
+                .with_root_certs(keys.ca_file.into_iter().map(Into::into).collect())
+                .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
+                .with_danger_tls_hostname_override(keys.server_name)
+        });
+        Killer { user, password, tls }
+    }
+
+    /// The same user at the server with this URL. A connection may go to its address, and the certificate is for
+    /// its name.
+    pub(super) fn for_host(&self, server: &Url) -> Killer {
+        let tls = self.tls.clone().map(|tls| {
+            let name = tls.tls_hostname_override().or(server.host()).map(str::to_owned);
+            tls.with_danger_tls_hostname_override(name)
+        });
+        Killer { tls, ..self.clone() }
+    }
+
+    pub(super) fn options(&self, server: &Url) -> OptsBuilder {
+        let options = OptsBuilder::default()
+            .user(Some(&self.user))
+            .pass(self.password.as_ref().map(Secret::reveal))
+            .prefer_socket(false)
+            .ssl_opts(self.tls.clone());
+        match &server.target {
+            Target::Tcp { host, port } => options.ip_or_hostname(host).tcp_port(*port),
+            Target::Unix { path } => options.socket(path.to_str()),
+        }
+    }
+
+    async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
+        let mut connection = mysql_async::Conn::new(self.options(server)).await?;
+        connection.query_drop(format!("KILL QUERY {id}")).await?;
+        connection.disconnect().await
+    }
+}

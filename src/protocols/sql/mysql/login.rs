@@ -1,0 +1,220 @@
+//! From a new connection to an admitted session: the greeting, TLS, the server's password check, and then the
+//! comparison of the token.
+//!
+//! Even a stale client is logged in first. The server counts logins that are broken off, and would block the
+//! gate's host after `max_connect_errors` of them.
+
+use super::Mysql;
+use super::kill::ServerSession;
+use super::packets::Packets;
+use super::password;
+use super::proof::Borrowed;
+use crate::base::Reason;
+use crate::gate::upstream::Conn;
+use crate::protocols::sql::{ClientLink, End, Holder, Link, check_login, proof, room, send_server};
+use crate::wire::conversation::Conversation;
+use crate::wire::mysql::{
+    ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, switched_nonce,
+};
+
+/// See [`crate::protocols::sql::Dialect::log_in`].
+pub async fn log_in(
+    holder: &mut Holder<'_, Mysql>,
+    mut client: ClientLink,
+) -> Option<(Mysql, Link<MysqlConversation>)> {
+    let packets = &mut Packets::default();
+    let opened = match holder.in_time(greet(holder, packets, &mut client)).await {
+        Ok((server, greeting)) => {
+            if holder.gate().listener.tls.is_some() {
+                client = holder.start_tls(client).await?;
+            }
+            open(holder, packets, (&mut client, server), &greeting).await
+        }
+        Err(end) => Err(end),
+    };
+    match opened {
+        Ok((session, server, conversation)) => {
+            return Some((
+                session,
+                Link {
+                    client,
+                    server,
+                    conversation,
+                },
+            ));
+        }
+        Err(End::Refused(refusal)) => {
+            client
+                .close(&error(packets.to_client, &holder.refuse(&refusal)))
+                .await
+        }
+        Err(End::Over) => client.close(&[]).await,
+    }
+    None
+}
+
+/// Passes the server's greeting on. If the listener has TLS, it also reads the client's request for that.
+async fn greet(
+    holder: &Holder<'_, Mysql>,
+    packets: &mut Packets,
+    client: &mut ClientLink,
+) -> Result<(Conn, Greeting), End> {
+    let listener = &holder.gate().listener;
+    // The server speaks first, so the gate connects before it knows whether the client is a holder.
+    let mut server = room::connect_for_anyone(holder).await?;
+    let payload = packets.read_server(&mut server).await?;
+    if payload.first() == Some(&ERR) {
+        return packets.send_client(client, &payload).await.and(Err(End::Over));
+    }
+    let greeting = Greeting::parse(&payload).map_err(End::unreachable)?;
+    if listener.upstream.tls.is_some() && !greeting.offers_tls() {
+        return Err(End::unreachable(
+            "upstream.tls is set, and the server does not offer TLS",
+        ));
+    }
+    packets
+        .send_client(client, &greeting.to_payload(listener.tls.is_some()))
+        .await?;
+    if listener.tls.is_some() && !LoginPacket::asks_for_tls(&packets.read_client(client).await?) {
+        return Err(End::new(
+            Reason::NotAllowed,
+            "this listener needs TLS; turn it on in the client",
+        ));
+    }
+    Ok((server, greeting))
+}
+
+async fn open(
+    holder: &mut Holder<'_, Mysql>,
+    packets: &mut Packets,
+    (client, mut server): (&mut ClientLink, Conn),
+    greeting: &Greeting,
+) -> Result<(Mysql, Conn, MysqlConversation), End> {
+    let login = LoginPacket::parse(&holder.in_time(packets.read_client(client)).await?, greeting)?;
+    let upstream = &holder.gate().listener.upstream;
+    if let Some(tls) = &upstream.tls {
+        packets.send_server(&mut server, &login.tls_request()).await?;
+        server = holder
+            .in_time(async { server.start_tls(tls).await.map_err(End::unreachable) })
+            .await?;
+    }
+    let at_server = ServerSession::new(server.same_server(upstream).url, greeting.connection_id);
+    let conversation = authenticate(
+        holder,
+        packets,
+        (client, &mut server),
+        login.clone(),
+        Some(greeting),
+    )
+    .await?;
+    Ok((Mysql::new(holder, login, at_server), server, conversation))
+}
+
+/// Sends a login to the server, and relays the password check. The client gets the server's OK once the
+/// session is admitted. Only the first login of a connection has a `greeting`.
+pub async fn authenticate(
+    holder: &mut Holder<'_, Mysql>,
+    packets: &mut Packets,
+    (client, server): (&mut ClientLink, &mut Conn),
+    mut login: LoginPacket,
+    greeting: Option<&Greeting>,
+) -> Result<MysqlConversation, End> {
+    login.check_names()?;
+    holder.present(&login.user, &login.database, login.attributes.clone());
+    if let Some(rule) = holder.rule() {
+        login.user = rule.user_for_server(holder.login()).into_bytes();
+    }
+    packets
+        .send_server(server, &login.to_payload(server.stream().secured().is_some()))
+        .await?;
+    let success = holder
+        .in_time(relay_password_check(packets, (client, server), login.nonce()))
+        .await?;
+    let admitted = match admit(holder, (client, server), &login, greeting).await {
+        Ok(()) => room::take_freed_place(holder, server).await,
+        refused => refused,
+    };
+    if let Err(end) = admitted {
+        // Without this, the server would log a broken connection.
+        let _best_effort = send_server(server, MysqlConversation::QUIT).await;
+        server.stream().forgive();
+        return Err(end);
+    }
+    packets.send_client(client, &success).await?;
+    let mut conversation = MysqlConversation::new(login.has_eof_packets());
+    conversation.note_login(&success);
+    Ok(conversation)
+}
+
+/// Returns the server's OK.
+async fn relay_password_check(
+    packets: &mut Packets,
+    (client, server): (&mut ClientLink, &mut Conn),
+    nonce: &[u8],
+) -> Result<Vec<u8>, End> {
+    let (mut nonce, mut may_answer, mut wants_password) = (nonce.to_vec(), false, false);
+    loop {
+        // Not every packet of the server needs an answer. Neither branch loses a byte if the other one wins.
+        tokio::select! {
+            biased;
+            payload = packets.read_server(server) => {
+                let payload = payload?;
+                match payload.first().copied() {
+                    Some(OK) => return Ok(payload),
+                    Some(ERR) => return packets.send_client(client, &payload).await.and(Err(End::Over)),
+                    _ => packets.send_client(client, &payload).await?,
+                }
+                (may_answer, wants_password) = (true, payload == ASKS_FOR_PASSWORD);
+                if let Some(new) = switched_nonce(&payload) {
+                    nonce = new.to_vec();
+                }
+            }
+            header = client.read(HEADER), if may_answer => {
+                may_answer = false;
+                // Number 0 is a command that was sent early. It stays in the inbox until the session is admitted.
+                if header?[HEADER - 1] != 0 {
+                    let mut payload = packets.read_client(client).await?;
+                    if wants_password {
+                        payload = password::convert(packets, (client, server), payload, &nonce).await?;
+                    }
+                    packets.send_server(server, &payload).await?;
+                }
+            }
+        }
+    }
+}
+
+/// Admits the session. While it waits for older holders, its connection stops their statements.
+async fn admit(
+    holder: &mut Holder<'_, Mysql>,
+    (client, server): (&ClientLink, &mut Conn),
+    login: &LoginPacket,
+    greeting: Option<&Greeting>,
+) -> Result<(), End> {
+    check_login(holder, RESERVED)?;
+    room::take_free_place(holder, server).await?;
+    if server.is_reserved() && !holder.has_token() && !holder.is_per_transaction() {
+        return Err(End::new(
+            Reason::Overloaded,
+            "the last of max_connections are reserved for sessions with a token",
+        ));
+    }
+    let url = &server.same_server(&holder.gate().listener.upstream).url;
+    let line = &mut Borrowed {
+        server,
+        url,
+        login,
+        greeting,
+        is_free: true,
+    };
+    if greeting.is_some() {
+        proof::identify(holder, line, None).await?;
+    }
+    match holder.is_per_transaction() {
+        true => proof::glance(holder, line).await,
+        false => proof::admit(holder, &client.stream, line).await.map(drop),
+    }
+}
+
+/// The usual name of the token belongs to the gate, also if no rule reads it.
+pub const RESERVED: &str = "fencing_token";

@@ -1,0 +1,126 @@
+//! `caching_sha2_password` needs the password itself whenever the server has not cached it. Inside TLS it comes in
+//! clear text. Outside, the client asks for the server's key, and encrypts it with RSA. The two sides of the gate
+//! may differ in that, so the gate converts. It keeps no password.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use getrandom::SysRng;
+use rsa::pkcs8::{DecodePublicKey, EncodePublicKey, LineEnding};
+use rsa::traits::PublicKeyParts;
+use rsa::{PrivateKey, PublicKey};
+use sha1::Sha1;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::packets::Packets;
+use crate::base::Reason;
+use crate::gate::upstream::Conn;
+use crate::protocols::sql::{ClientLink, End};
+use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
+
+/// It stays for the life of the process, because some drivers keep a key for their next login.
+static OWN_KEY: OnceLock<Option<PrivateKey>> = OnceLock::new();
+/// Any client can make the gate compute, so that gets only one core.
+static COMPUTING: Semaphore = Semaphore::const_new(1);
+
+/// Turns the client's answer to a request for the password into the answer that the server expects.
+pub async fn convert(
+    packets: &mut Packets,
+    (client, server): (&mut ClientLink, &mut Conn),
+    answer: Vec<u8>,
+    nonce: &[u8],
+) -> Result<Vec<u8>, End> {
+    let stream = server.stream();
+    let takes_clear_text = stream.secured().is_some() || stream.peer_address().is_none();
+    let has_tls = client.stream.secured().is_some();
+    match (takes_clear_text, answer == ASKS_FOR_KEY, is_encrypted(&answer)) {
+        (true, true, _) => {
+            send_own_key(packets, client).await?;
+            Ok(decrypt(packets.read_client(client).await?, nonce).await)
+        }
+        (true, _, true) => Ok(decrypt(answer, nonce).await),
+        // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every answer is clear text.
+        (false, false, false) if has_tls => {
+            encrypt_for_server(packets, (client, server), &mixed(&answer, nonce)).await
+        }
+        _ => Ok(answer),
+    }
+}
+
+async fn send_own_key(packets: &mut Packets, client: &mut ClientLink) -> Result<(), End> {
+    let key = compute(|| {
+        let key = OWN_KEY.get_or_init(|| PrivateKey::new(&mut SysRng, 8 * KEY_BYTES).ok());
+        key.as_ref()?
+            .to_public_key()
+            .to_public_key_pem(LineEnding::LF)
+            .ok()
+    });
+    let key = key.await;
+    let key =
+        key.ok_or_else(|| End::new(Reason::Overloaded, "the gate can't make a key for the password"))?;
+    packets
+        .send_client(client, &[&[MORE_DATA], key.as_bytes()].concat())
+        .await
+}
+
+/// If the client has used another key, the server gets an empty password, and refuses it.
+async fn decrypt(encrypted: Vec<u8>, nonce: &[u8]) -> Vec<u8> {
+    let decrypting = compute(move || OWN_KEY.get()?.as_ref()?.oaep_decrypt::<Sha1>(&encrypted).ok());
+    let (secret, ()) = tokio::join!(decrypting, sleep(DECRYPTION));
+    secret.map_or(NO_PASSWORD.to_vec(), |secret| mixed(&secret, nonce))
+}
+
+/// Other sessions of this core must not wait for the work.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
+    let permit = COMPUTING.acquire().await.ok()?;
+    spawn_blocking(move || (work(), permit).0).await.ok()?
+}
+
+async fn encrypt_for_server(
+    packets: &mut Packets,
+    (client, server): (&mut ClientLink, &mut Conn),
+    secret: &[u8],
+) -> Result<Vec<u8>, End> {
+    packets.send_server(server, &ASKS_FOR_KEY).await?;
+    let answer = packets.read_server(server).await?;
+    if answer.first() == Some(&ERR) {
+        return packets.send_client(client, &answer).await.and(Err(End::Over));
+    }
+    let key = answer.strip_prefix(&[MORE_DATA]);
+    if let Some(encrypted) = key.and_then(|key| encrypt(key, secret)) {
+        return Ok(encrypted);
+    }
+    // This ends the login in order.
+    packets.send_server(server, &NO_PASSWORD).await?;
+    packets.read_server(server).await?;
+    Err(End::new(Reason::NotAllowed, NEEDS_TLS))
+}
+
+/// `None` if `pem` is no RSA key of a safe size, or the secret is too long for it.
+fn encrypt(pem: &[u8], secret: &[u8]) -> Option<Vec<u8>> {
+    let key =
+        PublicKey::from_public_key_pem(str::from_utf8(pem).ok()?.trim_end_matches(['\0', '\n'])).ok()?;
+    key.oaep_encrypt::<Sha1>(secret)
+        .ok()
+        .filter(|_| key.size() >= KEY_BYTES)
+}
+
+/// A client that has a key already sends random bytes, as many as the key has.
+fn is_encrypted(answer: &[u8]) -> bool {
+    answer.len().is_multiple_of(128) && str::from_utf8(answer).is_err()
+}
+
+/// The password is XORed with the server's nonce before it is encrypted.
+fn mixed(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
+    let pairs = bytes.iter().zip(nonce.iter().cycle());
+    pairs.map(|(byte, other)| byte ^ other).collect()
+}
+
+const KEY_BYTES: usize = 256;
+/// Each decryption seems to take this long.
+const DECRYPTION: Duration = Duration::from_millis(50);
+const NO_PASSWORD: [u8; 1] = [0];
+const NEEDS_TLS: &str =
+    "the password can't be encrypted with the server's RSA key; set upstream.tls in this listener";

@@ -1,0 +1,231 @@
+//! Finds a session at a server of MySQL or MariaDB again, ends it, and sees that it is gone.
+//!
+//! A session is a number, which the server doesn't use again until it is restarted. A `KILL` that succeeds proves
+//! nothing, and neither does the process list: it hides sessions from a user without `PROCESS`. But `KILL` searches all
+//! sessions before it checks a right. So the proof is its error that there is no such session.
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use tokio::time::sleep;
+
+use super::Mysql;
+use super::kill::kill_overtaken;
+use super::packets::Packets;
+use crate::config::Url;
+use crate::decide::proof::{Finding, NameId};
+use crate::gate::upstream::{Conn, Unheard};
+use crate::observe::paced;
+use crate::protocols::sql::End;
+use crate::protocols::sql::proof::{Identity, Line, POOLER, Unanswered, Witness};
+use crate::protocols::sql::transaction::put_before;
+use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginPacket, OK, first_column};
+
+impl Witness for Mysql {
+    /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
+    /// and routines can write, so the tables don't count.
+    const REMOTE_PARTS: &'static str = "SELECT CAST(ENGINE AS BINARY) FROM information_schema.ENGINES \
+        WHERE SUPPORT IN ('YES', 'DEFAULT') AND UPPER(ENGINE) NOT IN ('INNODB', 'MYISAM', 'MRG_MYISAM', 'ARIA', 'MEMORY', \
+        'CSV', 'ARCHIVE', 'BLACKHOLE', 'SEQUENCE', 'PERFORMANCE_SCHEMA', 'ROCKSDB', 'TOKUDB', 'MROONGA', 'OQGRAPH', \
+        'NDBINFO') ORDER BY 1 LIMIT 64";
+    const HAS_PARTS_PER_DATABASE: bool = false;
+
+    async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {
+        // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.
+        for _ in 0..15 {
+            let rows = line.ask(IDENTITY).await?;
+            let Some(said) = rows.first().and_then(|row| Said::parse(row)) else {
+                break;
+            };
+            // A pooler would take the number in a `KILL` for one of its own.
+            let (id, version) = line.greeting();
+            if id.is_some_and(|id| id != said.id)
+                || version.is_some_and(|it| !it.ends_with(said.version.as_bytes()))
+            {
+                return Err(Unanswered::because(POOLER));
+            }
+            if said.age > 0 {
+                // Both follow `SET timestamp`, which can make the age wrap around.
+                let run = format!("{}-{}", said.now.wrapping_sub(said.age), NameId::of(said.server));
+                return Ok(Identity::new(run, said.id, String::new()));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Err(Unanswered::because("the server doesn't say when it has started"))
+    }
+
+    async fn end(line: &mut impl Line, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
+        let mut findings = Vec::new();
+        for Identity { id, .. } in sessions {
+            findings.push(match line.ask(&format!("KILL CONNECTION {id}")).await {
+                Ok(_) => Finding::Alive,
+                Err(Unanswered::Error { code: UNKNOWN, .. }) => Finding::Gone,
+                Err(Unanswered::Error { code: DENIED, .. }) => without_right(line, *id).await?,
+                Err(Unanswered::Error { text, .. }) => Finding::Unprovable(text.into()),
+                Err(broken) => return Err(broken),
+            });
+        }
+        Ok(findings)
+    }
+}
+
+/// A user who sees a session, and may not end it, waits for its end.
+async fn without_right(line: &mut impl Line, id: u64) -> Result<Finding, Unanswered> {
+    let sql =
+        format!("SELECT CAST(ID AS BINARY) FROM information_schema.PROCESSLIST WHERE ID = {id} LIMIT 1");
+    match line.ask(&sql).await {
+        Ok(rows) if !rows.is_empty() => {
+            paced!(
+                warn,
+                id,
+                "an old session could not be ended, and new holders wait for its end; end it with KILL, and grant CONNECTION ADMIN to upstream.username"
+            );
+            Ok(Finding::Alive)
+        }
+        Ok(_) | Err(Unanswered::Error { .. }) => Ok(Finding::Unprovable(NO_RIGHT.into())),
+        Err(broken) => Err(broken),
+    }
+}
+
+/// The answer to [`IDENTITY`]. The times are seconds.
+struct Said<'a> {
+    id: u64,
+    now: u64,
+    age: u64,
+    version: &'a str,
+    server: &'a str,
+}
+
+impl Said<'_> {
+    fn parse(row: &str) -> Option<Said<'_>> {
+        let mut parts = row.splitn(5, '|');
+        Some(Said {
+            id: parts.next()?.parse().ok()?,
+            now: parts.next()?.parse().ok()?,
+            age: parts.next()?.parse().ok()?,
+            version: parts.next()?,
+            server: parts.next()?,
+        })
+    }
+}
+
+/// The connection of a client, between two of its commands.
+pub(super) struct Borrowed<'a> {
+    pub server: &'a mut Conn,
+    pub url: &'a Url,
+    pub login: &'a LoginPacket,
+    /// Only during the first login.
+    pub greeting: Option<&'a Greeting>,
+    pub is_free: bool,
+}
+
+impl Line for Borrowed<'_> {
+    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
+        let mut packets = Packets::default();
+        packets.send_server(self.server, &self.login.query(sql)).await?;
+        let (mut rows, mut before_rows) = (Vec::new(), None);
+        loop {
+            let packet = packets.read_server(self.server).await?;
+            before_rows = match (before_rows, &packet[..]) {
+                (_, [ERR, low, high, text @ ..]) => {
+                    let text = text
+                        .strip_prefix(b"#")
+                        .and_then(|rest| rest.get(5..))
+                        .unwrap_or(text);
+                    return Err(Unanswered::Error {
+                        code: u16::from_le_bytes([*low, *high]),
+                        text: Unheard::quoted(String::from_utf8_lossy(text)),
+                    });
+                }
+                (None, [OK, ..]) | (Some(0), [EOF, ..]) => return Ok(rows),
+                (None, [1]) => Some(1 + u8::from(self.login.has_eof_packets())),
+                (None, _) => return Err(End::unreachable("it doesn't answer like MySQL").into()),
+                (Some(0), row) => {
+                    rows.extend(first_column(row).map(|text| String::from_utf8_lossy(text).into_owned()));
+                    Some(0)
+                }
+                (Some(left), _) => Some(left - 1),
+            };
+        }
+    }
+
+    fn is_free(&self) -> bool {
+        self.is_free
+    }
+
+    fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
+        self.greeting.map(|it| (it.connection_id, it.version())).unzip()
+    }
+
+    /// A statement with a table clears the warnings, and this one also `FOUND_ROWS()`. A ping clears `ROW_COUNT()`.
+    async fn tidy(&mut self) -> Result<(), End> {
+        if let Err(Unanswered::Broken(end)) = self.ask("SELECT 1 FROM (SELECT 1) AS fencegate LIMIT 0").await
+        {
+            return Err(end);
+        }
+        Packets::ask(self.server, &[COM_PING]).await.map(drop)
+    }
+
+    async fn meanwhile(&mut self) -> Result<(), End> {
+        match self.is_free {
+            true => kill_overtaken(self.url, self.server, self.login).await,
+            false => Ok(()),
+        }
+    }
+}
+
+/// Keeps the client's answers out of the server's inbox, until it is dropped.
+pub(super) struct SetAside<'a> {
+    pub server: &'a mut Conn,
+    answers: Vec<u8>,
+}
+
+impl<'a> SetAside<'a> {
+    pub fn new(server: &'a mut Conn, answer_len: usize) -> Self {
+        let answers = server.inbox.filled()[..answer_len].to_vec();
+        server.inbox.consume(answer_len);
+        SetAside { server, answers }
+    }
+}
+
+impl Drop for SetAside<'_> {
+    fn drop(&mut self) {
+        put_before(&mut self.server.inbox, &self.answers);
+    }
+}
+
+/// A connection of `upstream.username`.
+pub(super) struct Own(pub mysql_async::Conn);
+
+impl Line for Own {
+    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
+        let rows: Vec<mysql_async::Row> = self.0.query(sql).await.map_err(|error| match error {
+            mysql_async::Error::Server(said) => Unanswered::Error {
+                code: said.code,
+                text: Unheard::quoted(said.message),
+            },
+            error => End::unreachable(error).into(),
+        })?;
+        let text = |row: &mysql_async::Row| row.get_opt::<Vec<u8>, _>(0)?.ok();
+        let texts = rows.iter().filter_map(text);
+        Ok(texts
+            .map(|text| String::from_utf8_lossy(&text).into_owned())
+            .collect())
+    }
+
+    fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
+        (Some(self.0.id().into()), None)
+    }
+}
+
+/// Within one statement, the time and `Uptime` come from the same reading of the clock. Each kind of server skips
+/// the other one's comments.
+const IDENTITY: &str = "SELECT CAST(CONVERT(CONCAT_WS('|', CONNECTION_ID(), UNIX_TIMESTAMP(), VARIABLE_VALUE, \
+    @@version, @@hostname, @@port, @@global.server_id, @@datadir /*!50700 , @@server_uuid */) USING utf8mb4) AS BINARY) \
+    FROM /*M! information_schema.GLOBAL_STATUS */ /*!50700 performance_schema.global_status */ \
+    WHERE VARIABLE_NAME = 'Uptime' LIMIT 1";
+const NO_RIGHT: &str =
+    "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";
+/// The errors of `KILL`.
+const UNKNOWN: u16 = 1094;
+const DENIED: u16 = 1095;

@@ -1,0 +1,89 @@
+//! Asks a server of MySQL or MariaDB whether it takes writes, with the gate's own user.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, IoError, Opts};
+use tokio::task::JoinSet;
+
+use super::kill::Killer;
+use super::proof::Own;
+use crate::config::Url;
+use crate::gate::upstream::{Guide, Member, Search, Standing, Unheard, search_writable};
+use crate::locks::MysqlFacts;
+
+/// The search for a listener's primary.
+pub(super) fn search(guide: Guide, user: &Killer) -> Search {
+    search_writable(guide, |upstream| {
+        Server(user.for_host(&upstream.url).options(&upstream.url).into())
+    })
+}
+
+/// Logs in at one server.
+pub(super) fn open(user: &Killer, url: &Url) -> impl Future<Output = Result<Own, Unheard>> + use<> {
+    let server = Server(user.for_host(url).options(url).into());
+    async move { server.open().await.map(Own) }
+}
+
+struct Server(Opts);
+
+impl Member for Server {
+    type Link = Conn;
+    type Answer = Standing;
+
+    async fn open(&self) -> Result<Conn, Unheard> {
+        // The library panics at a plugin that it was built without.
+        let mut task = JoinSet::new();
+        task.spawn(Conn::new(self.0.clone()));
+        let logged_in = task.join_next().await.and_then(Result::ok);
+        let cure = "upstream.username needs mysql_native_password or caching_sha2_password";
+        Ok(logged_in.ok_or_else(|| Unheard::Refuses(cure.into()))??)
+    }
+
+    async fn ask(&self, link: &mut Conn) -> Result<Standing, Unheard> {
+        let rows: Vec<mysql_async::Row> = link.query(VARIABLES).await?;
+        let pairs = rows
+            .into_iter()
+            .filter_map(|row| mysql_async::from_row_opt(row).ok());
+        let facts = MysqlFacts::new(pairs);
+        if facts.text("read_only").is_empty() {
+            return Err(Unheard::Refuses("it doesn't show the variable read_only".into()));
+        }
+        Ok(Standing {
+            identity: facts.identity(),
+            replica: SIGNS
+                .into_iter()
+                .find(|(name, _)| facts.is_on(name))
+                .map(|(_, sign)| sign),
+            ..Standing::default()
+        })
+    }
+}
+
+impl From<Error> for Unheard {
+    fn from(error: Error) -> Unheard {
+        let cure = "check upstream.username, upstream.password_file and upstream.tls";
+        match error {
+            Error::Io(IoError::Io(error)) => error.into(),
+            Error::Server(said) if PASSING.contains(&said.code) => {
+                Unheard::Silent(Unheard::quoted(said.message))
+            }
+            Error::Driver(mysql_async::DriverError::ConnectionClosed) => {
+                Unheard::Silent(Unheard::quoted(error))
+            }
+            Error::Server(said) => Unheard::Refuses(format!("{}; {cure}", Unheard::quoted(said.message))),
+            error => Unheard::Refuses(format!("{}; {cure}", Unheard::quoted(error))),
+        }
+    }
+}
+
+/// A replica whose source has died doesn't replicate any more, so only these variables count.
+const SIGNS: [(&str, &str); 5] = [
+    ("super_read_only", "super_read_only is on"),
+    ("read_only", "read_only is on"),
+    ("innodb_read_only", "innodb_read_only is on"),
+    ("transaction_read_only", "transaction_read_only is on"),
+    ("tx_read_only", "tx_read_only is on"),
+];
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname', 'port', 'datadir', 'server_id', \
+    'server_uuid', 'server_uid', 'super_read_only', 'read_only', 'innodb_read_only', 'transaction_read_only', 'tx_read_only')";
+/// Too many connections, a shutdown, and a statement or a connection that was killed.
+const PASSING: [u16; 7] = [1040, 1053, 1203, 1226, 1317, 1927, 3032];

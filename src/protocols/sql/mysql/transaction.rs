@@ -1,0 +1,207 @@
+//! MySQL's part of `scope: transaction`.
+//!
+//! The server's status shows a transaction only after its first table. So the gate begins one for a client that
+//! presents a token with autocommit off, and leaves an empty one in place of a refused one. Some drivers would
+//! otherwise send no `COMMIT` or `ROLLBACK`.
+
+use super::Mysql;
+use super::login::RESERVED;
+use super::proof::Borrowed;
+use crate::base::Reason;
+use crate::marks::keeper::Flight;
+use crate::protocols::sql::transaction::{
+    Aside, Course, Failure, Move, Rest, Transaction, Transactional, put_before,
+};
+use crate::protocols::sql::{End, Holder, Link, Session, proof};
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::mysql::{
+    COM_CHANGE_USER, COM_PING, ERR, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
+};
+use crate::wire::steps::{Message, Step};
+
+type Server<'a> = Aside<'a, MysqlConversation>;
+
+/// See [`Transactional::Task`].
+#[derive(Debug)]
+pub(crate) enum Task {
+    /// Answers a command of this length with an error. The server gets `repair` in its place. With `ends`, the
+    /// transaction is over after that.
+    Fail {
+        failure: Failure,
+        ends: bool,
+        len: usize,
+        repair: Option<Vec<u8>>,
+    },
+    Begin,
+    Ping,
+}
+
+impl Transactional for Mysql {
+    const TOKEN: &'static str = RESERVED;
+    const CURE: &'static str = "right after BEGIN, and before other work in the same query, send a SET with nothing but \
+        user variables, where each value is a string, a number or a parameter";
+    const PREPARING_READS: bool = false;
+    const CHAINS_UNASKED: bool = true;
+    const ADMITS_AT_REST: bool = true;
+
+    type Task = Task;
+
+    fn next_move(
+        &mut self,
+        transaction: &mut Transaction,
+        holder: &mut Holder<'_, Self>,
+        link: &mut Link<MysqlConversation>,
+        len: usize,
+    ) -> Result<Move<Task>, End> {
+        let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
+        let known = transaction.known(holder);
+        let Some(read) = self
+            .commands
+            .read(&mut self.statements, piece, conversation, known)?
+        else {
+            return Ok(Move::Incomplete);
+        };
+        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        if is_start && let Some(longer) = self.commands.completed(piece) {
+            link.client.inbox.consume(len);
+            put_before(&mut link.client.inbox, &longer);
+            return Ok(Move::Early);
+        }
+        let goes = match transaction.decide(holder, &read)? {
+            Course::Harmless => Move::Harmless,
+            Course::Fenced { works } => Move::Fenced { works },
+            Course::Fails { failure, ends } => {
+                let len = header(piece).map(|(len, _)| len).filter(|len| *len < PAYLOAD_MAX);
+                let len = HEADER + len.ok_or(End::new(Reason::BadRequest, &*failure.text))?;
+                let repair = self.commands.note_refused(piece);
+                return Ok(Move::After(Task::Fail {
+                    failure,
+                    ends,
+                    len,
+                    repair,
+                }));
+            }
+            Course::Outside(_) if Self::is_implicit(conversation) && begins_with_values(&read) => {
+                return Ok(Move::After(Task::Begin));
+            }
+            Course::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
+            Course::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
+        };
+        if is_start {
+            self.commands.note_sent(piece, &read);
+        }
+        Ok(goes)
+    }
+
+    async fn perform(
+        &mut self,
+        task: Task,
+        transaction: &mut Transaction,
+        server: &mut Server<'_>,
+    ) -> Result<usize, End> {
+        self.commands.confirm(server.conversation);
+        match task {
+            Task::Ping => insist(server, &[COM_PING]).await?,
+            Task::Begin => insist(server, &self.login.query(BEGIN)).await?,
+            Task::Fail {
+                failure,
+                ends,
+                len,
+                repair,
+            } => {
+                if let Some(repair) = repair {
+                    // It fails if the client has named no statement that exists.
+                    let _may_fail = server.ask(&packet(0, &repair), |_| false).await?;
+                }
+                if ends {
+                    insist(server, &self.login.query(ROLLBACK)).await?;
+                }
+                server.answers.extend(error(1, &failure.text));
+                transaction.note_told();
+                return Ok(len);
+            }
+        }
+        Ok(0)
+    }
+
+    /// An error has no status, and some errors end the transaction.
+    fn asking_status(conversation: &MysqlConversation) -> Option<Task> {
+        conversation.has_failed().then_some(Task::Ping)
+    }
+
+    fn is_implicit(conversation: &MysqlConversation) -> bool {
+        !conversation.has_autocommit() && !conversation.in_transaction()
+    }
+
+    fn logs_in_again(message: &[u8]) -> bool {
+        message[HEADER] == COM_CHANGE_USER
+    }
+
+    async fn admit<'k>(session: &mut Session<'k, Self>, _: &Transaction) -> Result<Flight<'k>, End> {
+        let mut line = Borrowed {
+            is_free: session.is_server_at_rest(),
+            greeting: None,
+            server: &mut session.link.server,
+            url: session.dialect.at_server.url(),
+            login: &session.dialect.login,
+        };
+        proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
+    }
+
+    async fn come_to_rest(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
+        let mut rest = Rest::default();
+        while !server.is_at_rest() {
+            if server.conversation.activity() == Activity::Unfinished {
+                return Err(End::unreachable("a file can't be broken off"));
+            }
+            let start = server.next().await?;
+            rest.has_failed = server.conversation.has_failed();
+            if let Some(start) = start.filter(|_| rest.has_failed)
+                && server.answers[start + HEADER..].starts_with(&INTERRUPTED)
+            {
+                let sequence = server.answers[start + HEADER - 1];
+                server.answers.truncate(start);
+                server.answers.extend(error(sequence, &failure.text));
+            }
+        }
+        if server.conversation.has_failed() {
+            insist(server, &[COM_PING]).await?;
+        }
+        Ok(rest)
+    }
+
+    async fn roll_back(&mut self, server: &mut Server<'_>, _: Rest, lasts: bool) -> Result<bool, End> {
+        self.commands.confirm(server.conversation);
+        if !self.at_server.withdraw().await {
+            return Ok(false);
+        }
+        if lasts {
+            insist(server, &self.login.query(ROLLBACK)).await?;
+            insist(server, &self.login.query(BEGIN)).await?;
+        }
+        Ok(true)
+    }
+}
+
+/// Whether a command gives variables their values before it does anything else.
+fn begins_with_values(command: &Message) -> bool {
+    matches!(command, Message::Runs(steps) if matches!(steps.first(), Some(Step::Sets(_))))
+}
+
+/// Sends a command of the gate that has to succeed.
+async fn insist(server: &mut Server<'_>, command: &[u8]) -> Result<(), End> {
+    match &server.ask(&packet(0, command), |_| false).await?[..] {
+        [answer] if answer.get(HEADER) == Some(&OK) => Ok(()),
+        _ => Err(End::unreachable(
+            "the server has refused to begin or to end a transaction",
+        )),
+    }
+}
+
+const BEGIN: &str = "START TRANSACTION";
+/// The words overrule `completion_type`.
+const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+/// The start of error 1317, which follows `KILL QUERY`.
+const INTERRUPTED: [u8; 3] = [ERR, 0x25, 0x05];
+const TOO_LATE: &str = "the transaction has taken its snapshot before the token came, so it could miss older writes; \
+    send the token first, and leave out WITH CONSISTENT SNAPSHOT";

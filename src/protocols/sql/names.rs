@@ -1,0 +1,135 @@
+//! The names of settings and attributes that belong to the gate. A client that gives one of them a value expects
+//! to be fenced by it. So the value takes effect, or the client gets an error.
+
+use std::sync::{Arc, Weak};
+
+use super::Dialect;
+use super::harmless::listed;
+use super::holder::Holder;
+use super::link::End;
+use crate::base::Reason;
+use crate::decide::rules::database::{DatabaseRule, DatabaseRules, Label, Login, LoginSource};
+use crate::gate::admission::Refusal;
+use crate::wire::sql::Names;
+use crate::wire::steps::Listed;
+
+/// The gate's names for one session. A reload or another login can change them.
+#[derive(Debug)]
+pub(crate) struct SessionNames {
+    names: Names,
+    /// The statements that the session's rule has listed as harmless.
+    harmless: Listed,
+    /// The usual name of the token in the session's protocol.
+    reserved: &'static str,
+    rules: Weak<DatabaseRules>,
+    rule: Option<usize>,
+}
+
+impl SessionNames {
+    pub fn new<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> SessionNames {
+        let rules = &holder.gate().settings.rules;
+        let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
+        let of_others = rules.samples().flat_map(DatabaseRule::settings);
+        let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
+        // In PostgreSQL, these names begin with `fencegate.`.
+        let is_mysql = holder.is_per_transaction() && D::WORD == "mysql";
+        let usual = VARIABLES.into_iter().filter(|_| is_mysql);
+        let harmless = holder
+            .rule()
+            .and_then(|rule| rules.former.harmless.get(rule.index));
+        SessionNames {
+            harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
+            names: Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual)),
+            reserved,
+            rules: Arc::downgrade(rules),
+            rule: holder.rule().map(|rule| rule.index),
+        }
+    }
+
+    /// The names under the session's present rules.
+    pub fn of<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> &Names {
+        let is_same = self.rules.as_ptr() == Arc::as_ptr(&holder.gate().settings.rules)
+            && self.rule == holder.rule().map(|rule| rule.index);
+        if !is_same {
+            *self = SessionNames::new(holder, self.reserved);
+        }
+        &self.names
+    }
+
+    /// The same with the rule's harmless statements.
+    pub fn with_harmless<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+        self.of(holder);
+        (&self.names, &self.harmless)
+    }
+}
+
+/// Refuses a login with one of the gate's names that its rule doesn't read. The login may repeat its token under
+/// such a name, as a client does that can fall under several rules.
+pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> Result<(), End> {
+    holder.check_scope()?;
+    let Some(rule) = holder.rule().filter(|rule| !rule.fences.is_empty()) else {
+        return Ok(());
+    };
+    let (names, login) = (SessionNames::new(holder, reserved).names, holder.login());
+    let is_read = |name: &[u8]| {
+        rule.settings()
+            .any(|(read, _)| name.eq_ignore_ascii_case(read.as_bytes()))
+    };
+    let is_other_token = |value: &[u8]| {
+        holder.would_change(&Login {
+            renewed: Some(value.to_vec()),
+            ..login.clone()
+        })
+    };
+    let mut unread = login
+        .settings
+        .iter()
+        .filter(|(name, _)| names.has(name) && !is_read(name) && Label::named(name).is_none());
+    match unread.find(|(_, value)| is_other_token(value)) {
+        Some((name, _)) if holder.has_token() => holder.object(not_read(Some(rule), name)),
+        Some((name, _)) => holder.object(Refusal {
+            reason: Reason::MissingToken,
+            ..not_read(Some(rule), name)
+        }),
+        None => Ok(()),
+    }
+}
+
+/// The refusal of a name that the session's rule doesn't read.
+pub(crate) fn not_read(rule: Option<&DatabaseRule>, name: &[u8]) -> Refusal {
+    let mut read: Vec<_> = rule
+        .into_iter()
+        .flat_map(DatabaseRule::settings)
+        .map(|(name, _)| name)
+        .collect();
+    read.dedup();
+    let others = match &read[..] {
+        [] => String::new(),
+        read => format!(", only {}", read.join(" and ")),
+    };
+    let name = shown(name);
+    let detail =
+        format!("the rule of this session does not read {name}{others}; leave it out, or change the rule");
+    Refusal::new(Reason::NotAllowed, detail)
+}
+
+/// A name from a client, for a message.
+pub(crate) fn shown(name: &[u8]) -> String {
+    name[..name.len().min(63)].escape_ascii().to_string()
+}
+
+/// The variables with which a transaction of MySQL says more than its token.
+const VARIABLES: [&str; 4] = [
+    "fencing_resource",
+    "fencing_lock",
+    "fencing_tokens",
+    "fencing_holder",
+];
+
+/// Whether the name can only be meant for the gate. Clients also set `application_name` and the like for other
+/// reasons, so these belong to the gate only in the sessions of a rule that reads them.
+fn has_one_purpose(rules: &DatabaseRules, name: &str, source: &LoginSource) -> bool {
+    let mut fences = rules.samples().flat_map(|rule| &rule.fences);
+    let is_bare_token = source.pattern.is_none() && fences.any(|fence| fence.token == *source);
+    name.contains('.') || is_bare_token && !matches!(name, "application_name" | "program_name")
+}

@@ -1,0 +1,168 @@
+//! Relays the server's password check. Only the client's answers to it pass: a statement that the client
+//! sends early stays in the inbox until the session is admitted.
+
+use memchr::memmem;
+use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
+
+use super::Postgres;
+use crate::base::Reason;
+use crate::gate::Gate;
+use crate::gate::upstream::Conn;
+use crate::protocols::sql::{ClientLink, Database, End, read_server, send_server};
+use crate::wire::Malformed;
+use crate::wire::postgres::{HEADER, PostgresConversation, Startup, header, message};
+
+/// One password check.
+pub struct Authentication<'a> {
+    gate: &'a Gate<Database<Postgres>>,
+    client: &'a mut ClientLink,
+    server: &'a mut Conn,
+}
+
+impl<'a> Authentication<'a> {
+    pub fn new(gate: &'a Gate<Database<Postgres>>, client: &'a mut ClientLink, server: &'a mut Conn) -> Self {
+        Authentication { gate, client, server }
+    }
+
+    /// Relays everything before the first ReadyForQuery, and returns the session's key for cancelling.
+    pub async fn run(
+        mut self,
+        startup: &Startup,
+        conversation: &mut PostgresConversation,
+    ) -> Result<Option<Vec<u8>>, End> {
+        send_server(self.server, &startup.to_bytes()).await?;
+        let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
+        loop {
+            // GSSAPI needs no answer to its last request, so the gate listens to both sides. A message stays in
+            // its inbox if the other branch wins.
+            let (kind, body) = tokio::select! {
+                next = from_server(self.server) => next?,
+                answer = from_client(self.client), if is_asked => {
+                    // A client without a password leaves here. The server logs that only after a reset.
+                    let answer = answer.inspect_err(|_| self.server.stream().forgive())?;
+                    send_server(self.server, &message(b'p', &answer)).await?;
+                    is_asked = false;
+                    continue;
+                }
+            };
+            match (kind, &body[..]) {
+                (b'Z', _) => return self.client.send(&unsent).await.map(|()| key),
+                (b'R', [0, 0, 0, SASL, offered @ ..]) if self.must_hide_binding(offered) => {
+                    self.client.send(&std::mem::take(&mut unsent)).await?;
+                    self.without_binding()
+                        .await
+                        .inspect_err(|_| self.server.stream().forgive())?;
+                    continue;
+                }
+                (b'R', [0, 0, 0, code, ..]) => is_asked = !matches!(*code, SUCCESS | SASL_FINAL),
+                (b'S', _) => conversation.note_status(&body),
+                (b'K', _) => key = Some(body.clone()),
+                _ => {}
+            }
+            unsent.extend(message(kind, &body));
+            if self.server.inbox.is_empty() || kind == b'E' {
+                self.client.send(&std::mem::take(&mut unsent)).await?;
+            }
+            if kind == b'E' {
+                return Err(End::Over);
+            }
+        }
+    }
+
+    /// Channel binding compares the certificate that the client has seen with the server's own.
+    fn must_hide_binding(&self, offered: &[u8]) -> bool {
+        let of_server = self
+            .server
+            .stream()
+            .secured()
+            .and_then(|tls| tls.peer_certificates()?.first());
+        let is_same = self
+            .gate
+            .listener
+            .tls
+            .as_ref()
+            .zip(of_server)
+            .is_some_and(|(own, other)| own.shows(other));
+        !is_same && memmem::find(offered, b"-PLUS\0").is_some()
+    }
+
+    /// Offers the client SCRAM without channel binding.
+    async fn without_binding(&mut self) -> Result<(), End> {
+        self.client
+            .send(&message(b'R', &[&[0, 0, 0, SASL], SCRAM, &[0]].concat()))
+            .await?;
+        let answer = from_client(self.client).await?;
+        // `y` says that the client would have used channel binding. The server refuses that, since it has
+        // offered it. The client signs the flag, so the gate can't change it.
+        if answer.get(SCRAM.len() + 4) != Some(&b'y') {
+            return send_server(self.server, &message(b'p', &answer)).await;
+        }
+        if !self.gate.settings.options.ask_for_password || self.client.stream.secured().is_none() {
+            let detail = "channel binding can't work, because fencegate and the server have different certificates; \
+                          connect with channel_binding=disable";
+            return Err(End::new(Reason::NotAllowed, detail));
+        }
+        self.client.send(&message(b'R', &[0, 0, 0, PASSWORD])).await?;
+        let password = from_client(self.client).await?;
+        self.prove(password.strip_suffix(&[0]).unwrap_or(&password)).await
+    }
+
+    /// Does SCRAM with the server in the client's place.
+    async fn prove(&mut self, password: &[u8]) -> Result<(), End> {
+        let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
+        let first = [
+            SCRAM,
+            &(scram.message().len() as u32).to_be_bytes(),
+            scram.message(),
+        ]
+        .concat();
+        let challenge = self.ask_server(&first).await?;
+        // Hashing the password takes milliseconds, which other sessions of this core must not wait for.
+        let hashed = tokio::task::spawn_blocking(move || scram.update(&challenge).map(|()| scram)).await;
+        let mut scram = hashed.map_err(End::unreachable)?.map_err(End::unreachable)?;
+        let signature = self.ask_server(scram.message()).await?;
+        scram.finish(&signature).map_err(End::unreachable)
+    }
+
+    async fn ask_server(&mut self, body: &[u8]) -> Result<Vec<u8>, End> {
+        send_server(self.server, &message(b'p', body)).await?;
+        match from_server(self.server).await? {
+            (b'R', body) if body.len() > 4 => Ok(body[4..].to_vec()),
+            (kind, body) => self.client.send(&message(kind, &body)).await.and(Err(End::Over)),
+        }
+    }
+}
+
+/// The type and the body of the server's next message.
+pub(super) async fn from_server(server: &mut Conn) -> Result<(u8, Vec<u8>), End> {
+    let next = header(read_server(server, HEADER).await?).map_err(End::unreachable)?;
+    let (kind, len) = next.expect("the header has come whole");
+    let body = read_server(server, len).await?[HEADER..].to_vec();
+    server.inbox.consume(len);
+    Ok((kind, body))
+}
+
+/// The body of the client's answer to a request of the server.
+async fn from_client(client: &mut ClientLink) -> Result<Vec<u8>, End> {
+    let len = match header(client.read(HEADER).await?)? {
+        Some((b'p', len @ ..=ANSWER_MAX)) => len,
+        Some((b'X', _)) => return Err(End::Over),
+        _ => {
+            return Err(
+                Malformed("the server asked for a password, and the client sent something else").into(),
+            );
+        }
+    };
+    let body = client.read(len).await?[HEADER..].to_vec();
+    client.inbox.consume(len);
+    Ok(body)
+}
+
+const SCRAM: &[u8] = b"SCRAM-SHA-256\0";
+const ANSWER_MAX: usize = 66_000;
+
+// The codes of the server's Authentication messages.
+const SUCCESS: u8 = 0;
+const PASSWORD: u8 = 3;
+const SASL: u8 = 10;
+const SASL_FINAL: u8 = 12;

@@ -1,0 +1,130 @@
+//! Requests to cancel a statement. Each one needs a connection of its own to the server that has the session.
+//! It doesn't count towards `max_connections`, because it must not wait for the session that it stops.
+//!
+//! The server closes that connection when it has acted. Like libpq, the gate never closes it first, because
+//! pgbouncer 1.18 then exits. So a request that was sent stays open, also if its caller gives up. A request that
+//! was not sent by then is never sent, because it could hit a later statement.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::base::Buf;
+use crate::config::Upstream;
+use crate::gate::upstream::{self, Conn};
+use crate::net::Stream;
+use crate::observe::paced;
+use crate::wire::postgres::{FirstPacket, SSL_REQUEST};
+
+/// The way to each open session, by the packet that cancels its statement. A name may lead to several servers,
+/// and a reload may change `upstream.url`.
+static ROUTES: LazyLock<Mutex<HashMap<Vec<u8>, Route>>> = LazyLock::new(Mutex::default);
+/// Limits the open requests whose keys belong to no session of this instance.
+static OF_STRANGERS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(STRANGERS_MAX)));
+
+/// The key of one session. While it lives, the session's client can use it too.
+pub struct CancelKey {
+    packet: Vec<u8>,
+    route: Route,
+}
+
+/// Where requests go.
+#[derive(Clone)]
+struct Route {
+    server: Upstream,
+    /// Each open request has a permit. A session has only one, so its requests never overlap.
+    open: Arc<Semaphore>,
+}
+
+impl CancelKey {
+    /// `key` is the body of the BackendKeyData that came on `conn`.
+    pub fn new(key: &[u8], conn: &Conn, upstream: &Upstream) -> CancelKey {
+        let packet = FirstPacket::cancel(key);
+        let route = Route {
+            server: conn.same_server(upstream),
+            open: Arc::new(Semaphore::new(1)),
+        };
+        ROUTES.lock().insert(packet.clone(), route.clone());
+        CancelKey { packet, route }
+    }
+
+    /// Cancels the session's present statement. When it returns, the server has acted on this request and on all
+    /// earlier ones, unless it can't be reached. The caller has to limit the time.
+    pub async fn cancel(&self) {
+        self.route.send(&self.packet).await;
+    }
+
+    /// Waits until no request for this session is open, also none of its client. The caller has to limit the time.
+    pub(crate) async fn requests_ended(&self) {
+        let _none_is_open = self.route.open.acquire().await;
+    }
+}
+
+impl Drop for CancelKey {
+    fn drop(&mut self) {
+        ROUTES.lock().remove(&self.packet);
+    }
+}
+
+impl std::fmt::Debug for CancelKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "a key for {}", self.route.server)
+    }
+}
+
+/// Passes a client's request on. An unknown key goes to `upstream`: its session may be on another instance.
+pub async fn forward(packet: &[u8], upstream: &Upstream) {
+    let known = ROUTES.lock().get(packet).cloned();
+    let route = known.unwrap_or_else(|| Route {
+        server: upstream.clone(),
+        open: Arc::clone(&OF_STRANGERS),
+    });
+    route.send(packet).await;
+}
+
+impl Route {
+    async fn send(&self, packet: &[u8]) {
+        if let Err(error) = self.try_send(packet).await {
+            paced!(warn, server = %self.server, %error, "a request to cancel a statement did not reach the server");
+        }
+    }
+
+    async fn try_send(&self, packet: &[u8]) -> io::Result<()> {
+        let permit = Arc::clone(&self.open)
+            .acquire_owned()
+            .await
+            .map_err(io::Error::other)?;
+        let mut stream = upstream::connect(&self.server.without_tls()).await?;
+        if let Some(tls) = &self.server.tls {
+            stream.write_all(&SSL_REQUEST).await?;
+            if stream.fill(&mut Buf::default(), 1).await? != b"S" {
+                return Err(io::Error::other("the server does not offer TLS"));
+            }
+            stream = tls.upgrade(stream).await?;
+        }
+        stream.write_all(packet).await?;
+        let closing = tokio::spawn(async move {
+            let _is_open = permit;
+            timeout(OPEN_MAX, closed(stream)).await
+        });
+        Ok(closing.await??)
+    }
+}
+
+/// Waits until the server has closed the connection. It may send an error before.
+async fn closed(mut stream: Stream) {
+    let mut waste = Buf::default();
+    while let Ok(1..) = stream.read(&mut waste).await {
+        waste.clear();
+        tokio::task::yield_now().await;
+    }
+}
+
+/// After this time the server counts as unreachable. Newer versions of pgbouncer give a request up after 10 s.
+const OPEN_MAX: Duration = Duration::from_secs(60);
+const STRANGERS_MAX: usize = 16;

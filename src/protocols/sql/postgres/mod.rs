@@ -1,0 +1,211 @@
+//! The gate for PostgreSQL: the login, statements that set a token or a resource, and requests to cancel.
+//! `database/` does the rest.
+
+mod authentication;
+mod cancel;
+mod login;
+mod proof;
+mod role;
+mod set;
+mod transaction;
+mod upstream_keys;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use self::cancel::CancelKey;
+use self::proof::Borrowed;
+use self::set::SessionSettings;
+use self::transaction::Pooled;
+use self::upstream_keys::PostgresUpstreamKeys;
+use crate::base::{Reason, Secret};
+use crate::config::{Configured, Cover, File, Flag, List, ListenerKeys, Optional, Reader, Text};
+use crate::decide::proof::{Case, Finding};
+use crate::gate::Gate;
+use crate::gate::upstream::{Conn, Guide, Search};
+use crate::marks::keeper::Flight;
+use crate::protocols::sql::{
+    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
+    SessionKeys, Settings,
+};
+use crate::section;
+use crate::wire::postgres::PostgresConversation;
+
+/// A session with a PostgreSQL server.
+#[derive(Debug)]
+pub struct Postgres {
+    /// `None` if the gate can't read the session, or the server has sent no key.
+    cancel_key: Option<CancelKey>,
+    /// `None` if the gate can't read the session.
+    settings: Option<SessionSettings>,
+    pooled: Pooled,
+}
+
+section! {
+    /// A listener for PostgreSQL.
+    pub struct PostgresKeys = "a listener" {
+        ..listener: ListenerKeys,
+        /// The server.
+        upstream: PostgresUpstreamKeys,
+        /// The rules, in order. The first rule that matches a login takes the session.
+        rules: List<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
+        /// For TLS on both sides with different certificates. The server then refuses clients that prefer
+        /// channel binding. With true, fencegate asks such a client for its password and logs in with it.
+        ask_for_password: Flag = "true",
+        ..session: SessionKeys,
+    }
+}
+
+section! {
+    /// The server.
+    pub struct PostgresServerKeys = "an upstream" => PostgresServer {
+        ..server: ServerKeys,
+        /// A user with which fencegate ends old sessions, and asks whether a server takes writes. For the first it
+        /// needs pg_read_all_stats and pg_signal_backend. If left out, fencegate uses the connection of the new
+        /// holder, which can end only sessions of the same user.
+        username: Optional<Text> => "gate",
+        /// The file with that user's password.
+        password_file: Optional<File> => "/run/secrets/postgres",
+    }
+}
+
+/// The checked keys of the server.
+#[derive(Clone, Debug)]
+pub struct PostgresServer {
+    keys: ServerKeys,
+    username: Option<String>,
+    password: Option<Secret>,
+    proof_covers: Vec<String>,
+}
+
+impl PostgresServerKeys {
+    fn check(self, reader: &mut Reader) -> Option<PostgresServer> {
+        Some(PostgresServer {
+            password: self.server.own_password(reader, self.password_file.as_deref()),
+            keys: self.server,
+            username: self.username,
+            proof_covers: Vec::new(),
+        })
+    }
+}
+
+impl Deref for PostgresServer {
+    type Target = ServerKeys;
+
+    fn deref(&self) -> &ServerKeys {
+        &self.keys
+    }
+}
+
+impl Dialect for Postgres {
+    const WORD: &'static str = "postgres";
+    const ABOUT: &'static str = "Clients speak the protocol of PostgreSQL. Each statement is fenced.";
+
+    type Keys = PostgresKeys;
+    type Options = PostgresKeys;
+    type Conversation = PostgresConversation;
+
+    fn check(reader: &mut Reader, keys: PostgresKeys) -> Option<Configured<Settings<PostgresKeys>>> {
+        let shared = (&keys.listener, &*keys.upstream, &keys.session);
+        database::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
+    }
+
+    fn search(guide: Guide, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<Search> {
+        Some(role::search(
+            guide,
+            upstream.username.as_ref()?,
+            upstream.password.as_ref(),
+        ))
+    }
+
+    fn records_sessions(options: &PostgresKeys) -> bool {
+        options.upstream.proof
+    }
+
+    fn has_user(options: &PostgresKeys) -> bool {
+        options.upstream.username.is_some()
+    }
+
+    fn proof_covers(options: &PostgresKeys) -> &[String] {
+        &options.upstream.proof_covers
+    }
+
+    async fn remote_parts(
+        &self,
+        server: &mut Conn,
+        answer_len: usize,
+        conversation: &PostgresConversation,
+    ) -> Result<Vec<String>, End> {
+        let mut line = Borrowed::after_cancel(server, answer_len, conversation.status());
+        database::proof::parts_after_cancel::<Self>(&mut line).await
+    }
+
+    async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
+        let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
+        let user = keys.username.as_deref().unwrap_or_default();
+        let login = role::login(upstream, user, keys.password.as_ref());
+        let open = |server: &_, database: Option<&str>| {
+            let mut login = login.clone();
+            if let Some(database) = database {
+                login.dbname(database);
+            }
+            role::open(upstream.at(server), login)
+        };
+        database::proof::prove::<Self, _, _>(upstream, cases, &Cover::new(&keys.proof_covers), open).await
+    }
+
+    async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {
+        let (mut line, holder, client) = Borrowed::of(session, None);
+        database::proof::admit(holder, client, &mut line).await
+    }
+
+    async fn log_in(
+        holder: &mut Holder<'_, Self>,
+        client: ClientLink,
+    ) -> Option<(Self, Link<PostgresConversation>)> {
+        login::log_in(holder, client).await
+    }
+
+    async fn relay(session: &mut Session<'_, Self>) -> End {
+        database::transaction::relay(session).await
+    }
+
+    fn screen(
+        &mut self,
+        holder: &mut Holder<'_, Self>,
+        link: &Link<PostgresConversation>,
+        len: usize,
+        is_fenced: bool,
+    ) -> Result<Screened, End> {
+        let piece = &link.client.inbox.filled()[..len];
+        match &mut self.settings {
+            Some(settings) => settings.screen(holder, &link.conversation, piece, is_fenced),
+            None => Ok(Screened::Fenced),
+        }
+    }
+
+    async fn handle(
+        &mut self,
+        _: &mut Holder<'_, Self>,
+        _: &mut Link<PostgresConversation>,
+        _: usize,
+    ) -> Result<(), End> {
+        Err(End::new(
+            Reason::BadRequest,
+            "all messages of PostgreSQL are for the server",
+        ))
+    }
+
+    /// The key is secret, so another server would ignore it.
+    async fn cancel(&self, _: &Gate<Database<Self>>, _is_lost: bool) {
+        if let Some(key) = &self.cancel_key {
+            key.cancel().await;
+        }
+    }
+
+    async fn cancels_ended(&self) {
+        if let Some(key) = &self.cancel_key {
+            key.requests_ended().await;
+        }
+    }
+}

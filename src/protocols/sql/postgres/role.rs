@@ -1,0 +1,200 @@
+//! The connections of the gate's own user to a PostgreSQL server, and the question whether it takes writes.
+
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage, SimpleQueryRow};
+
+use crate::base::{Buf, Secret};
+use crate::config::Upstream;
+use crate::gate::upstream::{self, Guide, Member, Search, Standing, Timeline, Unheard, search_writable};
+use crate::net::Duplex;
+use crate::protocols::sql::End;
+use crate::protocols::sql::proof::{Line, Unanswered};
+use crate::wire::postgres::SSL_REQUEST;
+
+/// The search for a listener's primary.
+pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
+    let login = login(&guide.listener.upstream, user, password);
+    search_writable(guide, |upstream| Server {
+        upstream,
+        login: login.clone(),
+    })
+}
+
+/// Logs in at one server.
+pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl Line, Unheard> {
+    Server { upstream, login }.open().await
+}
+
+pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&Secret>) -> Config {
+    let database = upstream.url.several().map(|several| several.name);
+    let mut login = Config::new();
+    login
+        .user(user)
+        .dbname(
+            database
+                .as_deref()
+                .filter(|name| !name.is_empty())
+                .unwrap_or("postgres"),
+        )
+        .application_name("fencegate")
+        // The stream has begun TLS already, if it has any.
+        .ssl_mode(SslMode::Disable);
+    if let Some(password) = password {
+        login.password(password.reveal());
+    }
+    login
+}
+
+struct Server {
+    upstream: Upstream,
+    login: Config,
+}
+
+/// Its task says goodbye and ends when the client is dropped, or else when this is dropped in mid-question.
+struct Link {
+    client: Client,
+    connection: tokio::task::AbortHandle,
+    is_asking: bool,
+    /// Some services have no timelines, or don't show them.
+    shows_timeline: bool,
+}
+
+impl Member for Server {
+    type Link = Link;
+    type Answer = Standing;
+
+    async fn open(&self) -> Result<Link, Unheard> {
+        let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
+        stream.forgive();
+        if let Some(tls) = &self.upstream.tls {
+            stream.write_all(&SSL_REQUEST).await?;
+            stream = match stream.fill(&mut Buf::default(), 1).await? {
+                b"S" => tls.upgrade(stream).await?,
+                b"N" => {
+                    return Err(Unheard::Refuses(
+                        "upstream.tls is set, and the server does not offer TLS".into(),
+                    ));
+                }
+                _ => return Err(Unheard::Silent("the server takes no connection".into())),
+            };
+        }
+        let stream = Duplex::new(stream, Buf::default());
+        let (client, connection) = self.login.connect_raw(stream, NoTls).await?;
+        Ok(Link {
+            client,
+            connection: tokio::spawn(connection).abort_handle(),
+            is_asking: false,
+            shows_timeline: true,
+        })
+    }
+
+    async fn ask(&self, link: &mut Link) -> Result<Standing, Unheard> {
+        let role = link.row(ROLE).await?;
+        let replica = match (text(role.as_ref(), 0), text(role.as_ref(), 1)) {
+            (Some("t"), _) => Some("it is a standby"),
+            (Some("f"), Some("t")) => Some("default_transaction_read_only is on"),
+            (Some("f"), Some("f")) => None,
+            _ => return Err(Unheard::Refuses("it doesn't answer like PostgreSQL".into())),
+        };
+        Ok(Standing {
+            identity: text(role.as_ref(), 2).unwrap_or_default().to_owned(),
+            replica,
+            timeline: link.timeline().await?,
+            is_cluster_up: None,
+        })
+    }
+}
+
+impl Link {
+    async fn rows(&mut self, question: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
+        self.is_asking = true;
+        let messages = self.client.simple_query(question).await;
+        self.is_asking = false;
+        Ok(messages?.into_iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(row),
+            _ => None,
+        }))
+    }
+
+    async fn row(&mut self, question: &str) -> Result<Option<SimpleQueryRow>, Error> {
+        Ok(self.rows(question).await?.next())
+    }
+
+    async fn timeline(&mut self) -> Result<Option<Timeline>, Unheard> {
+        if !self.shows_timeline {
+            return Ok(None);
+        }
+        let row = match self.row(TIMELINE).await {
+            Err(error) if has_class(&error, &["0A", "42", "55"]) => None,
+            row => row?,
+        };
+        let number = text(row.as_ref(), 1).and_then(|number| number.parse().ok());
+        let timeline = text(row.as_ref(), 0)
+            .zip(number)
+            .map(|(system, number)| Timeline {
+                system: system.to_owned(),
+                number,
+            });
+        self.shows_timeline = timeline.is_some();
+        Ok(timeline)
+    }
+}
+
+impl Line for Link {
+    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
+        let rows = self.rows(sql).await.map_err(|error| match error.as_db_error() {
+            Some(said) => Unanswered::because(said.message()),
+            None => End::unreachable(error).into(),
+        })?;
+        Ok(rows
+            .filter_map(|row| text(Some(&row), 0).map(str::to_owned))
+            .collect())
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if self.is_asking {
+            self.connection.abort();
+        }
+    }
+}
+
+fn text(row: Option<&SimpleQueryRow>, column: usize) -> Option<&str> {
+    row?.try_get(column).ok()?
+}
+
+fn has_class(error: &Error, classes: &[&str]) -> bool {
+    let code = error.code().map(|state| state.code());
+    code.is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
+}
+
+impl From<Error> for Unheard {
+    fn from(error: Error) -> Unheard {
+        let cause = std::error::Error::source(&error);
+        let is_of_network = error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>());
+        let text = Unheard::quoted(match (error.as_db_error(), cause) {
+            (Some(said), _) => said.message().to_owned(),
+            (None, Some(cause)) => format!("{error}: {cause}"),
+            (None, None) => error.to_string(),
+        });
+        // The server starts, stops, or has no free connection.
+        match is_of_network || has_class(&error, &["08", "40", "53", "57"]) {
+            true => Unheard::Silent(text),
+            false => Unheard::Refuses(format!(
+                "{text}; check upstream.username, upstream.password_file, the database in upstream.url, and pg_hba.conf"
+            )),
+        }
+    }
+}
+
+/// A read-only default for the gate's own user says nothing about the server.
+const ROLE: &str = "SELECT pg_catalog.pg_is_in_recovery(),
+    CASE WHEN current_setting('default_transaction_read_only')::bool THEN EXISTS (SELECT FROM pg_catalog.pg_settings
+        WHERE name = 'default_transaction_read_only' AND source NOT IN ('user', 'database user')) ELSE false END,
+    concat(extract(epoch FROM pg_catalog.pg_postmaster_start_time()), ':', current_setting('port'))";
+/// The control file of a primary gets a new timeline only with the next checkpoint. The name of its WAL file has it at once.
+const TIMELINE: &str = "SELECT system_identifier, CASE WHEN pg_catalog.pg_is_in_recovery()
+    THEN (SELECT min_recovery_end_timeline FROM pg_catalog.pg_control_recovery())
+    ELSE ('x' || left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8))::bit(32)::int END
+    FROM pg_catalog.pg_control_system()";

@@ -1,0 +1,279 @@
+//! Statements that set a token, its lock or a resource in an open session. Each of them takes effect, or ends the session
+//! with an error. The server gets those that take effect too, and answers them.
+
+use std::sync::LazyLock;
+
+use regex::bytes::Regex;
+
+use super::Postgres;
+use crate::base::Reason;
+use crate::decide::rules::database::{DatabaseRule, Label, Login, LoginField, LoginSource};
+use crate::decide::rules::{BY_LOCK, Said, Sent};
+use crate::gate::admission::Refusal;
+use crate::protocols::sql::{End, Holder, Screened, SessionNames, not_read, shown};
+use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::postgres::{Assignment, Effect, PostgresConversation, PostgresStatements, Value, Way};
+
+/// What one session can set.
+#[derive(Debug)]
+pub struct SessionSettings {
+    names: SessionNames,
+    statements: PostgresStatements,
+    /// The settings of the login, to which `RESET` returns.
+    defaults: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl SessionSettings {
+    pub fn new(holder: &Holder<'_, Postgres>) -> SessionSettings {
+        SessionSettings {
+            names: SessionNames::new(holder, RESERVED),
+            statements: PostgresStatements::default(),
+            defaults: holder.login().settings.clone(),
+        }
+    }
+
+    /// See [`crate::protocols::sql::Dialect::screen`].
+    pub fn screen(
+        &mut self,
+        holder: &mut Holder<'_, Postgres>,
+        conversation: &PostgresConversation,
+        piece: &[u8],
+        is_fenced: bool,
+    ) -> Result<Screened, End> {
+        if holder.is_foreign() && !conversation.is_sending() && asks_to_write(piece) {
+            holder.object(Refusal::new(Reason::WrongLock, ASKS_TO_WRITE))?;
+        }
+        let mut reading = match self.statements.read(piece, conversation, self.names.of(holder)) {
+            Ok(Some(reading)) => reading,
+            Ok(None) => return Ok(Screened::Incomplete),
+            Err(malformed) => {
+                holder.object(Refusal::new(Reason::BadRequest, malformed.0))?;
+                return Ok(Screened::Fenced);
+            }
+        };
+        if !reading.assignments.is_empty() {
+            let is_busy = match conversation.activity() {
+                Activity::Idle => is_fenced,
+                Activity::Working | Activity::Closing => true,
+                Activity::Unfinished => false,
+            };
+            // Only the first piece of a message can be read again.
+            if is_busy && !conversation.is_sending() {
+                return Ok(Screened::Early);
+            }
+            if self.assign(holder, &reading.assignments, conversation, is_fenced)? {
+                reading.effect = Effect::Any;
+            }
+        }
+        Ok(match reading.effect {
+            Effect::Any => Screened::Fenced,
+            Effect::None => Screened::Harmless,
+            Effect::AsBefore => Screened::AsBefore,
+        })
+    }
+
+    /// Carries out the assignments of one message. True if the session has to be admitted for them.
+    ///
+    /// A new resource alone is compared only with the next statement. Its token may still come, and the token of
+    /// the last resource must not raise its mark.
+    fn assign(
+        &self,
+        holder: &mut Holder<'_, Postgres>,
+        assignments: &[Assignment],
+        conversation: &PostgresConversation,
+        is_fenced: bool,
+    ) -> Result<bool, End> {
+        for set in assignments.iter().filter(|set| set.value != Value::Default) {
+            holder.note_assignment(&set.name);
+        }
+        let (mut login, mut sets_token) = (holder.login().clone(), false);
+        let (leading, others): (Vec<_>, Vec<_>) = assignments.iter().partition(|set| set.way == Way::Leading);
+        for assignment in leading {
+            match self.change(&mut login, holder.rule(), assignment) {
+                Ok(is_token) => sets_token |= is_token,
+                Err(refusal) => holder.object(refusal)?,
+            }
+        }
+        if let Some(detail) =
+            obstacle(holder, conversation, is_fenced).filter(|_| holder.would_change(&login))
+        {
+            holder.object(Refusal::new(Reason::NotAllowed, detail))?;
+        }
+        if !is_fenced {
+            holder.change_login(login);
+        }
+        for assignment in &others {
+            self.check_is_needless(holder, assignment)?;
+        }
+        let lacks_more = || {
+            holder
+                .look()
+                .is_some_and(|refusal| refusal.reason == Reason::MissingToken)
+        };
+        Ok(!others.is_empty() || sets_token && !lacks_more())
+    }
+
+    /// Refuses an assignment that can't take effect, unless it would leave everything as it is.
+    fn check_is_needless(&self, holder: &Holder<'_, Postgres>, assignment: &Assignment) -> Result<(), End> {
+        let mut login = holder.login().clone();
+        match self.change(&mut login, holder.rule(), assignment) {
+            // Other sessions would get this token, and the gate would never see it.
+            Ok(true) if assignment.way == Way::Stored => {}
+            Ok(_) if !holder.would_change(&login) => return Ok(()),
+            Err(refusal) if assignment.way != Way::Function && refusal.reason == Reason::NotAllowed => {
+                return holder.object(refusal);
+            }
+            Ok(_) | Err(_) => {}
+        }
+        let subject = match assignment.way {
+            Way::Stored => "ALTER ... SET",
+            Way::Function => "set_config or pg_settings",
+            Way::Local => "SET LOCAL",
+            Way::Leading | Way::Later => {
+                "a SET behind another statement, behind 8 KiB of text, or in EXECUTE"
+            }
+        };
+        let detail = format!(
+            "{} can't be set by {subject}; send a plain SET as a query of its own, outside a transaction",
+            shown(&assignment.name),
+        );
+        holder.object(Refusal::new(Reason::NotAllowed, detail))
+    }
+
+    /// Puts a value into a login. True if it is a new token.
+    fn change(
+        &self,
+        login: &mut Login,
+        rule: Option<&DatabaseRule>,
+        set: &Assignment,
+    ) -> Result<bool, Refusal> {
+        if let Some(label) = Label::under(rule, &set.name) {
+            return self.change_label(login, rule, label, set);
+        }
+        let is_same = |other: &[u8]| other.eq_ignore_ascii_case(&set.name);
+        let reads = |source: &LoginSource| matches!(&source.field, LoginField::Setting(name) if is_same(name.as_bytes()));
+        let readers = rule
+            .into_iter()
+            .flat_map(DatabaseRule::settings)
+            .map(|(_, source)| source);
+        let readers: Vec<_> = readers.filter(|source| reads(source)).collect();
+        let fences = rule.map_or(&[][..], |rule| &rule.fences);
+        let is_first = fences.first().is_some_and(|fence| reads(&fence.token));
+        // The usual name stands for the first token, wherever the rule reads it in a login.
+        let is_usual = is_same(RESERVED.as_bytes()) && (is_first || readers.is_empty());
+        if readers.is_empty() && !is_usual {
+            return Err(not_read(rule, &set.name));
+        }
+        let (values, renewed) = match &set.value {
+            Value::Default => (
+                self.defaults
+                    .iter()
+                    .filter(|(name, _)| is_same(name))
+                    .cloned()
+                    .collect(),
+                None,
+            ),
+            Value::Text(text) if is_usual && !readers.iter().any(|source| has_match(source, text)) => {
+                (vec![(set.name.clone(), text.clone())], Some(text.clone()))
+            }
+            // A label without a token, such as a new `application_name`, presents nothing.
+            Value::Text(text)
+                if readers
+                    .iter()
+                    .all(|source| source.pattern.is_some() && !has_match(source, text)) =>
+            {
+                return Ok(false);
+            }
+            Value::Text(text) if str::from_utf8(text).is_ok() => {
+                (vec![(set.name.clone(), text.clone())], None)
+            }
+            Value::Text(_) | Value::Unknown => return Err(unreadable(set, "34")),
+        };
+        let is_token =
+            set.value != Value::Default && (is_usual || fences.iter().any(|fence| reads(&fence.token)));
+        let has_only_list = login.said(Label::Tokens, rule) != Said::Nothing
+            && login.said(Label::Lock, rule) == Said::Nothing;
+        // The list would still count in its place.
+        if is_token && has_only_list && values.iter().any(|(_, text)| text != BY_LOCK.as_bytes()) {
+            let detail =
+                "the session has the tokens of several locks; set fencegate.tokens = 'NAME=TOKEN,NAME=TOKEN'";
+            return Err(Refusal::new(Reason::NotAllowed, detail));
+        }
+        login.settings.retain(|(name, _)| !is_same(name));
+        login.settings.extend(values);
+        if is_first || is_usual {
+            login.renewed = renewed;
+        }
+        Ok(is_token)
+    }
+
+    /// [`SessionSettings::change`] for a lock's name, a list of tokens or a holder.
+    fn change_label(
+        &self,
+        login: &mut Login,
+        rule: Option<&DatabaseRule>,
+        label: Label,
+        set: &Assignment,
+    ) -> Result<bool, Refusal> {
+        let is_same = |(name, _): &(Vec<u8>, _)| Label::under(rule, name) == Some(label);
+        let values = match (&set.value, label) {
+            (Value::Default, _) => self.defaults.iter().filter(|old| is_same(old)).cloned().collect(),
+            (Value::Text(text), _) => vec![(set.name.clone(), text.clone())],
+            (Value::Unknown, Label::Holder) => Vec::new(),
+            (Value::Unknown, Label::Lock) => return Err(unreadable(set, "jobs/nightly")),
+            (Value::Unknown, Label::Tokens) => return Err(unreadable(set, "jobs/a=34,jobs/b=7")),
+        };
+        login.settings.retain(|old| !is_same(old));
+        login.settings.extend(values);
+        Ok(label == Label::Tokens && set.value != Value::Default)
+    }
+}
+
+/// Whether a message has the words with which drivers leave the read-only default for one transaction. The server
+/// doesn't report that.
+fn asks_to_write(message: &[u8]) -> bool {
+    static WORDS: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?i-u)read\s+write\b|transaction_read_only\W*(?:=|to\b|,)")
+            .expect("the expression is valid")
+    });
+    matches!(message.first(), Some(b'Q' | b'P')) && WORDS.is_match(message)
+}
+
+const ASKS_TO_WRITE: &str = "the session doesn't hold the lock of its resource, so it may only read; take that lock, or leave \
+    out READ WRITE";
+
+fn unreadable(set: &Assignment, example: &str) -> Refusal {
+    let name = shown(&set.name);
+    let detail =
+        format!("the value of {name} must be one short string in UTF-8, as in SET {name} = '{example}'");
+    Refusal::new(Reason::MalformedToken, detail)
+}
+
+/// Why the session's tokens and resources can't change now.
+fn obstacle(
+    holder: &Holder<'_, Postgres>,
+    conversation: &PostgresConversation,
+    is_fenced: bool,
+) -> Option<&'static str> {
+    if holder.is_read_only {
+        Some("this session is read-only; connect again with the token")
+    } else if conversation.in_transaction() {
+        // Otherwise the new token could commit what the old one has written.
+        Some("the token can't change inside a transaction, nor can the resource; set them before BEGIN")
+    } else if is_fenced {
+        Some(
+            "the token can't change inside a pipeline, a COPY or a transaction, nor can the resource; end that first, or turn autocommit on",
+        )
+    } else {
+        None
+    }
+}
+
+/// Whether the source has a pattern, and this finds something in the text.
+fn has_match(source: &LoginSource, text: &[u8]) -> bool {
+    let pattern = source.pattern.as_ref();
+    pattern.is_some_and(|pattern| pattern.take(text.into()) != Sent::Nothing)
+}
+
+/// The usual name of the token.
+pub const RESERVED: &str = "fencegate.token";

@@ -1,0 +1,334 @@
+//! Looks for old sessions over the connection of a client, so that proof needs no user of the gate's own.
+//!
+//! A client whose token may be new looks before it comes to its fences, because a case whose time is over holds
+//! a raise only if it is seen alive. It looks again while it waits, and raises wait for its look at each new case.
+//! Every other client looks once at a new case.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+
+use super::{Identity, Line, Witness, is_final, look};
+use crate::config::Cover;
+use crate::decide::proof::{Case, Finding, Looker};
+use crate::decide::rules::verdict::Verdict;
+use crate::gate::admission::asks_of;
+use crate::marks::keeper::{Flight, Keeper};
+use crate::net::Stream;
+use crate::observe::paced;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::link::End;
+
+/// What a session knows for proof.
+#[derive(Debug, Default)]
+pub(crate) struct Sight {
+    /// Who the session is, or why that is unknown. `None` if the gate has not asked.
+    own: Option<Result<Box<Identity>, Arc<str>>>,
+    /// The docket's count of cases at the session's last look.
+    seen: u64,
+}
+
+impl Sight {
+    /// The session's identity for its record. The first connection without one says why in the log.
+    pub(super) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<Identity> {
+        let why = match holder.sight.own.as_ref()? {
+            Ok(identity) => return Some(Identity::clone(identity)),
+            Err(why) => why,
+        };
+        if !holder
+            .standing()
+            .0
+            .has_told_no_proof
+            .swap(true, Ordering::Relaxed)
+        {
+            let listener = &holder.gate().listener.name;
+            tracing::info!(%listener, %why, "a session can't be found again at the server, so after a crash or a lost answer new holders wait for settle_after");
+        }
+        None
+    }
+
+    /// Whether a case has opened since the session's last look.
+    #[inline]
+    pub fn has_news<D: Dialect>(holder: &Holder<'_, D>) -> bool {
+        holder.sight.seen != holder.standing().1.docket().count()
+    }
+}
+
+/// Learns who a new session is. `obstacle` is a reason not to ask.
+///
+/// # Errors
+/// The connection broke.
+pub(super) async fn identify<D: Witness>(
+    holder: &mut Holder<'_, D>,
+    line: &mut impl Line,
+    obstacle: Option<&str>,
+) -> Result<(), End> {
+    let gate = holder.gate();
+    if !D::records_sessions(&gate.settings.options) || holder.rule().is_none() {
+        return Ok(());
+    }
+    // The session has the same server as the route. Otherwise its connection would be lost.
+    let server = gate.route().and_then(|route| route.server());
+    let server = server.as_ref().unwrap_or(&gate.listener.upstream.url).to_string();
+    let asking = async {
+        if let Some(why) = obstacle {
+            return Ok(Err(why.into()));
+        }
+        let own = match D::identify(line).await {
+            Ok(own) => Ok(Box::new(Identity { server, ..own })),
+            Err(unanswered) => Err(unanswered.into_reason()?),
+        };
+        line.tidy().await.map(|()| own)
+    };
+    holder.sight.own = Some(holder.in_time(asking).await?);
+    Ok(())
+}
+
+/// Looks at the open cases, if one is new to the session.
+///
+/// # Errors
+/// The connection broke.
+pub(crate) async fn glance<D: Witness>(holder: &mut Holder<'_, D>, line: &mut impl Line) -> Result<(), End> {
+    if Sight::has_news(holder) && line.is_free() {
+        let mut lookout = Lookout::new(holder);
+        Box::pin(lookout.first_look::<D>(line)).await?;
+        holder.sight.seen = lookout.seen;
+    }
+    Ok(())
+}
+
+/// [`Holder::admit`] for a session whose connection to the server is `line`.
+///
+/// # Errors
+/// The session may not run a statement.
+pub(crate) async fn admit<'k, D: Witness>(
+    holder: &mut Holder<'k, D>,
+    client: &Stream,
+    line: &mut impl Line,
+) -> Result<Flight<'k>, End> {
+    // The fences that count are those of the latest rules.
+    holder.take_new_rules();
+    let (_, keeper, claims) = holder.standing();
+    let may_wait = claims.verdict() == Verdict::Compare && keeper.quick(&asks_of(claims), false).is_none();
+    match may_wait || Sight::has_news(holder) && holder.has_token() {
+        true => Box::pin(admit_looking(holder, client, line)).await,
+        false => holder.admit(client).await,
+    }
+}
+
+async fn admit_looking<'k, D: Witness>(
+    holder: &mut Holder<'k, D>,
+    client: &Stream,
+    line: &mut impl Line,
+) -> Result<Flight<'k>, End> {
+    // Without a token, the client's next statement could be one that asks about its last one.
+    let (mut lookout, looks) = (Lookout::new(holder), holder.has_token());
+    if looks {
+        if Sight::has_news(holder) {
+            lookout.keeper.docket().demand(&lookout.upstream);
+            lookout.keeper.docket().opened.notify_waiters();
+        }
+        lookout.first_look::<D>(line).await?;
+        holder.sight.seen = lookout.seen;
+        lookout.keeper.docket().lookers.add(&lookout.looker);
+    }
+    let admitted = {
+        let mut admitting = pin!(holder.admit(client));
+        loop {
+            if let Ok(admitted) = timeout(ROUND, &mut admitting).await {
+                break admitted;
+            }
+            let working = timeout(lookout.patience, line.meanwhile());
+            working.await.map_err(End::unreachable)??;
+            if looks {
+                lookout.look_again::<D>(line).await?;
+            }
+        }
+    };
+    if looks && admitted.is_ok() && lookout.seen != lookout.keeper.docket().count() {
+        // Another gate has raised the mark, and this one has only heard of the session with its join.
+        lookout.first_look::<D>(line).await?;
+    }
+    if admitted.is_err() && !line.is_free() {
+        // The session's next transaction looks before it begins.
+        holder.sight.seen = 0;
+    }
+    admitted
+}
+
+/// The looks of one session.
+struct Lookout {
+    keeper: Arc<Keeper>,
+    upstream: String,
+    looker: Arc<Looker>,
+    own: Result<Identity, Arc<str>>,
+    cover: Cover,
+    resources: Vec<String>,
+    patience: Duration,
+    seen: u64,
+    looked_at: Instant,
+    pause: Duration,
+}
+
+impl Lookout {
+    fn new<D: Dialect>(holder: &Holder<'_, D>) -> Lookout {
+        let ((_, keeper, claims), gate) = (holder.standing(), holder.gate());
+        let own = holder.sight.own.clone();
+        Lookout {
+            keeper: Arc::clone(keeper),
+            upstream: gate.listener.upstream.to_string(),
+            looker: Looker::at(gate.listener.upstream.to_string()),
+            own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
+            cover: holder.cover(),
+            resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
+            patience: gate.settings.response_timeout,
+            seen: 0,
+            looked_at: Instant::now(),
+            pause: Duration::ZERO,
+        }
+    }
+
+    /// A session that was ended just now gets a moment to go, because this line may not be free again.
+    async fn first_look<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
+        let mut cases = self.cases();
+        let mut fresh = cases.clone();
+        fresh.retain(|case| case.finding().is_none());
+        for _ in 0..LINGERS {
+            self.look::<D>(line, cases, false).await?;
+            fresh.retain(|case| case.finding() == Some(Finding::Alive));
+            if fresh.is_empty() {
+                break;
+            }
+            sleep(LINGER).await;
+            cases = fresh.clone();
+        }
+        Ok(())
+    }
+
+    async fn look_again<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
+        if self.seen != self.keeper.docket().count() {
+            self.pause = Duration::ZERO;
+        }
+        if self.looked_at.elapsed() < self.pause {
+            return Ok(());
+        }
+        let cases = self.cases();
+        let is_held = |name: &String| self.keeper.why_waiting(name).is_some();
+        let has_last_word = !cases.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
+        self.look::<D>(line, cases, has_last_word).await?;
+        (self.looked_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));
+        Ok(())
+    }
+
+    /// Another user may see what this one can't. So only with `has_last_word`, a case is left to the time.
+    async fn look<D: Witness>(
+        &self,
+        line: &mut impl Line,
+        cases: Vec<Arc<Case>>,
+        has_last_word: bool,
+    ) -> Result<(), End> {
+        let looking = timeout(self.patience, look::<D>(line, &self.own, &self.cover, &cases));
+        let findings = looking.await.map_err(End::unreachable)??;
+        let counts = |finding: &Finding| {
+            has_last_word || !matches!(finding, Finding::Unprovable(why) if !is_final(why))
+        };
+        for (case, finding) in cases.iter().zip(&findings) {
+            if let Some(finding @ Finding::Unprovable(why)) = finding
+                && !counts(finding)
+                && case.is_passed_first(Instant::now())
+            {
+                paced!(
+                    warn,
+                    backend = &*self.upstream,
+                    why = &**why,
+                    "there is no proof that old sessions are gone: settle_after is over, so new holders pass"
+                );
+            }
+        }
+        let found = cases.iter().cloned().zip(findings);
+        let found: Vec<_> = found
+            .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
+            .collect();
+        self.tell(&found);
+        self.keeper.report(found);
+        if self.looker.has_seen(&cases) {
+            self.release();
+        }
+        Ok(())
+    }
+
+    /// Lets the raises go on that have waited for this session's look. None has before the docket knows of it.
+    fn release(&self) {
+        if Arc::weak_count(&self.looker) > 0 {
+            self.keeper.close_cases();
+        }
+    }
+
+    fn tell(&self, found: &[(Arc<Case>, Finding)]) {
+        let (backend, mut sessions) = (&*self.upstream, 0);
+        for (case, finding) in found {
+            match finding {
+                Finding::Gone => sessions += usize::from(case.finding() != Some(Finding::Gone)),
+                // A session often needs a moment to end.
+                Finding::Alive if self.pause == PAUSE_MAX => {
+                    paced!(
+                        warn,
+                        backend,
+                        "an old session is still alive at the backend: new holders wait until it has ended"
+                    );
+                }
+                Finding::Unprovable(why) if case.finding().as_ref() != Some(finding) => {
+                    paced!(
+                        warn,
+                        backend,
+                        why = &**why,
+                        "there is no proof that old sessions are gone: new holders wait for settle_after"
+                    );
+                }
+                Finding::Alive | Finding::Unprovable(_) => {}
+            }
+        }
+        if sessions > 0 {
+            tracing::info!(
+                backend,
+                sessions,
+                "the backend confirms that old sessions are gone: no raise waits for them"
+            );
+        }
+    }
+
+    /// The open cases of the session's upstream. `upstream.username` has the first look.
+    fn cases(&mut self) -> Vec<Arc<Case>> {
+        self.seen = self.keeper.docket().count();
+        let (mut cases, has_prover) = (self.keeper.docket().cases(), self.has_prover());
+        cases.retain(|case| {
+            case.session.upstream == self.upstream && (!has_prover || case.finding().is_some())
+        });
+        cases
+    }
+
+    fn has_prover(&self) -> bool {
+        self.keeper.docket().provers().contains(&self.upstream)
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        let mut owed = self.keeper.docket().cases();
+        owed.retain(|case| self.looker.owes(case));
+        if self.looker.has_seen(&owed) {
+            self.release();
+        }
+    }
+}
+
+const NOT_ASKED: &str = "upstream.proof was off when the new holder logged in";
+/// How often a client that waits has its connection do something.
+const ROUND: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+const LINGER: Duration = Duration::from_millis(10);
+const LINGERS: usize = 4;

@@ -1,0 +1,322 @@
+//! Proof for databases: who a session is at its server, and how the gate ends an old one and sees that it is gone.
+//!
+//! The questions go over a [`Line`]. That is a connection of `upstream.username`, or the connection of a client
+//! (`lookout.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
+//! the session is gone is proof. `remote.rs` finds the databases where even that is none.
+
+mod lookout;
+mod remote;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+pub(crate) use self::lookout::{Sight, admit, glance};
+pub(super) use self::remote::Remote;
+pub(crate) use self::remote::{identify, parts_after_cancel};
+use super::Dialect;
+use super::link::End;
+use crate::config::{Cover, Upstream, Url};
+use crate::decide::proof::{Case, Finding};
+use crate::gate::PROOF_MAX;
+use crate::gate::upstream::Unheard;
+
+/// Who a session is. As JSON, it is the identity in the record of sessions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    format: u32,
+    /// The server, as `upstream.url` names it.
+    server: String,
+    /// Tells the server from all others, and from itself after a restart.
+    run: String,
+    /// The server's number for the session.
+    pub id: u64,
+    /// When the session began, if the server uses numbers again.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub start: String,
+    /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    database: Option<String>,
+    /// What the session's login has found: see `remote.rs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    remote_parts: Vec<String>,
+}
+
+/// A connection on which the gate can run statements of its own.
+pub(crate) trait Line: Send {
+    /// Runs one statement. Returns the first column of each row.
+    fn ask(&mut self, sql: &str) -> impl Future<Output = Result<Vec<String>, Unanswered>> + Send;
+
+    /// False if a statement of the gate would disturb the client at this moment.
+    fn is_free(&self) -> bool {
+        true
+    }
+
+    /// The session's number and the server's version, as far as the start of the connection has named them.
+    fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
+        (None, None)
+    }
+
+    /// Removes the traces of the gate's statements.
+    fn tidy(&mut self) -> impl Future<Output = Result<(), End>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Other work for the connection while its client waits at a fence.
+    fn meanwhile(&mut self) -> impl Future<Output = Result<(), End>> + Send {
+        async { Ok(()) }
+    }
+}
+
+/// Why a question has no answer.
+#[derive(Debug)]
+pub(crate) enum Unanswered {
+    /// The connection can still be used. `code` is the number of MySQL's error, or else 0.
+    Error { code: u16, text: String },
+    /// The connection can't be used any more.
+    Broken(End),
+}
+
+/// A dialect's questions about sessions.
+pub(crate) trait Witness: Dialect {
+    /// Asks for the names of the parts through which a session can give work to another process or server. Every user
+    /// may run it.
+    const REMOTE_PARTS: &'static str;
+    /// Whether its answer holds only for the line's database.
+    const HAS_PARTS_PER_DATABASE: bool;
+
+    /// Asks who the line's own session is.
+    fn identify(line: &mut impl Line) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
+
+    /// Ends these sessions of the line's server, and gives a finding for each.
+    fn end(
+        line: &mut impl Line,
+        sessions: &[&Identity],
+    ) -> impl Future<Output = Result<Vec<Finding>, Unanswered>> + Send;
+}
+
+impl Identity {
+    pub fn new(run: String, id: u64, start: String) -> Identity {
+        Identity {
+            format: FORMAT,
+            server: String::new(),
+            run,
+            id,
+            start,
+            database: None,
+            remote_parts: Vec::new(),
+        }
+    }
+
+    pub fn in_database(self, name: &str) -> Identity {
+        Identity {
+            database: Some(name.to_owned()),
+            ..self
+        }
+    }
+
+    fn of(case: &Case) -> Option<Identity> {
+        let identity: Identity = serde_json::from_str(case.session.identity.as_ref()?).ok()?;
+        matches!(identity.format, FORMAT | FORMAT_UNCOVERED).then_some(identity)
+    }
+}
+
+impl Unanswered {
+    pub fn because(why: impl Display) -> Unanswered {
+        Unanswered::Error {
+            code: 0,
+            text: Unheard::quoted(why),
+        }
+    }
+
+    /// The reason, if the connection can still be used.
+    fn into_reason(self) -> Result<Arc<str>, End> {
+        match self {
+            Unanswered::Error { text, .. } => Ok(text.into()),
+            Unanswered::Broken(end) => Err(end),
+        }
+    }
+}
+
+impl From<End> for Unanswered {
+    fn from(end: End) -> Unanswered {
+        Unanswered::Broken(end)
+    }
+}
+
+/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
+/// database or else to the usual one.
+pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+    upstream: &Upstream,
+    cases: &[Arc<Case>],
+    cover: &Cover,
+    open: impl Fn(&Url, Option<&str>) -> F,
+) -> Vec<Finding> {
+    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
+    let is_at = |at: usize, server: &Url| {
+        let identity = identities[at].as_ref();
+        identity.is_some_and(|identity| identity.server == server.to_string())
+    };
+    // The password goes only to servers of the configuration, whatever a record says.
+    let several = upstream.url.several();
+    let mut servers = several.map_or_else(|| vec![upstream.url.clone()], |several| several.hosts);
+    servers.retain(|server| (0..cases.len()).any(|at| is_at(at, server)));
+    let patience = PROOF_MAX / (servers.len() as u32 + 1);
+    let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
+    for server in &servers {
+        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
+        let own: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
+        let open = |database: Option<&str>| open(server, database);
+        let looking = async {
+            let mut found = look_alone::<D, L>(open(None), cover, &own).await?;
+            look_into_databases::<D, L, F>(open, cover, &own, &mut found).await?;
+            Ok(found)
+        };
+        let looked = timeout(patience, looking).await;
+        let looked = looked.unwrap_or_else(|_| Err("it did not answer upstream.username in time".into()));
+        let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why)); own.len()]);
+        for (at, finding) in places.into_iter().zip(looked.into_iter().flatten()) {
+            findings[at] = finding;
+        }
+    }
+    findings
+}
+
+async fn look_alone<D: Witness, L: Line>(
+    opening: impl Future<Output = Result<L, Unheard>>,
+    cover: &Cover,
+    cases: &[Arc<Case>],
+) -> Result<Vec<Option<Finding>>, Arc<str>> {
+    let opened = opening.await;
+    let mut line = opened.map_err(|why| format!("upstream.username can't log in: {why}"))?;
+    let looking = async {
+        let own = match D::identify(&mut line).await {
+            Ok(own) => Ok(own),
+            Err(unanswered) => Err(unanswered.into_reason()?),
+        };
+        look::<D>(&mut line, &own, cover, cases).await
+    };
+    looking.await.map_err(|_| BROKE.into())
+}
+
+/// Takes proof back if a session's database has got a part since the login. If the gate's user may not log in there,
+/// the record counts.
+async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+    open: impl Fn(Option<&str>) -> F,
+    cover: &Cover,
+    cases: &[Arc<Case>],
+    findings: &mut [Option<Finding>],
+) -> Result<(), Arc<str>> {
+    let mut gone: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (at, case) in cases.iter().enumerate() {
+        let database = Identity::of(case).and_then(|identity| identity.database);
+        if let (Some(database), Some(Finding::Gone)) = (database, &findings[at]) {
+            gone.entry(database).or_default().push(at);
+        }
+    }
+    for (database, places) in gone {
+        let Ok(mut line) = open(Some(&database)).await else {
+            continue;
+        };
+        let parts = remote::parts::<D>(&mut line).await.map_err(|_| BROKE)?;
+        if let Some(why) = cover.gap(&parts) {
+            for at in places {
+                findings[at] = Some(Finding::Unprovable(Arc::clone(&why)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// One look at each case, over a line whose own session is `own`. `None` if the line is not free for a question.
+async fn look<D: Witness>(
+    line: &mut impl Line,
+    own: &Result<Identity, Arc<str>>,
+    cover: &Cover,
+    cases: &[Arc<Case>],
+) -> Result<Vec<Option<Finding>>, End> {
+    let here = |case: &Arc<Case>| -> Result<Identity, Arc<str>> {
+        let (own, other) = (
+            own.as_ref().map_err(Arc::clone)?,
+            Identity::of(case).ok_or(UNKNOWN)?,
+        );
+        // Another line has seen a part that this one can't see.
+        if let Some(Finding::Unprovable(why)) = case.finding()
+            && Cover::is_gap(&why)
+            && other.database != own.database
+            && other.format == FORMAT
+        {
+            return Err(why);
+        }
+        (other.run == own.run)
+            .then_some(other)
+            .ok_or_else(|| ELSEWHERE.into())
+    };
+    let identities: Vec<_> = cases.iter().map(here).collect();
+    let sessions: Vec<&Identity> = identities.iter().flatten().collect();
+    let mut found = Vec::new();
+    if !sessions.is_empty() && line.is_free() {
+        found = match D::end(line, &sessions).await {
+            Ok(found) => found,
+            Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?); sessions.len()],
+        };
+        let database = own.as_ref().ok().and_then(|own| own.database.as_ref());
+        weigh::<D>(line, database, cover, &sessions, &mut found).await?;
+        line.tidy().await?;
+    }
+    let mut found = found.into_iter();
+    let finding = |identity| match identity {
+        Ok(_) => found.next(),
+        Err(why) => Some(Finding::Unprovable(why)),
+    };
+    Ok(identities.into_iter().map(finding).collect())
+}
+
+/// Takes proof back for the sessions whose work may outlive them. `database` is that of the line.
+async fn weigh<D: Witness>(
+    line: &mut impl Line,
+    database: Option<&String>,
+    cover: &Cover,
+    sessions: &[&Identity],
+    findings: &mut [Finding],
+) -> Result<(), End> {
+    let mut gap_here = None;
+    for (session, finding) in sessions.iter().zip(findings) {
+        let gap = match cover.gap(&session.remote_parts) {
+            _ if *finding != Finding::Gone => None,
+            Some(why) => Some(why),
+            None if D::HAS_PARTS_PER_DATABASE && session.database.is_none() => Some(OLD_RECORD.into()),
+            None if session.database.as_ref() != database => None,
+            None => {
+                if gap_here.is_none() {
+                    gap_here = Some(cover.gap(&remote::parts::<D>(line).await?));
+                }
+                gap_here.clone().flatten()
+            }
+        };
+        if let Some(why) = gap {
+            *finding = Finding::Unprovable(why);
+        }
+    }
+    Ok(())
+}
+
+/// Whether the reason for a missing proof is about a session that is gone, so that no other user could see more.
+fn is_final(why: &str) -> bool {
+    Cover::is_gap(why) || why == OLD_RECORD
+}
+
+/// Why a connection is not the session that its login has named.
+pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
+const UNKNOWN: &str = "the record of the old session has an unknown format or server";
+const ELSEWHERE: &str = "the old session was on another server, or the server has been restarted";
+const OLD_RECORD: &str =
+    "a gate before 0.7.0 has recorded the old session, and not whether work can outlive it";
+const BROKE: &str = "the connection broke";
+const FORMAT: u32 = 1;
+/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
+/// don't read this format.
+const FORMAT_UNCOVERED: u32 = 2;

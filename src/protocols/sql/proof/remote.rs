@@ -1,0 +1,169 @@
+//! Work that a session gives to another process or server, for example through `postgres_fdw`.
+//!
+//! Such work can go on after its statement was interrupted, and after its session is gone. So where a database has
+//! the parts for it, neither an error nor the end of the session settles a statement. Only time does.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{FORMAT, FORMAT_UNCOVERED, Identity, Line, Sight, Unanswered, Witness, lookout};
+use crate::config::Cover;
+use crate::gate::upstream::Conn;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::link::End;
+use crate::protocols::sql::session::Session;
+use crate::wire::conversation::{Activity, Conversation};
+
+/// What a session knows of such work.
+#[derive(Debug, Default)]
+pub(in crate::protocols::sql) struct Remote {
+    parts: Vec<String>,
+    /// A statement has named one of [`DETACHING`]. It may be prepared, so all later ones count too.
+    detaches: bool,
+}
+
+impl Remote {
+    /// Whether these bytes of the client may start work that their answer doesn't wait for.
+    #[inline]
+    pub fn detaches(&mut self, piece: &[u8]) -> bool {
+        if !self.parts.is_empty() && !self.detaches {
+            let names = |function: &[u8]| {
+                piece
+                    .windows(function.len())
+                    .any(|text| text.eq_ignore_ascii_case(function))
+            };
+            let has = |name: &str| self.parts.iter().any(|part| part == name);
+            self.detaches = DETACHING
+                .iter()
+                .any(|(part, function)| has(part) && names(function.as_bytes()));
+        }
+        self.detaches
+    }
+}
+
+/// Learns whether work can outlive a new session, and who the session is. `obstacle` is a reason not to ask.
+///
+/// # Errors
+/// The connection broke.
+pub(crate) async fn identify<D: Witness>(
+    holder: &mut Holder<'_, D>,
+    line: &mut impl Line,
+    obstacle: Option<&str>,
+) -> Result<(), End> {
+    // Also without proof, because an interrupted statement needs it too.
+    if holder.rule().is_some() && obstacle.is_none() {
+        holder.remote.parts = holder.in_time(parts::<D>(line)).await?;
+        holder.warn_of_gap();
+        if !D::records_sessions(&holder.gate().settings.options) {
+            return holder.in_time(line.tidy()).await;
+        }
+    }
+    lookout::identify(holder, line, obstacle).await
+}
+
+/// The names of these parts in the line's database.
+pub(super) async fn parts<D: Witness>(line: &mut impl Line) -> Result<Vec<String>, End> {
+    match line.ask(D::REMOTE_PARTS).await {
+        Ok(parts) => Ok(parts),
+        Err(Unanswered::Error { .. }) => Ok(vec![Cover::UNLISTED.into()]),
+        Err(Unanswered::Broken(end)) => Err(end),
+    }
+}
+
+/// The same after a request to cancel, which may still hit the question. Empty if the server refuses it twice.
+pub(crate) async fn parts_after_cancel<D: Witness>(line: &mut impl Line) -> Result<Vec<String>, End> {
+    for _ in 0..2 {
+        match line.ask(D::REMOTE_PARTS).await {
+            Ok(parts) => return Ok(parts),
+            Err(unanswered) => unanswered.into_reason()?,
+        };
+    }
+    Ok(Vec::new())
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    pub(in crate::protocols::sql) fn cover(&self) -> Cover {
+        Cover::new(D::proof_covers(&self.gate().settings.options))
+    }
+
+    /// Why an interrupted statement of this session may still take effect, if it may.
+    pub(in crate::protocols::sql) fn gap(&self) -> Option<Arc<str>> {
+        self.cover().gap(&self.remote.parts)
+    }
+
+    /// The session's identity for its record, with the parts.
+    pub(in crate::protocols::sql) fn identity(&self) -> Option<String> {
+        let identity = Identity {
+            format: self.gap().map_or(FORMAT, |_| FORMAT_UNCOVERED),
+            remote_parts: self.remote.parts.clone(),
+            ..Sight::identity(self)?
+        };
+        serde_json::to_string(&identity).ok()
+    }
+
+    /// The first such session of a core says it in the log.
+    fn warn_of_gap(&self) {
+        if let Some(why) = self.gap()
+            && !self.standing().0.has_told_gap.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                listener = &*self.gate().listener.name,
+                why = &*why,
+                "the end of a session is no proof here: after an interrupted statement, a lost answer or a crash, new holders wait for settle_after"
+            );
+        }
+    }
+
+    /// Asks again after the gate has cancelled a statement, because a part may be newer than the session. The
+    /// session's transaction may be rolled back. False if the connection can't be used any more.
+    pub(in crate::protocols::sql) async fn look_for_new_parts(
+        &mut self,
+        dialect: &D,
+        (server, answer_len): (&mut Conn, usize),
+        conversation: &D::Conversation,
+    ) -> bool {
+        let is_at_rest = conversation.activity() == Activity::Idle
+            && !conversation.is_sending()
+            && !conversation.is_receiving();
+        if !is_at_rest || self.gap().is_some() {
+            return true;
+        }
+        let asking = dialect.remote_parts(server, answer_len, conversation);
+        let Ok(Ok(parts)) = timeout(QUESTION_MAX, asking).await else {
+            return false;
+        };
+        if !parts.is_empty() {
+            self.remote.parts = parts;
+        }
+        true
+    }
+}
+
+impl<D: Dialect> Session<'_, D> {
+    /// The server has answered all statements of the flight, and one of them was interrupted or has detached work.
+    #[cold]
+    pub(in crate::protocols::sql) fn settle_interrupted(&mut self) {
+        let Some(why) = self.holder.gap().filter(|_| self.has_fences()) else {
+            self.link.conversation.set_interrupted(false);
+            return self.settle();
+        };
+        // The rest of a message needs the flight of its beginning.
+        if let Some(flight) = self.flight.take_if(|_| !self.link.conversation.is_sending()) {
+            self.link.conversation.set_interrupted(false);
+            self.holder.leave_running(flight, &mut self.record, &why);
+            self.holder.note_flight(None);
+        }
+    }
+}
+
+/// Parts, each with the start of the names of its functions that return before their work is done.
+const DETACHING: [(&str, &str); 2] = [
+    ("dblink", "dblink_send_query"),
+    ("pg_background", "pg_background_"),
+];
+/// A new holder waits meanwhile, and a pooler may have no connection for the question.
+const QUESTION_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,497 @@
+//! Relays the messages of a session until something ends it.
+//!
+//! The session gets a flight when the client sends a message, and settles it when the server has answered
+//! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
+//! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use super::Dialect;
+use super::holder::{Holder, Record};
+use super::link::{End, Link};
+use crate::base::buf::BUF_MAX;
+use crate::base::{Buf, Reason};
+use crate::gate::OUTDATED;
+use crate::gate::upstream::Sent;
+use crate::marks::keeper::Flight;
+use crate::net::Alarm;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
+
+/// A session whose login has ended.
+pub struct Session<'k, D: Dialect> {
+    pub dialect: D,
+    pub holder: Holder<'k, D>,
+    /// It stands before the flight, so that a dropped session resets the connection before its doubt begins.
+    pub link: Link<D::Conversation>,
+    pub flight: Option<Flight<'k>>,
+    /// It stands behind the link and the flight, for the same reason.
+    pub(super) record: Record,
+    /// Bytes for the server. The conversation takes them for sent.
+    pub outbox: Buf,
+    /// The server had answered everything before the messages in the outbox, and has got none of them.
+    was_at_rest: bool,
+    /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
+    pub answer_len: usize,
+    /// The flight has carried only messages that change no data, so no token was compared for it.
+    is_harmless: bool,
+    /// The inbox has no bytes that could be handled.
+    pub(super) wants_client: bool,
+    /// The client will send no more.
+    pub(super) has_quit: bool,
+    /// A cancelled statement has had its `response_timeout` already.
+    pub(super) is_overdue: bool,
+    moved_at: Instant,
+    alarm: Alarm,
+}
+
+/// What [`Dialect::screen`] has found in the client's next bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Screened {
+    /// They may change data, or present a token. The session has to be admitted.
+    Fenced,
+    /// They change no data. They may go before the session has a token.
+    Harmless,
+    /// They belong to the messages before them, and are harmless if those are.
+    AsBefore,
+    /// More bytes have to come first.
+    Incomplete,
+    /// The server has to answer first.
+    Early,
+}
+
+/// A way to move a session's bytes.
+pub(super) trait Relay<D: Dialect>: Send {
+    /// Moves the bytes that can be moved, and waits for more.
+    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send;
+}
+
+/// The relay for `scope: session`.
+struct Whole;
+
+impl<D: Dialect> Relay<D> for Whole {
+    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send {
+        session.turn()
+    }
+}
+
+impl<'k, D: Dialect> Session<'k, D> {
+    pub fn new(dialect: D, holder: Holder<'k, D>, link: Link<D::Conversation>) -> Self {
+        Session {
+            dialect,
+            holder,
+            link,
+            flight: None,
+            record: Record::default(),
+            outbox: Buf::default(),
+            was_at_rest: false,
+            answer_len: 0,
+            is_harmless: false,
+            wants_client: false,
+            has_quit: false,
+            is_overdue: false,
+            moved_at: Instant::now(),
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// Relays until the session has to end.
+    pub async fn run(&mut self) -> End {
+        self.run_as(&mut Whole).await
+    }
+
+    pub(super) async fn run_as(&mut self, relay: &mut impl Relay<D>) -> End {
+        let phase = Arc::clone(&self.holder.gate().phase);
+        let mut closing = pin!(phase.closing());
+        // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
+        let _has_closed = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
+        loop {
+            // This poll lets the next reload wake the session.
+            let latest = self.holder.latest_gate();
+            let mut replacing = pin!(latest.replacing());
+            let _is_replaced = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
+            while !latest.is_replaced() {
+                if let Err(end) = relay.turn(self).await {
+                    return end;
+                }
+            }
+        }
+    }
+
+    async fn turn(&mut self) -> Result<(), End> {
+        self.read_server()?;
+        self.write_client()?;
+        self.settle();
+        self.read_client()?;
+        self.take_messages().await?;
+        self.write_server()?;
+        self.settle();
+        self.check_has_quit()?;
+        if self.needs_new_fences() {
+            Box::pin(self.take_new_rules()).await?;
+        }
+        self.note_move();
+        poll_fn(|cx| self.poll_wait(cx)).await
+    }
+
+    pub(super) fn check_has_quit(&self) -> Result<(), End> {
+        match self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
+            true => Err(End::Over),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn note_move(&mut self) {
+        self.moved_at = Instant::now();
+    }
+
+    // ---- client → server
+
+    fn reads_client(&self) -> bool {
+        self.wants_client && !self.has_quit && self.outbox.is_empty()
+    }
+
+    pub(super) fn read_client(&mut self) -> Result<(), End> {
+        if !self.reads_client() {
+            return Ok(());
+        }
+        let client = &mut self.link.client;
+        client.inbox.take_spare();
+        match client.stream.try_read(&mut client.inbox, usize::MAX) {
+            Ok(0) => self.has_quit = true,
+            Ok(len) => grow_after(len, &mut client.inbox),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(_) => return Err(End::Over),
+        }
+        Ok(())
+    }
+
+    /// Moves the client's messages to the outbox, as far as they may go now.
+    async fn take_messages(&mut self) -> Result<(), End> {
+        loop {
+            let upcoming = self.link.conversation.peek(self.link.client.inbox.filled())?;
+            self.wants_client = upcoming == Upcoming::Incomplete;
+            match upcoming {
+                Upcoming::Piece(len) => {
+                    let is_fenced = self.is_fenced();
+                    if self.holder.has_new_rules() && (!is_fenced || self.holder.has_stricter_rules()) {
+                        Box::pin(self.take_new_rules()).await?;
+                    }
+                    match self
+                        .dialect
+                        .screen(&mut self.holder, &self.link, len, is_fenced)?
+                    {
+                        Screened::Incomplete => {
+                            self.wants_client = true;
+                            return Ok(());
+                        }
+                        Screened::Early => {
+                            self.write_server()?;
+                            self.settle();
+                            if is_fenced && self.flight.is_none() {
+                                continue;
+                            }
+                            return Ok(());
+                        }
+                        _ if is_fenced => {}
+                        Screened::AsBefore if self.flight.is_some() => {}
+                        // An open transaction has to be watched under its present rules.
+                        Screened::Harmless if !self.link.conversation.in_transaction() => {
+                            self.fly(Flight::unfenced(), true);
+                        }
+                        Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
+                            (self.flight, self.is_harmless) = (None, false);
+                            let is_at_rest = !self.link.conversation.in_transaction();
+                            let flight = match is_at_rest
+                                && !self.holder.is_admitted()
+                                && self.holder.has_token()
+                            {
+                                true => Box::pin(D::admit_anew(self)).await?,
+                                false => self.holder.admit_as(&self.link.client.stream, is_at_rest).await?,
+                            };
+                            self.holder.record(&flight, &mut self.record).await?;
+                            self.fly(flight, false);
+                        }
+                    }
+                    self.queue(len);
+                }
+                Upcoming::ForGate(len) => {
+                    self.write_server()?;
+                    self.settle();
+                    if !self.is_idle() {
+                        return Ok(());
+                    }
+                    Box::pin(self.dialect.handle(&mut self.holder, &mut self.link, len)).await?;
+                }
+                Upcoming::Quit => {
+                    self.has_quit = true;
+                    return Ok(());
+                }
+                Upcoming::Incomplete | Upcoming::Early => return Ok(()),
+            }
+        }
+    }
+
+    /// The next messages go under this flight.
+    #[inline]
+    pub(super) fn fly(&mut self, flight: Flight<'k>, is_harmless: bool) {
+        (self.flight, self.is_harmless) = (Some(flight), is_harmless);
+        if !is_harmless {
+            self.holder.note_flight(self.flight.as_ref());
+        }
+    }
+
+    /// Moves the client's next `len` bytes to the outbox.
+    #[inline]
+    pub(super) fn queue(&mut self, len: usize) {
+        self.was_at_rest = self.is_server_at_rest();
+        let piece = &self.link.client.inbox.filled()[..len];
+        self.link.conversation.send(piece);
+        if self.holder.remote.detaches(piece) {
+            self.link.conversation.set_interrupted(true);
+        }
+        self.outbox.end().extend_from_slice(piece);
+        self.link.client.inbox.consume(len);
+    }
+
+    /// Whether the server has answered all that it has got. The outbox doesn't count.
+    #[inline]
+    pub(crate) fn is_server_at_rest(&self) -> bool {
+        let conversation = &self.link.conversation;
+        let is_idle = || conversation.activity() == Activity::Idle && !conversation.is_sending();
+        !conversation.is_receiving()
+            && if self.outbox.is_empty() {
+                is_idle()
+            } else {
+                self.was_at_rest
+            }
+    }
+
+    /// An open transaction is admitted at once, so that a newer holder can end it.
+    pub(super) async fn take_new_rules(&mut self) -> Result<(), End> {
+        if self.is_fenced() {
+            return self.admit_open_flight().await;
+        }
+        self.holder.take_new_rules();
+        if self.link.conversation.in_transaction() {
+            self.holder
+                .admit_as(&self.link.client.stream, false)
+                .await?
+                .settle();
+        }
+        Ok(())
+    }
+
+    /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
+    /// the fences of the new rules. So does a running statement that no fence binds.
+    async fn admit_open_flight(&mut self) -> Result<(), End> {
+        let has_fences = self.has_fences();
+        if !self.holder.keeps_fences_under_new_rules() && has_fences {
+            return Err(End::new(Reason::Draining, OUTDATED));
+        }
+        let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
+        if !has_fences {
+            self.holder.record(&flight, &mut self.record).await?;
+            // The server has messages already, so a raise has to wait for their answers.
+            flight.go_on().map_err(|cut| self.holder.cut(cut))?;
+            self.holder.note_flight(Some(&flight));
+            self.flight = Some(flight);
+        }
+        Ok(())
+    }
+
+    /// Whether a raise can stop the flight. Under a rule that only observes, an admitted flight has no fences.
+    pub(super) fn has_fences(&self) -> bool {
+        self.flight.as_ref().is_some_and(Flight::is_fenced_write)
+    }
+
+    /// Whether the session has a flight for which it was admitted.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.flight.is_some() && !self.is_harmless
+    }
+
+    pub(super) fn write_server(&mut self) -> Result<(), End> {
+        let Some(flight) = &mut self.flight else {
+            return Ok(());
+        };
+        self.was_at_rest = false;
+        match self.link.server.carry(flight, &mut self.outbox) {
+            Sent::All | Sent::Part | Sent::Blocked => Ok(()),
+            Sent::Cut(cut) => Err(self.holder.cut(cut).into()),
+            Sent::Broken(error) => Err(End::unreachable(error)),
+        }
+    }
+
+    /// Settles the flight if nothing that was sent can take effect any more.
+    pub(super) fn settle(&mut self) {
+        let conversation = &self.link.conversation;
+        if let Some(flight) = &mut self.flight
+            && self.outbox.is_empty()
+            && conversation.activity() == Activity::Idle
+        {
+            if conversation.is_interrupted() {
+                return self.settle_interrupted();
+            }
+            flight.settle_here();
+            // The rest of a message belongs to the flight of its beginning.
+            if !conversation.is_sending() {
+                self.flight = None;
+                self.holder.note_flight(None);
+            }
+        }
+    }
+
+    // ---- server → client
+
+    pub(super) fn read_server(&mut self) -> Result<(), End> {
+        if self.answer_len > 0 {
+            return Ok(());
+        }
+        let Link {
+            server, conversation, ..
+        } = &mut self.link;
+        server.inbox.take_spare();
+        match server.read() {
+            Ok(0) => return Err(End::unreachable("the server has closed it")),
+            Ok(len) => grow_after(len, &mut server.inbox),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(End::unreachable(error)),
+        }
+        let bytes = server.inbox.filled();
+        while let len @ 1.. = conversation.receive(&bytes[self.answer_len..])? {
+            self.answer_len += len;
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_client(&mut self) -> Result<(), End> {
+        if self.answer_len == 0 {
+            return Ok(());
+        }
+        let inbox = &mut self.link.server.inbox;
+        match self
+            .link
+            .client
+            .stream
+            .try_write(&inbox.filled()[..self.answer_len])
+        {
+            Ok(len) => {
+                inbox.consume(len);
+                self.answer_len -= len;
+                Ok(())
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            Err(_) => Err(End::Over),
+        }
+    }
+
+    // ---- waiting
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.outbox.is_empty() && self.answer_len == 0
+    }
+
+    fn is_idle(&self) -> bool {
+        self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
+    }
+
+    /// An open transaction or pipeline falls under new rules without waiting for its client, which may be paused.
+    /// Otherwise a new holder could not end it, and would wait for its row locks.
+    pub(super) fn needs_new_fences(&self) -> bool {
+        let conversation = &self.link.conversation;
+        let must_be_admitted = || match conversation.activity() {
+            Activity::Unfinished => true,
+            Activity::Working => !self.has_fences(),
+            Activity::Idle | Activity::Closing => false,
+        };
+        self.holder.has_new_rules()
+            && match self.is_fenced() {
+                true => must_be_admitted() && self.holder.has_stricter_rules(),
+                false => conversation.in_transaction() && self.is_idle(),
+            }
+    }
+
+    pub(super) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
+        if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
+            return Poll::Ready(Err(refusal.into()));
+        }
+        let gate = self.holder.gate();
+        let patience = if is_at_rest && self.is_flushed() {
+            Duration::ZERO
+        } else {
+            gate.session_patience()
+        };
+        let stop_at = gate.phase.closed_at().map(|since| since + patience);
+        if stop_at.is_some_and(|at| at <= Instant::now()) {
+            return Poll::Ready(Err(End::new(
+                Reason::Draining,
+                "this listener is stopping; connect again",
+            )));
+        }
+        if self.poll_sockets(cx) || self.needs_new_fences() {
+            return Poll::Ready(Ok(()));
+        }
+        let idle_timeout = gate.settings.limits.idle_timeout;
+        let waits_for_client = self.link.conversation.activity() != Activity::Working || self.answer_len > 0;
+        let idle_at = idle_timeout
+            .filter(|_| waits_for_client)
+            .map(|timeout| self.moved_at + timeout);
+        let rest_at = self.has_empty_buffers().then(|| self.moved_at + QUIET);
+        let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
+            return Poll::Pending;
+        };
+        std::task::ready!(self.alarm.poll(cx, deadline));
+        if Some(deadline) == idle_at {
+            return Poll::Ready(Err(End::new(
+                Reason::BadRequest,
+                "the client was silent for idle_timeout",
+            )));
+        }
+        for buffer in [
+            &mut self.link.client.inbox,
+            &mut self.link.server.inbox,
+            &mut self.outbox,
+        ] {
+            buffer.release();
+        }
+        self.poll_wait(cx)
+    }
+
+    /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
+    fn poll_sockets(&self, cx: &mut Context<'_>) -> bool {
+        let (client, server) = (&self.link.client.stream, self.link.server.stream());
+        let down = if self.answer_len > 0 {
+            client.poll_write_ready(cx)
+        } else {
+            server.poll_read_ready(cx)
+        };
+        down.is_ready()
+            || self.reads_client() && client.poll_read_ready(cx).is_ready()
+            || !self.outbox.is_empty() && server.poll_write_ready(cx).is_ready()
+    }
+
+    fn has_empty_buffers(&self) -> bool {
+        let buffers = [&self.link.client.inbox, &self.link.server.inbox, &self.outbox];
+        buffers
+            .iter()
+            .any(|buffer| buffer.is_empty() && buffer.capacity() > 0)
+    }
+}
+
+/// Doubles a buffer if one read has filled most of it. A long stream then needs fewer system calls.
+fn grow_after(read: usize, buffer: &mut Buf) {
+    let capacity = buffer.capacity();
+    if read > capacity / 4 * 3 && capacity * 2 <= BUF_MAX {
+        let end = buffer.end();
+        end.reserve_exact(capacity * 2 - end.len());
+    }
+}
+
+/// A session that is quiet for so long gives its buffers back.
+const QUIET: Duration = Duration::from_secs(1);

@@ -1,0 +1,430 @@
+//! The keys that the listeners for PostgreSQL and MySQL share.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::harmless::listed;
+use crate::base::Secret;
+use crate::config::{
+    Alpn, Choice, Configured, Count, DatabaseUrl, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List,
+    ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
+    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of, in_file,
+};
+use crate::decide::rules::database::{
+    DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming,
+};
+use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
+use crate::{scalars, section};
+
+/// The checked keys of a listener for a database.
+#[derive(Debug)]
+pub struct Settings<O> {
+    /// The rules.
+    pub rules: Arc<DatabaseRules>,
+    /// Limits for clients.
+    pub limits: Limits,
+    /// Whether each connection begins with a PROXY header.
+    pub accept_proxy: bool,
+    /// How long the gate waits for the answer to a statement that it has cancelled.
+    pub response_timeout: Duration,
+    /// The settings that only the listener's dialect has.
+    pub options: O,
+}
+
+section! {
+    /// The keys of a listener for any database.
+    pub struct SessionKeys = "a listener" {
+        /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, it does if a rule
+        /// reads a proxy_tlv.
+        accept_proxy: Optional<Flag> => "true",
+        /// Limits for clients.
+        limits: Limits = "{}",
+        /// What happens to sessions that no rule matches.
+        unmatched: UnmatchedSessions = "{}",
+    }
+}
+
+section! {
+    /// The database server.
+    pub struct ServerKeys = "an upstream" {
+        /// The server's address: tcp://HOST:PORT or unix:/PATH. For several servers of which one takes writes:
+        /// postgres://HOST:PORT,HOST:PORT or mysql://HOST:PORT,HOST:PORT, with a username.
+        url: DatabaseUrl => "tcp://127.0.0.1:5432",
+        /// How long statements may still take effect after their connection is lost, where the server gives no
+        /// proof. It must cover your longest statement.
+        settle_after: Positive = "60s",
+        /// How long fencegate waits for the answer to a statement that it has cancelled. Then it resets the
+        /// connection, and settle_after begins. Other statements have no time limit.
+        response_timeout: Positive = "60s",
+        /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
+        /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
+        proof: Flag = "true",
+        ..shared: UpstreamKeys,
+    }
+}
+
+section! {
+    /// Limits for clients.
+    pub struct Limits = "limits" {
+        /// How long a login may take, including TLS. The wait for older writes doesn't count.
+        login_timeout: Positive = "10s",
+        /// How long a client may be silent. If left out, for ever.
+        idle_timeout: Optional<Positive> => "1h",
+        /// How many sessions may wait at once for older writes.
+        max_waiting: Count = "1024",
+    }
+}
+
+section! {
+    /// What happens to sessions that no rule matches.
+    pub struct UnmatchedSessions = "unmatched" {
+        /// Whether these sessions are refused, or pass without a fence. Every session counts as a write.
+        writes: Choice<Policy> = "deny",
+    }
+}
+
+section! {
+    /// One rule.
+    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, DatabaseFence> {
+        ..terms: TermKeys,
+        /// The logins that the rule matches.
+        r#match: MatchKeys = "{}",
+        /// The name of the resource, in which {database} and {user} are filled in. Or the place where the
+        /// client names it.
+        resource: Optional<Either<ResourceName, SourceKeys>> => "db/{database}",
+        /// Where the token comes from.
+        token: Optional<TokenKeys>,
+        /// Several resources, each with its token, in place of resource and token.
+        fences: Optional<List<FenceKeys>>,
+        /// How long a token counts. session: for its connection. transaction: each transaction presents its own
+        /// token, so the connections can come from a pool.
+        scope: Choice<Scope> = "session",
+        /// With scope: transaction, further whole statements that need no token, such as a pool's health check. They
+        /// must change no data. A parameter in them stands for any string, number or parameter.
+        harmless_statements: Optional<List<Text>> => "[\"SELECT 1 FROM health\"]",
+        /// PostgreSQL only: a session without a token starts as read-only, and is not fenced. This stops
+        /// mistakes, but not a client that sends BEGIN READ WRITE.
+        read_only_without_token: Flag = "false",
+        /// Whether the server ignores letter case in the names of databases.
+        fold_case: Flag = "false",
+        /// deny refuses the sessions that the rule matches.
+        action: Choice<Action> = "fence",
+    }
+}
+
+section! {
+    /// The logins that a rule matches.
+    pub struct MatchKeys = "match" {
+        /// The name of the database. A * stands for any characters. If left out, all databases.
+        database: Optional<Doubted<NamePattern>> => "ledger",
+        /// The name of the user. A * stands for any characters. If left out, all users.
+        user: Optional<Doubted<NamePattern>> => "app",
+    }
+}
+
+section! {
+    /// A resource and its token.
+    pub struct FenceKeys = "a fence" {
+        /// The name of the resource, or the place where the client names it.
+        resource: Either<ResourceName, SourceKeys> => "db/{database}",
+        /// Where the token comes from.
+        token: TokenKeys,
+    }
+}
+
+section! {
+    /// One place in the login.
+    pub struct SourceKeys = "resource" => LoginSource {
+        /// PostgreSQL only: the client sends it as this setting, for example in PGOPTIONS.
+        startup_option: Optional<Text> => "fencegate.token",
+        /// PostgreSQL only: the client sends it in its application_name.
+        application_name: Optional<True> => "true",
+        /// MySQL only: the client sends it as this connection attribute.
+        connection_attribute: Optional<Text> => "fencing_token",
+        /// The client sends it in the user's name. This needs a pattern.
+        user: Optional<True> => "true",
+        /// A proxy sends it in this TLV of the PROXY header.
+        proxy_tlv: Optional<Tlv> => "0xE1",
+        /// A regular expression that finds it in a longer value. It must have exactly one group.
+        pattern: Optional<TokenExpression> => "token=(\\d+)",
+    }
+}
+
+section! {
+    /// Where a token comes from, and how it is written.
+    pub struct TokenKeys = "token" {
+        ..source: SourceKeys,
+        /// MySQL only: fencegate removes all that the pattern matches from the user's name. So the server needs
+        /// no user for each token.
+        strip: Flag = "false",
+        ..form: FormatKeys,
+    }
+}
+
+scalars! {
+    /// The name of a resource.
+    ResourceName(Naming): "a name such as \"db/{database}\"", "names", Form::Text, Naming::template;
+}
+
+/// The names of databases or users that a rule takes.
+#[derive(Clone, Copy, Debug)]
+pub struct NamePattern;
+
+impl Scalar for NamePattern {
+    type Value = String;
+    const WHAT: &'static str = Text::WHAT;
+    const SEVERAL: &'static str = Text::SEVERAL;
+
+    fn parse(text: &str) -> Result<String, String> {
+        Text::parse(text)
+    }
+}
+
+impl Doubtful for NamePattern {
+    /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
+    fn doubt(text: &str) -> Option<String> {
+        let quotes = ['\'', '"', '`'];
+        let is_host = |host: &str| {
+            host == "localhost" || host.starts_with(|c: char| "%*'\"`".contains(c) || c.is_ascii_digit())
+        };
+        let account = text
+            .rsplit_once('@')
+            .filter(|(_, host)| is_host(host) && *host != "*");
+        let bare = account.map_or(text, |(user, _)| user).trim_matches(quotes);
+        match text {
+            "all" => Some("\"all\" is one name here; for all names, write \"*\"".into()),
+            _ if bare != text => Some(format!(
+                "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
+            )),
+            _ => doubt_of_glob(text, Syntax::Name),
+        }
+    }
+}
+
+impl ServerKeys {
+    /// Checks the keys `username` and `password_file` beside these, and reads the password.
+    pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<Secret> {
+        let places = &self.places;
+        if !places.has("username") && places.has("password_file") {
+            let message = format!("{} needs a username too", places.path("password_file"));
+            reader.problem(places.key("password_file"), message);
+        } else if !places.has("username") && self.url.names_several() {
+            let message = format!(
+                "{} names several servers, and fencegate has to ask them which one takes writes; add username and \
+                 password_file of a user who may log in at each",
+                places.path("url")
+            );
+            reader.problem(places.value("url"), message);
+        }
+        in_file(reader, places, "password_file", file?)
+    }
+}
+
+impl SourceKeys {
+    fn check(self, reader: &mut Reader) -> Option<LoginSource> {
+        let places = &self.places;
+        only_for(
+            "postgres",
+            reader,
+            places,
+            &["startup_option", "application_name"],
+        );
+        only_for("mysql", reader, places, &["connection_attribute"]);
+        let name = self.application_name.map(|True| "application_name".to_owned());
+        let settings =
+            [self.startup_option, name, self.connection_attribute].map(|name| name.map(LoginField::Setting));
+        let others = [
+            self.user.map(|True| LoginField::User),
+            self.proxy_tlv.map(LoginField::Tlv),
+        ];
+        let mut fields = settings.into_iter().chain(others).flatten();
+        let needed = match (fields.next(), fields.next()) {
+            (Some(LoginField::User), None) if self.pattern.is_none() => {
+                "a pattern that finds it in the user's name"
+            }
+            (Some(field), None) => {
+                return Some(LoginSource {
+                    field,
+                    pattern: self.pattern,
+                });
+            }
+            _ if reader.protocol() == "mysql" => "exactly one of connection_attribute, user and proxy_tlv",
+            _ => "exactly one of startup_option, application_name, user and proxy_tlv",
+        };
+        reader.problem(places.at, format!("{} needs {needed}", places.name()));
+        None
+    }
+}
+
+impl FenceKeys {
+    fn build(self, reader: &mut Reader) -> Option<Placed<DatabaseFence>> {
+        let TokenKeys {
+            places,
+            source,
+            strip,
+            form,
+        } = self.token;
+        form.check_step(reader);
+        let token = source.check(reader)?;
+        if strip && (token.field != LoginField::User || reader.protocol() != "mysql") {
+            reader.problem(
+                places.key("strip"),
+                format!("{} needs user: true and protocol: mysql", places.path("strip")),
+            );
+        }
+        let resource = match self.resource {
+            Either::Value(template) => template,
+            Either::Map(source) => Naming::Client(source),
+        };
+        if let Naming::Template(text) = &resource {
+            reader.doubt(
+                &self.places,
+                "resource",
+                doubt_of_resource(text, ["database", "user"].into_iter()),
+            );
+        }
+        let at = self.places.value("resource");
+        if matches!(&resource, Naming::Client(by) if by.field == token.field && (by.pattern.is_none() || *by == token))
+        {
+            let path = self.places.path("resource");
+            reader.problem(at, format!("{path} would contain the token, so each holder would have its own fence; take it from another place, or give it its own pattern"));
+        }
+        let value = DatabaseFence {
+            resource,
+            token,
+            strip,
+            format: form.format,
+            max_step: form.max_step,
+        };
+        Some(Placed { at, value })
+    }
+}
+
+impl RuleKeys {
+    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, DatabaseFence>> {
+        if self.read_only_without_token {
+            only_for("postgres", reader, &self.places, &["read_only_without_token"]);
+        }
+        let single = (self.resource.take(), self.token.take());
+        let one = |places, resource, token| FenceKeys {
+            places,
+            resource,
+            token,
+        };
+        let fences = fences_of(
+            reader,
+            (&self.places, self.action),
+            single,
+            self.fences.take(),
+            one,
+        )?;
+        let fences: Vec<_> = fences
+            .into_iter()
+            .filter_map(|fence| fence.build(reader))
+            .collect();
+        self.check_scope(reader, &fences);
+        Some(ReadRule {
+            fences,
+            terms: self.terms.clone(),
+            keys: self,
+        })
+    }
+
+    /// Reports keys that don't fit the rule's scope.
+    fn check_scope(&self, reader: &mut Reader, fences: &[Placed<DatabaseFence>]) {
+        let is_settable = |fence: &Placed<DatabaseFence>| matches!(&fence.value.token.field, LoginField::Setting(name) if name != "application_name");
+        let (key, problem) = match self.scope {
+            Scope::Session if self.harmless_statements.is_some() => {
+                ("harmless_statements", "needs scope: transaction")
+            }
+            Scope::Session => return,
+            Scope::Transaction if self.read_only_without_token => (
+                "read_only_without_token",
+                "can't be used with scope: transaction; give readers a rule of their own",
+            ),
+            Scope::Transaction if !fences.iter().all(is_settable) => match reader.protocol() {
+                "mysql" => (
+                    "scope",
+                    "needs a token that a statement can set; write token: { connection_attribute: fencing_token }",
+                ),
+                _ => (
+                    "scope",
+                    "needs a token that a statement can set; write token: { startup_option: fencegate.token }",
+                ),
+            },
+            Scope::Transaction
+                if listed(reader.protocol(), self.harmless_statements.iter().flatten()).is_none() =>
+            {
+                (
+                    "harmless_statements",
+                    "needs one short statement in each entry, and none that writes",
+                )
+            }
+            Scope::Transaction => return,
+        };
+        reader.problem(
+            self.places.key(key),
+            format!("{} {problem}", self.places.path(key)),
+        );
+    }
+
+    fn build(&self, fences: Box<[DatabaseFence]>, terms: RuleTerms) -> DatabaseRule {
+        let pattern = |key: &Option<String>| key.as_deref().unwrap_or("*").to_owned();
+        DatabaseRule {
+            terms: RuleTerms {
+                action: self.action,
+                fold_case: self.fold_case,
+                ..terms
+            },
+            database: pattern(&self.r#match.database),
+            user: pattern(&self.r#match.user),
+            read_only_without_token: self.read_only_without_token,
+            fences,
+        }
+    }
+}
+
+/// Checks the keys of a listener. `None` means that a problem was reported.
+pub fn check<O>(
+    reader: &mut Reader,
+    (listener, server, session): (&ListenerKeys, &ServerKeys, &SessionKeys),
+    read: &[ReadRule<RuleKeys, DatabaseFence>],
+    alpn: Alpn,
+    options: O,
+) -> Option<Configured<Settings<O>>> {
+    let (rules, fences) = build_rules(reader, listener, server.settle_after, read, RuleKeys::build);
+    let mut former = Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope));
+    former.harmless = read
+        .iter()
+        .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
+        .collect();
+    let rules = DatabaseRules {
+        rules: rules.into(),
+        unmatched: session.unmatched.writes,
+        former,
+    }
+    .with_shortcuts();
+    Some(Configured {
+        listener: listener.listener(reader, alpn, &server.shared, &server.url, server.settle_after)?,
+        rules: rules.rules.len(),
+        fences,
+        settings: Settings {
+            accept_proxy: accept_proxy(reader, &session.places, session.accept_proxy, rules.reads_tlvs()),
+            rules: Arc::new(rules),
+            limits: session.limits.clone(),
+            response_timeout: server.response_timeout,
+            options,
+        },
+    })
+}
+
+/// Reports keys that the listener's protocol doesn't have.
+fn only_for(protocol: &str, reader: &mut Reader, places: &Places, keys: &[&str]) {
+    if let Some(key) = places.first_of(keys).filter(|_| reader.protocol() != protocol) {
+        reader.problem(
+            places.key(key),
+            format!("{} is only for protocol: {protocol}", places.path(key)),
+        );
+    }
+}

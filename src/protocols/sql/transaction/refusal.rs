@@ -1,0 +1,166 @@
+//! Refuses a transaction and keeps its session: cancels its statement, rolls it back, and prepares its error.
+//!
+//! If one of these steps is not possible, the session ends as it would under `scope: session`.
+
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::aside::{Aside, put_before};
+use super::state::Failure;
+use super::{Rest, Transactional, Transactions};
+use crate::base::Reason;
+use crate::gate::OUTDATED;
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::Flight;
+use crate::protocols::sql::cancelling::{cancel_until, lapsed, overdue};
+use crate::protocols::sql::ending::UNKNOWN;
+use crate::protocols::sql::holder::text_for_client;
+use crate::protocols::sql::link::{End, Link};
+use crate::protocols::sql::session::Session;
+use crate::wire::conversation::{Activity, Conversation};
+
+impl<C: Conversation> Transactions<C> {
+    /// `is_asked` says that the refusal is about the client's next message, and doesn't come from elsewhere.
+    ///
+    /// # Errors
+    /// The session ends.
+    pub(super) async fn refuse<D: Transactional<Conversation = C>>(
+        &mut self,
+        session: &mut Session<'_, D>,
+        end: End,
+        is_asked: bool,
+    ) -> Result<(), End> {
+        let End::Refused(refusal) = &end else {
+            return Err(end);
+        };
+        let is_stopping = session.holder.gate().phase.is_closed();
+        if !is_ordinary(refusal) || is_stopping || session.has_quit || !self.take_back(session) {
+            return Err(end);
+        }
+        let mut failure = Failure {
+            reason: refusal.reason,
+            text: text_for_client(refusal).into(),
+            is_told: false,
+        };
+        let cancels = session.has_fences() && session.link.conversation.activity() != Activity::Idle;
+        if cancels {
+            // A server may only warn that it has stopped waiting for another one.
+            session.link.conversation.set_interrupted(true);
+            if session.holder.gap().is_some() {
+                failure = of_unknown_effect(&failure);
+            }
+        }
+        let Some((rest, mut is_calm)) = come_to_rest(session, &failure).await else {
+            return Err(end);
+        };
+        let patience = session.holder.gate().settings.response_timeout;
+        let Link {
+            server, conversation, ..
+        } = &mut session.link;
+        if cancels && is_calm {
+            let line = (&mut *server, session.answer_len);
+            is_calm = session
+                .holder
+                .look_for_new_parts(&session.dialect, line, conversation)
+                .await;
+            // The session's end must not ask on a connection that has failed.
+            session.is_overdue = !is_calm;
+        }
+        let lasts = conversation.in_transaction()
+            || is_asked && (self.transaction.is_open || D::is_implicit(conversation));
+        let at_rest = conversation.clone();
+        let mut aside = Aside::new(server, conversation, &mut session.answer_len);
+        let is_usable = is_calm
+            && matches!(
+                timeout(patience, session.dialect.roll_back(&mut aside, rest, lasts)).await,
+                Ok(Ok(true))
+            );
+        drop(aside);
+        if !is_usable {
+            // Nothing of the client's can take effect any more, whatever has become of the gate's own statements.
+            session.link.conversation = at_rest;
+            return Err(end);
+        }
+        session.settle();
+        session.holder.refuse(refusal);
+        failure.is_told = rest.has_failed;
+        let is_owed = (is_asked || rest.is_broken_off) && !rest.has_failed;
+        let failure = (lasts || is_owed).then_some(failure);
+        self.transaction.refuse(&mut session.holder, failure, lasts);
+        Ok(())
+    }
+
+    /// Gives the messages in the outbox back to the client's inbox. False if the server has a part of a message.
+    fn take_back<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
+        if let Some(before) = self.before_outbox.take() {
+            session.link.conversation = before;
+            put_before(&mut session.link.client.inbox, session.outbox.filled());
+            session.outbox.clear();
+        }
+        session.outbox.is_empty() && !session.link.conversation.is_sending()
+    }
+}
+
+/// Cancels the session's statements until the server has answered them. The flag says that no request to cancel is
+/// still on its way: it could hit the connection's next user.
+async fn come_to_rest<D: Transactional>(
+    session: &mut Session<'_, D>,
+    failure: &Failure,
+) -> Option<(Rest, bool)> {
+    let (dialect, gate) = (&session.dialect, session.holder.gate());
+    let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
+    let Link {
+        server, conversation, ..
+    } = &mut session.link;
+    let mut aside = Aside::new(server, conversation, &mut session.answer_len);
+    let has_ended = Notify::new();
+    let reading = async {
+        let rest = D::come_to_rest(&mut aside, failure).await;
+        has_ended.notify_one();
+        rest.ok()
+    };
+    let cancelling = cancel_until(dialect, gate, &has_ended);
+    tokio::select! {
+        (rest, is_calm) = async { tokio::join!(reading, cancelling) } => Some((rest?, is_calm)),
+        () = lapsed(lapse) => None,
+        () = overdue(dialect, gate) => {
+            session.is_overdue = true;
+            None
+        }
+    }
+}
+
+/// A refusal would tell the client that its cancelled statement had no effect.
+fn of_unknown_effect(failure: &Failure) -> Failure {
+    let cause = failure.text.trim_start_matches("fencegate: ");
+    Failure {
+        reason: Reason::UpstreamFailed,
+        text: format!("fencegate: upstream-failed: {UNKNOWN}; the transaction ended with {cause}").into(),
+        is_told: false,
+    }
+}
+
+/// Whether a refusal is about the transaction, and not about its connection.
+fn is_ordinary(refusal: &Refusal) -> bool {
+    match refusal.reason {
+        Reason::StaleToken
+        | Reason::MissingToken
+        | Reason::MalformedToken
+        | Reason::StepTooLarge
+        | Reason::UnknownToken
+        | Reason::WrongLock
+        | Reason::NotAllowed
+        | Reason::StoreUnavailable
+        | Reason::Overloaded => true,
+        Reason::Draining => refusal.detail != OUTDATED,
+        Reason::UnmatchedWrite
+        | Reason::NotOwner
+        | Reason::UpstreamUnreachable
+        | Reason::UpstreamFailed
+        | Reason::UpstreamTimeout
+        | Reason::BadRequest
+        | Reason::AmbiguousPath
+        | Reason::MethodOverride
+        | Reason::UpgradeRefused => false,
+    }
+}

@@ -1,0 +1,371 @@
+//! What a session's present transaction has presented and done, and what follows from that for its next message.
+
+use std::sync::Arc;
+
+use crate::base::Reason;
+use crate::decide::rules::database::{Label, Login};
+use crate::gate::admission::Refusal;
+use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::link::End;
+use crate::protocols::sql::names::{SessionNames, not_read, shown};
+use crate::protocols::sql::transaction::Transactional;
+use crate::wire::sql::Names;
+use crate::wire::steps::{Listed, Message, Set, Step};
+
+/// The present transaction of a session. Outside a transaction, it is the next one.
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    names: SessionNames,
+    phase: Phase,
+    /// The client has begun it, although the server may not have got that yet.
+    pub(super) is_open: bool,
+    /// The gate's names that it has set, with their values.
+    presented: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The settings of the login, while presented values stand among them.
+    settings: Option<Vec<(Vec<u8>, Vec<u8>)>>,
+    /// What the server may have done before the token.
+    sent: Past,
+    /// The same for the messages that the server has not got yet.
+    queued: Past,
+    /// The last statement ends it if it succeeds, even if the server then reports an open transaction.
+    is_replaced: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// It has done no work, so it needs no fence.
+    Empty,
+    /// Its fences are fixed, and bind all of its messages.
+    Bound { has_worked: bool },
+    /// The gate has rolled it back. The server has an empty transaction in its place.
+    Refused(Failure),
+    /// There is no transaction, and the client's next message gets this error.
+    Owing(Failure),
+}
+
+/// A refusal that a client gets as an ordinary error.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub reason: Reason,
+    pub text: Arc<str>,
+    /// The client has got an error in this transaction.
+    pub is_told: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Past {
+    has_snapshot: bool,
+    trace: Trace,
+}
+
+/// What would be lost if a transaction began again. Each kind may include those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum Trace {
+    #[default]
+    None,
+    /// Values of the gate's names.
+    Presented,
+    Settings,
+    Read,
+}
+
+/// Names with their values.
+type Values = [(Vec<u8>, Vec<u8>)];
+
+/// What happens to a message.
+#[derive(Debug)]
+pub(crate) enum Course {
+    /// It changes no data, and goes to the server as it is.
+    Harmless,
+    /// It goes to the server under the transaction's fences.
+    Fenced { works: bool },
+    /// It gets this error. With `ends`, the transaction is over after that.
+    Fails { failure: Failure, ends: bool },
+    /// It presents something, and no transaction is open.
+    Outside(Refusal),
+    /// It has the token, but the server may have taken a snapshot without waiting for older writes.
+    Late,
+}
+
+impl Transaction {
+    pub(super) fn new<D: Transactional>(holder: &Holder<'_, D>) -> Transaction {
+        Transaction {
+            names: SessionNames::new(holder, D::TOKEN),
+            phase: Phase::Empty,
+            is_open: false,
+            presented: Vec::new(),
+            settings: None,
+            sent: Past::default(),
+            queued: Past::default(),
+            is_replaced: false,
+        }
+    }
+
+    /// The gate's names, and the rule's own harmless statements.
+    pub fn known<D: Transactional>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+        self.names.with_harmless(holder)
+    }
+
+    pub fn is_bound(&self) -> bool {
+        matches!(self.phase, Phase::Bound { .. })
+    }
+
+    /// The error for the client's next message, whatever that is.
+    pub fn owed(&self) -> Option<&Failure> {
+        match &self.phase {
+            Phase::Owing(failure) => Some(failure),
+            _ => None,
+        }
+    }
+
+    /// Decides about a message. Unless it then goes to the server, this may be asked again.
+    ///
+    /// # Errors
+    /// The message is refused.
+    pub fn decide<D: Transactional>(
+        &mut self,
+        holder: &mut Holder<'_, D>,
+        message: &Message,
+    ) -> Result<Course, End> {
+        if let Some(course) = self.after_refusal(message) {
+            return Ok(course);
+        }
+        let (mut past, mut works) = (self.queued, false);
+        let steps = match message {
+            Message::Runs(steps) => &steps[..],
+            Message::Hides(name) => {
+                holder.object(Refusal::new(Reason::NotAllowed, hidden::<D>(name)))?;
+                &[Step::Work]
+            }
+            Message::Detaches => {
+                holder.object(Refusal::new(Reason::NotAllowed, TWO_PHASES))?;
+                &[Step::Work]
+            }
+            Message::Prepares(steps) => {
+                past.has_snapshot |=
+                    D::PREPARING_READS && steps.iter().any(|step| matches!(step, Step::Read | Step::Work));
+                &[]
+            }
+            Message::Nothing => &[],
+        };
+        for step in steps {
+            match step {
+                Step::Begin => self.is_open = true,
+                Step::Commit | Step::Rollback => self.is_open = false,
+                Step::ImplicitCommit => {}
+                Step::Setting => past.trace = past.trace.max(Trace::Settings),
+                Step::Read => (past.has_snapshot, past.trace) = (true, Trace::Read),
+                Step::Sets(set) => {
+                    match self.present(holder, set) {
+                        Err(refusal) if !self.is_open => {
+                            return Ok(Course::Outside(refusal));
+                        }
+                        Err(refusal) => holder.object(refusal)?,
+                        Ok(()) => {}
+                    }
+                    past.trace = past.trace.max(self.trace_of(set));
+                }
+                Step::Work => works = true,
+            }
+        }
+        self.is_replaced = D::CHAINS_UNASKED
+            && match steps {
+                [Step::Commit | Step::Rollback] => true,
+                [Step::ImplicitCommit, Step::Begin] => {
+                    matches!(self.phase, Phase::Bound { has_worked: true })
+                }
+                _ => false,
+            };
+        if self.is_bound() {
+            return Ok(Course::Fenced { works });
+        }
+        let has_all = || holder.rule().is_some_and(|rule| rule.has_all(holder.login()));
+        if !works && (self.presented.is_empty() || !has_all()) {
+            self.queued = past;
+            return Ok(Course::Harmless);
+        }
+        Ok(
+            match self.sent.has_snapshot && holder.has_token() && holder.is_enforced() {
+                true => Course::Late,
+                false => Course::Fenced { works },
+            },
+        )
+    }
+
+    /// Only a rollback leads out of a refused transaction without an error.
+    fn after_refusal(&mut self, message: &Message) -> Option<Course> {
+        let (Phase::Refused(failure) | Phase::Owing(failure)) = &self.phase else {
+            return None;
+        };
+        let (failure, ends) = match message {
+            Message::Nothing => return Some(Course::Harmless),
+            _ if self.owed().is_some() => (failure, false),
+            Message::Prepares(steps) if matches!(steps[..], [Step::Commit | Step::Rollback, ..]) => {
+                return Some(Course::Harmless);
+            }
+            Message::Runs(steps) => match steps[..] {
+                [Step::ImplicitCommit, ..] if !failure.is_told => (failure, false),
+                [Step::Rollback | Step::ImplicitCommit, ..] => {
+                    self.phase = Phase::Empty;
+                    return None;
+                }
+                [Step::Commit, Step::Begin, ..] => (failure, false),
+                [Step::Commit, ..] => (failure, true),
+                _ => (failure, false),
+            },
+            Message::Prepares(_) | Message::Hides(_) | Message::Detaches => (failure, false),
+        };
+        let failure = failure.clone();
+        Some(Course::Fails { failure, ends })
+    }
+
+    /// Takes the value of one of the gate's names. Other names pass.
+    fn present<D: Transactional>(&mut self, holder: &mut Holder<'_, D>, set: &Set) -> Result<(), Refusal> {
+        let Some(name) = set.name.text().filter(|name| self.names.of(holder).has(name)) else {
+            return Ok(());
+        };
+        let refuse = |reason, why: &str| Err(Refusal::new(reason, format!("{} {why}", shown(name))));
+        let is_same = |other: &[u8]| other.eq_ignore_ascii_case(name);
+        let rule = holder.rule();
+        let is_read = Label::named(name).is_some()
+            || rule.is_some_and(|rule| rule.settings().any(|(read, _)| is_same(read.as_bytes())));
+        if !is_read && !is_same(D::TOKEN.as_bytes()) {
+            return Err(not_read(rule, name));
+        }
+        if !set.is_local.is_true() {
+            return refuse(
+                Reason::NotAllowed,
+                &format!("belongs to one transaction; {}", D::CURE),
+            );
+        }
+        if !self.is_open {
+            return refuse(Reason::NotAllowed, OUTSIDE);
+        }
+        let Some(value) = set.value.text().filter(|value| str::from_utf8(value).is_ok()) else {
+            return refuse(
+                Reason::MalformedToken,
+                "must be a short string in UTF-8 or a whole number, and not null",
+            );
+        };
+        match self.presented.iter().find(|(other, _)| is_same(other)) {
+            Some((_, before)) if before == value => return Ok(()),
+            Some(_) => return refuse(Reason::NotAllowed, CHANGED),
+            None => {}
+        }
+        // The usual name stands for the first token, whatever name the rule reads.
+        let edit = |login: &mut Login| match is_read {
+            true => {
+                login.settings.retain(|(other, _)| !is_same(other));
+                login.settings.push((name.to_vec(), value.to_vec()));
+            }
+            false => login.renewed = Some(value.to_vec()),
+        };
+        if self.is_bound() {
+            let mut login = holder.login().clone();
+            edit(&mut login);
+            if holder.would_change(&login) {
+                return refuse(Reason::NotAllowed, TOO_LATE);
+            }
+        } else {
+            self.settings
+                .get_or_insert_with(|| holder.login().settings.clone());
+            holder.edit_login(edit);
+        }
+        self.presented.push((name.to_vec(), value.to_vec()));
+        Ok(())
+    }
+
+    fn trace_of(&self, set: &Set) -> Trace {
+        let is_same = |(name, value): &(Vec<u8>, Vec<u8>)| {
+            set.name.text() == Some(name) && set.value.text() == Some(value)
+        };
+        match set.is_local.is_true() && self.presented.iter().any(is_same) {
+            true => Trace::Presented,
+            false => Trace::Settings,
+        }
+    }
+
+    /// What the server has done for the transaction, and the values that the transaction has presented.
+    pub fn trace(&self) -> (Trace, &Values) {
+        (self.sent.trace, &self.presented)
+    }
+
+    /// A message goes to the server under the transaction's fences.
+    pub(super) fn bind(&mut self, works: bool) {
+        let has_worked = works || matches!(self.phase, Phase::Bound { has_worked: true });
+        self.phase = Phase::Bound { has_worked };
+    }
+
+    /// The server may have got all messages so far.
+    pub(super) fn note_written(&mut self) {
+        self.sent = self.queued;
+    }
+
+    /// Whether the transaction could begin again, and its client would notice nothing.
+    pub fn can_begin_again(&self) -> bool {
+        self.sent.trace == Trace::None
+    }
+
+    /// The next statement will see all that is committed by then.
+    pub fn note_no_snapshot(&mut self) {
+        (self.sent.has_snapshot, self.queued.has_snapshot) = (false, false);
+    }
+
+    /// The client has got the error of [`Course::Fails`].
+    pub fn note_told(&mut self) {
+        match &mut self.phase {
+            Phase::Refused(failure) => failure.is_told = true,
+            Phase::Owing(_) => self.phase = Phase::Empty,
+            Phase::Empty | Phase::Bound { .. } => {}
+        }
+    }
+
+    /// The server has answered everything. `is_open` is its status, or `None` if the last answer had none.
+    pub(super) fn note_rest<D: Transactional>(&mut self, holder: &mut Holder<'_, D>, is_open: Option<bool>) {
+        let is_replaced = std::mem::take(&mut self.is_replaced);
+        let Some(is_open) = is_open else { return };
+        if (!is_open || is_replaced) && self.owed().is_none() {
+            self.end(holder);
+        }
+        self.is_open = is_open;
+    }
+
+    /// The gate has ended the transaction. `lasts` says that the client still takes it for open.
+    pub(super) fn refuse<D: Transactional>(
+        &mut self,
+        holder: &mut Holder<'_, D>,
+        failure: Option<Failure>,
+        lasts: bool,
+    ) {
+        self.end(holder);
+        self.is_open = lasts;
+        self.phase = failure.map_or(Phase::Empty, if lasts { Phase::Refused } else { Phase::Owing });
+    }
+
+    /// Nothing of the transaction counts any more.
+    pub(super) fn end<D: Transactional>(&mut self, holder: &mut Holder<'_, D>) {
+        if let Some(settings) = self.settings.take() {
+            holder.edit_login(|login| (login.settings, login.renewed) = (settings, None));
+        }
+        holder.stop_watching();
+        self.presented.clear();
+        (self.phase, self.sent, self.queued) = (Phase::Empty, Past::default(), Past::default());
+        self.is_replaced = false;
+    }
+}
+
+fn hidden<D: Transactional>(name: &[u8]) -> String {
+    format!(
+        "fencegate can't read the value that this statement gives {}; {}",
+        shown(name),
+        D::CURE
+    )
+}
+
+const TWO_PHASES: &str = "a prepared transaction would outlive its token, and no newer holder could roll it back; commit in \
+    one phase, or use a rule with scope: session";
+const OUTSIDE: &str =
+    "is set outside a transaction, so no statement would carry it; send BEGIN first, or turn autocommit off";
+const CHANGED: &str =
+    "has another value in this transaction already; end the transaction first, without AND CHAIN";
+const TOO_LATE: &str = "comes after the transaction's token or its first statement; set it right after the transaction has begun";

@@ -1,0 +1,145 @@
+//! A session that has been opened, on its way to the backend: its resources and tokens, the comparison, the
+//! wait, the connection. If it is refused, nothing was sent, and mostly not even a connection was made.
+
+use std::sync::Arc;
+
+use super::opening::Opening;
+use super::session::Session;
+use super::standing::Standing;
+use super::{ProxyProtocol, Settings, Subject};
+use crate::base::{Buf, Reason};
+use crate::decide::rules::Sender;
+use crate::gate::OpenSession;
+use crate::gate::admission::{self, Entrance, Refusal, asks_of};
+use crate::gate::upstream::Conn;
+use crate::marks::keeper::{Cut, Flight, Keeper, Lost};
+use crate::net::{Alarm, Stream};
+use crate::observe::events::Actor;
+use crate::observe::paced;
+use crate::observe::statement::Stated;
+use crate::wire::proxy;
+
+impl Subject<'_> {
+    /// Serves the session until it ends.
+    pub async fn serve(mut self, opening: Opening) {
+        let keeper = self.gate.current_keeper.get();
+        let open = self.judge(&opening);
+        let entered = self.enter(&keeper, &opening).await;
+        let (client, addresses, inbox) = opening.begin();
+        let (flight, conn) = match entered {
+            Ok(entered) => entered,
+            Err(refusal) => return self.gate.refuse(Some(client), self.who, &self.stated, &refusal),
+        };
+        let outbox = match self.gate.settings.keys.upstream.proxy_protocol {
+            ProxyProtocol::None => inbox,
+            ProxyProtocol::V2 => {
+                let mut outbox = Buf::default();
+                proxy::write(outbox.end(), addresses);
+                outbox.end().extend_from_slice(inbox.filled());
+                outbox
+            }
+        };
+        Session::new((&self, &open), client, conn, flight, outbox)
+            .run()
+            .await;
+    }
+
+    /// Extracts the claims of the session, and makes it known to later reloads.
+    fn judge(&mut self, opening: &Opening) -> OpenSession<Settings> {
+        let from = Sender {
+            ip: self.who.peer(),
+            cert: opening.cert.as_ref(),
+        };
+        let claims = &mut self.scratch.claims;
+        let standing = opening.judge(|opening, labels| {
+            self.gate.settings.rule.extract(opening, &labels, &from, claims);
+            self.stated = Stated::of(labels.holder.as_deref(), labels.lock.as_deref());
+            Standing::new(opening, labels, &from, claims)
+        });
+        self.gate
+            .sessions
+            .open_unless(move |settings| standing.obeys(&settings.rule))
+    }
+
+    /// Lets the session through, if its tokens are good, and connects to the backend.
+    async fn enter<'k>(
+        &self,
+        keeper: &'k Arc<Keeper>,
+        opening: &Opening,
+    ) -> Result<(Flight<'k>, Conn), Refusal> {
+        let (gate, rule) = (self.gate, &self.gate.settings.rule);
+        let entrance = Entrance {
+            decisions: gate.counters(),
+            wait_limit: &gate.wait_limit,
+            write: true,
+            by: Actor::Client(self.who.client()),
+            stated: &self.stated,
+        };
+        // A client that has only ended its side still wants its session.
+        let left = opening.client.broken();
+        let entered = admission::enter(
+            keeper,
+            &self.scratch.claims,
+            entrance,
+            &mut Alarm::default(),
+            left,
+        )
+        .await?;
+        if let Some(observed) = &entered.observed {
+            gate.tell(self.who, &self.stated, observed, true);
+        }
+        if self.scratch.claims.is_uncompared()
+            && let Some(miss) = opening.judge(|opening, _| rule.miss(opening))
+        {
+            let warnings = &gate.decisions(None).warnings;
+            warnings.passed(warnings.sample(|| miss), self.who.client());
+        }
+        let raised = entered.raised.then_some(rule.drain_timeout);
+        let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
+        let keeper = gate.current_keeper.get();
+        let conn = admission::connect(self.pool, &flight, raised, &self.scratch, &keeper).await?;
+        Ok((flight, conn))
+    }
+
+    // ---- the end of a session under way
+
+    /// The session was cut. `client` is `None` if it is told later, or was told before.
+    pub fn refuse_cut(&self, client: Option<Stream>, cut: Cut) {
+        let asks = asks_of(&self.scratch.claims);
+        let refusal = Refusal::cut(cut, &asks, &self.gate.current_keeper.get());
+        self.gate.refuse(client, self.who, &self.stated, &refusal);
+    }
+
+    /// The session's flight ends without an answer. If the session has sent anything, that is in doubt from
+    /// now on.
+    pub fn lose(&self, flight: Flight<'_>, reason: Reason) {
+        flight.lose_known(&Lost {
+            reason: reason.as_str(),
+            listener: &self.gate.listener.name,
+            rule: Some(&self.gate.settings.rule.name),
+            resource: &|index| {
+                let claim = self.scratch.claim(index)?;
+                Some((claim.resource, claim.format))
+            },
+        });
+    }
+
+    /// The session broke. It is not counted, because it was counted when it was admitted.
+    pub fn broke(&self, client: Option<Stream>, why: &str, in_doubt: bool) {
+        let claim = self.scratch.claim(0);
+        paced!(
+            info,
+            listener = &*self.gate.listener.name,
+            rule = &*self.gate.settings.rule.name,
+            client = %self.who.client(),
+            peer = self.who.via().map(tracing::field::display),
+            resource = claim.map(|claim| claim.resource),
+            in_doubt,
+            why,
+            "a session broke"
+        );
+        if let Some(client) = client {
+            client.reset();
+        }
+    }
+}

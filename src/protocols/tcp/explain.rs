@@ -1,0 +1,88 @@
+//! `fencegate explain` for raw TCP: says what the gate would do with a session that names this resource and
+//! presents this token, at the places where its rule looks.
+
+use super::Settings;
+use crate::config::Listener;
+use crate::decide::rules::{BY_LOCK, Opening, Scratch, Sender, TcpResource, TcpRule, TcpToken};
+use crate::gate::{Asked, Lines, Unit};
+
+/// Explains the session that is asked about.
+pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    let Some(labels) = asked.labels().filter(|_| asked.words.is_empty()) else {
+        return Err(format!(
+            "listener {:?} uses raw TCP: a session has no method, URL or fields; describe the session with --resource and --token",
+            &*listener.name
+        ));
+    };
+    let rule = &settings.rule;
+    if labels.name_a_lock() && !rule.reads_preface() {
+        return Err("only a preface can name a lock, and this listener's rule reads none".into());
+    }
+    let token = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK));
+    let (tlvs, preface) = presented(rule, asked.resource.as_deref(), token)?;
+    let opening = Opening { tlvs: &tlvs, preface };
+    let mut scratch = Scratch::default();
+    rule.extract(&opening, &labels, &Sender::at(asked.from), &mut scratch.claims);
+    let mut lines = Lines::about(listener);
+    lines.add("session", &opens_with(listener, settings));
+    lines.add("rule", &format!("{}: takes every session", rule.name));
+    lines.add_claims(
+        &scratch,
+        asked
+            .token
+            .as_deref()
+            .filter(|_| scratch.claims.objection().is_some()),
+    );
+    lines.add_verdict(
+        Unit::Session,
+        &scratch.claims,
+        Some(rule),
+        "passes without a fence",
+    );
+    Ok(lines.0)
+}
+
+type Tlvs<'a> = Vec<(u8, &'a [u8])>;
+type Preface<'a> = Option<(&'a str, Option<&'a str>)>;
+
+/// The TLVs and the preface that a client would send for this resource and this token.
+fn presented<'a>(
+    rule: &TcpRule,
+    resource: Option<&'a str>,
+    token: Option<&'a str>,
+) -> Result<(Tlvs<'a>, Preface<'a>), String> {
+    let mut tlvs = Tlvs::new();
+    for fence in &rule.fences {
+        if let (TcpResource::Tlv(kind), Some(name)) = (&fence.resource, resource) {
+            tlvs.push((*kind, name.as_bytes()));
+        }
+        if let (TcpToken::Tlv(kind), Some(text)) = (fence.token, token) {
+            tlvs.push((kind, text.as_bytes()));
+        }
+    }
+    if !rule.reads_preface() {
+        return Ok((tlvs, None));
+    }
+    match (resource, token) {
+        (Some(name), token) => Ok((tlvs, Some((name, token)))),
+        (None, Some(_)) => Err("a preface names a resource too: give --resource".into()),
+        (None, None) => Ok((tlvs, None)),
+    }
+}
+
+fn opens_with(listener: &Listener, settings: &Settings) -> String {
+    let mut parts = Vec::new();
+    if settings.accept_proxy {
+        parts.push("a PROXY header");
+    }
+    if listener.tls.is_some() {
+        parts.push("TLS");
+    }
+    if settings.rule.reads_preface() {
+        parts.push("the line FENCE RESOURCE TOKEN");
+    }
+    match parts.is_empty() {
+        true => "begins at once: the gate expects no PROXY header and no preface".into(),
+        false => format!("opens with {}", parts.join(", then ")),
+    }
+}

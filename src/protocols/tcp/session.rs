@@ -1,0 +1,422 @@
+//! A session under way: relays bytes in both directions, until the backend has closed its side.
+//!
+//! Each byte may take effect, because the gate doesn't know the protocol. So the session commits with its
+//! first byte, and the flight is asked before each read from the client and each write to the backend. When a
+//! newer holder cuts the session, its client is reset, and the backend reads an end. The session is settled
+//! once the backend has closed its side after that. Any other end leaves a doubt. If some bytes had been read
+//! that the backend's socket has not taken, the connection is reset, because an end would make the stream
+//! look whole.
+
+mod relay_buf;
+mod wait;
+
+use std::io;
+use std::pin::pin;
+use std::time::Instant;
+
+use self::relay_buf::RelayBuf;
+use super::{Settings, Subject};
+use crate::base::{Buf, Reason};
+use crate::gate::upstream::{Conn, Sent};
+use crate::gate::{OUTDATED, OpenSession};
+use crate::marks::keeper::{Cut, Flight, LapseWaiter, Watch};
+use crate::net::{Alarm, Stream};
+
+/// A session that is admitted and connected.
+pub struct Session<'a, 'k> {
+    subject: &'a Subject<'a>,
+    /// Tells that a reload ends the session. `None` once it has done so.
+    open: Option<&'a OpenSession<Settings>>,
+    /// `None` once the client has left or was reset.
+    client: Option<Stream>,
+    conn: Conn,
+    /// `None` once both sides have ended. The client may then still read the rest of the backend's bytes.
+    flight: Option<Flight<'k>>,
+    /// Bytes from the client.
+    outbox: RelayBuf,
+    /// Bytes from the backend.
+    reply: RelayBuf,
+    up: Up,
+    down: Down,
+    /// Wakes this task when a fence of the flight shuts.
+    watch: Option<Watch<'k>>,
+    /// Whether the flight was committed when `watch` was made.
+    watched_as: bool,
+    /// Wakes this task when this instance ceases to be the owner.
+    lapse: Option<LapseWaiter>,
+    alarm: Alarm,
+    /// When bytes were moved last.
+    moved_at: Instant,
+    /// A newer holder has cut the session, and it waits for the backend's end.
+    was_cut: bool,
+    /// It has given its buffers back.
+    resting: bool,
+    /// The present wait knows that the listener closes.
+    stopping: bool,
+    /// The session was ended because the listener closes.
+    stopped: bool,
+}
+
+/// The direction to the backend.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Up {
+    Open,
+    /// No more is read. The bytes that were read are still sent.
+    Ending,
+    /// Our side was ended at this moment.
+    Ended(Instant),
+    /// The backend takes no more bytes. The bytes that it has sent are still passed on.
+    Refused,
+}
+
+/// The direction to the client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Down {
+    Open,
+    /// The backend has closed its side. `settles`: our side was ended before.
+    Ended {
+        settles: bool,
+    },
+    /// The client has got the end too.
+    Told {
+        settles: bool,
+    },
+}
+
+/// Why a session can't go on.
+enum Stop {
+    Cut(Cut),
+    Broken(Reason, String),
+}
+
+impl Stop {
+    fn backend_broke(error: &io::Error) -> Stop {
+        let why = format!("the backend's connection broke: {error}");
+        Stop::Broken(Reason::UpstreamFailed, why)
+    }
+}
+
+/// After so many rounds in which bytes were moved, other tasks get their turn.
+const BUSY_MAX: u32 = 16;
+
+impl<'a, 'k> Session<'a, 'k> {
+    /// A session that begins now. The bytes in `outbox` go to the backend first.
+    pub fn new(
+        (subject, open): (&'a Subject<'a>, &'a OpenSession<Settings>),
+        mut client: Stream,
+        conn: Conn,
+        flight: Flight<'k>,
+        outbox: Buf,
+    ) -> Self {
+        // If this process is killed, the client must not take that for an end in order.
+        client.reset_on_drop();
+        conn.stream().keep_alive();
+        Session {
+            subject,
+            open: Some(open),
+            client: Some(client),
+            conn,
+            flight: Some(flight),
+            outbox: outbox.into(),
+            reply: RelayBuf::default(),
+            up: Up::Open,
+            down: Down::Open,
+            watch: None,
+            watched_as: false,
+            lapse: None,
+            alarm: Alarm::default(),
+            moved_at: Instant::now(),
+            was_cut: false,
+            resting: false,
+            stopping: false,
+            stopped: false,
+        }
+    }
+
+    /// Runs the session until it ends.
+    pub async fn run(mut self) {
+        let mut closing = pin!(self.subject.gate.phase.closing());
+        // This comes before the first look at the phase, so that the closing is not missed.
+        closing.as_mut().enable();
+        let mut busy = 0;
+        loop {
+            let moved = match self.step() {
+                Ok(moved) => moved,
+                Err(Stop::Cut(cut)) => match self.cut(cut) {
+                    Ok(()) => true,
+                    Err(stop) => return self.end(stop),
+                },
+                Err(stop) => return self.end(stop),
+            };
+            self.settle();
+            if self.is_over() {
+                return self.finish();
+            }
+            if moved {
+                (self.moved_at, self.resting) = (Instant::now(), false);
+                busy += 1;
+                if busy % BUSY_MAX == 0 {
+                    tokio::task::yield_now().await;
+                }
+                continue;
+            }
+            busy = 0;
+            if let Err(stop) = self.wait(closing.as_mut()).await {
+                return self.end(stop);
+            }
+        }
+    }
+
+    /// Moves the bytes that can be moved, from and to each side.
+    fn step(&mut self) -> Result<bool, Stop> {
+        if self.open.take_if(|open| open.is_outdated()).is_some() {
+            self.end_outdated()?;
+        }
+        let mut moved = self.pull_client()?;
+        moved |= self.push_backend()?;
+        moved |= self.pull_backend()?;
+        moved |= self.push_client();
+        Ok(moved)
+    }
+
+    // ---- client → backend
+
+    fn wants_client(&self) -> bool {
+        // It reads no more before all is sent, because a cut throws away bytes that were read and not sent.
+        self.up == Up::Open && self.outbox.is_empty()
+    }
+
+    fn pull_client(&mut self) -> Result<bool, Stop> {
+        if !self.wants_client() {
+            return Ok(false);
+        }
+        let (Some(client), Some(flight)) = (&mut self.client, &self.flight) else {
+            return Ok(false);
+        };
+        flight.check().map_err(Stop::Cut)?;
+        match self.outbox.read_client(client) {
+            Ok(0) => {
+                self.up = Up::Ending;
+                Ok(true)
+            }
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            // With TLS also if the connection ended without TLS's own end: somebody on the way may have cut
+            // it off.
+            Err(_) => {
+                self.drop_client();
+                Ok(true)
+            }
+        }
+    }
+
+    fn push_backend(&mut self) -> Result<bool, Stop> {
+        if !matches!(self.up, Up::Open | Up::Ending) {
+            return Ok(false);
+        }
+        let mut moved = false;
+        if let Some(flight) = &mut self.flight
+            && !self.outbox.is_empty()
+        {
+            match self.outbox.carry(&mut self.conn, flight, self.client.as_ref()) {
+                Sent::All | Sent::Part => moved = true,
+                Sent::Blocked => {}
+                Sent::Cut(cut) => return Err(Stop::Cut(cut)),
+                Sent::Broken(error) => {
+                    // It may have sent the reason before it closed.
+                    tracing::debug!(%error, "the rest of a session's data can't be sent to the backend");
+                    self.outbox.clear();
+                    self.up = Up::Refused;
+                    return Ok(true);
+                }
+            }
+        }
+        if self.up == Up::Ending && self.outbox.is_empty() {
+            self.end_writes()?;
+            moved = true;
+        }
+        Ok(moved)
+    }
+
+    fn end_writes(&mut self) -> Result<(), Stop> {
+        self.conn
+            .end_writes()
+            .map_err(|error| Stop::backend_broke(&error))?;
+        self.up = Up::Ended(Instant::now());
+        Ok(())
+    }
+
+    // ---- backend → client
+
+    fn wants_backend(&self) -> bool {
+        self.down == Down::Open && (self.reply.is_empty() || self.client.is_none())
+    }
+
+    fn pull_backend(&mut self) -> Result<bool, Stop> {
+        if !self.wants_backend() {
+            return Ok(false);
+        }
+        if self.client.is_none() {
+            self.reply.clear();
+        }
+        match self.reply.read_backend(&mut self.conn) {
+            Ok(0) => {
+                // The backend can't have read an end that still waits in our kernel.
+                let settles = matches!(self.up, Up::Ended(_)) && !self.conn.has_unsent();
+                self.down = Down::Ended { settles };
+                Ok(true)
+            }
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(Stop::backend_broke(&error)),
+        }
+    }
+
+    fn push_client(&mut self) -> bool {
+        let Some(client) = &mut self.client else {
+            return false;
+        };
+        let mut moved = false;
+        if !self.reply.is_empty() {
+            match self.reply.give(client, self.conn.stream()) {
+                Ok(_) => moved = true,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(_) => {
+                    self.drop_client();
+                    return true;
+                }
+            }
+        }
+        if let Down::Ended { settles } = self.down
+            && self.reply.is_empty()
+        {
+            // If the backend has refused bytes, the client must not see an end in order.
+            if self.up != Up::Refused && client.end_writes().is_err() {
+                self.drop_client();
+            }
+            self.down = Down::Told { settles };
+            return true;
+        }
+        moved
+    }
+
+    // ---- the end
+
+    /// Resets the client, unless it has left. The backend reads an end after the bytes that were read.
+    fn drop_client(&mut self) {
+        if let Some(client) = self.client.take() {
+            client.reset();
+        }
+        self.reply.clear();
+        if self.up == Up::Open {
+            self.up = Up::Ending;
+        }
+    }
+
+    /// A newer holder has come, or this instance is not the owner any more.
+    fn cut(&mut self, cut: Cut) -> Result<(), Stop> {
+        if !self.is_committed() {
+            return Err(Stop::Cut(cut));
+        }
+        if let Cut::NotOwner = cut {
+            let why = "this instance stopped being the owner".into();
+            return Err(Stop::Broken(Reason::NotOwner, why));
+        }
+        (self.watch, self.was_cut) = (None, true);
+        // It is logged now, and the backend's end is waited for.
+        self.subject.refuse_cut(None, cut);
+        if !self.outbox.is_empty() {
+            let why = "the backend had not yet accepted all of the client's data".into();
+            return Err(Stop::Broken(Reason::StaleToken, why));
+        }
+        if self.down != Down::Open {
+            let why = "the backend had already closed its side of the connection".into();
+            return Err(Stop::Broken(Reason::StaleToken, why));
+        }
+        self.drop_client();
+        match self.up {
+            Up::Open | Up::Ending => self.end_writes(),
+            Up::Ended(_) => {
+                self.up = Up::Ended(Instant::now());
+                Ok(())
+            }
+            Up::Refused => Ok(()),
+        }
+    }
+
+    /// A reload ends the session. If its fences wait for it, the backend reads an end, which leaves no doubt.
+    fn end_outdated(&mut self) -> Result<(), Stop> {
+        let is_fenced = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
+        if !is_fenced || !self.is_committed() || !self.outbox.is_empty() {
+            return Err(Stop::Broken(Reason::Draining, OUTDATED.into()));
+        }
+        self.subject.broke(None, OUTDATED, false);
+        self.drop_client();
+        Ok(())
+    }
+
+    fn is_committed(&self) -> bool {
+        self.flight.as_ref().is_some_and(Flight::is_committed)
+    }
+
+    /// Ends the flight once both sides have ended. The client may take longer to read the rest.
+    fn settle(&mut self) {
+        let (Up::Ended(_), Down::Ended { settles } | Down::Told { settles }) = (self.up, self.down) else {
+            return;
+        };
+        self.watch = None;
+        match self.flight.take() {
+            Some(flight) if settles => flight.settle(),
+            // It may have closed its side before it had read everything.
+            Some(flight) => {
+                self.conn.allow_no_pause();
+                self.subject.lose(flight, Reason::UpstreamFailed);
+            }
+            None => {}
+        }
+    }
+
+    /// Whether both sides have ended, and the client has got everything.
+    fn is_over(&self) -> bool {
+        let client_has_all = match self.down {
+            Down::Open => false,
+            Down::Ended { .. } => self.client.is_none(),
+            Down::Told { .. } => true,
+        };
+        client_has_all && matches!(self.up, Up::Ended(_) | Up::Refused)
+    }
+
+    fn finish(mut self) {
+        if self.up == Up::Refused {
+            let why = "the backend stopped accepting the session's data".into();
+            return self.end(Stop::Broken(Reason::UpstreamFailed, why));
+        }
+        self.conn.close();
+        if let Some(client) = self.client.take() {
+            client.forgive();
+            client.close();
+        }
+        self.outbox.rest();
+        self.reply.rest();
+    }
+
+    /// Breaks the session off.
+    fn end(mut self, stop: Stop) {
+        let (client, in_doubt) = (self.client.take(), self.is_committed());
+        self.watch = None;
+        // This resets the backend's connection. It comes before the doubt begins, because the kernel could
+        // send bytes until then.
+        drop(self.conn);
+        let reason = match &stop {
+            Stop::Cut(_) => Reason::StaleToken,
+            Stop::Broken(reason, _) => *reason,
+        };
+        if let Some(flight) = self.flight.take() {
+            self.subject.lose(flight, reason);
+        }
+        match stop {
+            Stop::Cut(cut) => self.subject.refuse_cut(client, cut),
+            Stop::Broken(_, why) => self.subject.broke(client, &why, in_doubt),
+        }
+    }
+}

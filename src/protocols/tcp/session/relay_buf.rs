@@ -1,0 +1,118 @@
+//! Bytes that were read from one side and not taken by the other. They are in a buffer, or, for a long stream
+//! between plain sockets, in a pipe of the kernel's.
+
+use std::io;
+
+use crate::base::Buf;
+use crate::gate::upstream::{Conn, Sent};
+use crate::marks::keeper::Flight;
+use crate::net::{SplicePipe, Stream};
+
+/// One direction's bytes.
+#[derive(Debug, Default)]
+pub struct RelayBuf {
+    buf: Buf,
+    /// While there is one, the buffer is empty.
+    pipe: Option<SplicePipe>,
+    /// The system has refused a pipe.
+    without: bool,
+}
+
+/// The largest buffer. A stream that fills it gets a pipe, if possible. So two such buffers, and those of
+/// TLS, are all the memory that a session needs.
+const BUF_BYTES_MAX: usize = 32 * 1024;
+
+impl From<Buf> for RelayBuf {
+    fn from(buf: Buf) -> RelayBuf {
+        RelayBuf {
+            buf,
+            ..RelayBuf::default()
+        }
+    }
+}
+
+impl RelayBuf {
+    /// Whether all bytes have been taken.
+    pub fn is_empty(&self) -> bool {
+        self.buf.is_empty() && self.pipe.as_ref().is_none_or(SplicePipe::is_empty)
+    }
+
+    /// Throws all bytes away.
+    pub fn clear(&mut self) {
+        self.buf.clear();
+        self.pipe = None;
+    }
+
+    /// Gives the buffer back, if it is empty.
+    pub fn rest(&mut self) {
+        if self.is_empty() {
+            (self.pipe, self.without) = (None, false);
+            self.buf.release();
+        }
+    }
+
+    /// One read from a client. All earlier bytes must have been taken.
+    pub fn read_client(&mut self, client: &mut Stream) -> io::Result<usize> {
+        if let Some(pipe) = &mut self.pipe {
+            return pipe.fill(client, usize::MAX);
+        }
+        self.buf.take_spare();
+        client.try_read(&mut self.buf, usize::MAX)
+    }
+
+    /// The same from the backend.
+    pub fn read_backend(&mut self, conn: &mut Conn) -> io::Result<usize> {
+        if let Some(pipe) = &mut self.pipe {
+            return pipe.fill(conn.stream(), usize::MAX);
+        }
+        self.buf.take_spare();
+        conn.read_into(&mut self.buf, usize::MAX)
+    }
+
+    /// One write to the backend.
+    pub fn carry(&mut self, conn: &mut Conn, flight: &mut Flight<'_>, client: Option<&Stream>) -> Sent {
+        if let Some(pipe) = &mut self.pipe {
+            return conn.pour(flight, pipe);
+        }
+        let full = self.is_full();
+        let sent = conn.carry(flight, &mut self.buf);
+        if full
+            && matches!(sent, Sent::All)
+            && let Some(client) = client
+        {
+            self.grow(client, conn.stream());
+        }
+        sent
+    }
+
+    /// One write to the client.
+    pub fn give(&mut self, client: &mut Stream, backend: &Stream) -> io::Result<usize> {
+        if let Some(pipe) = &mut self.pipe {
+            return pipe.pour(client);
+        }
+        let full = self.is_full();
+        let taken = client.try_write(self.buf.filled())?;
+        self.buf.consume(taken);
+        if full && self.buf.is_empty() {
+            self.grow(backend, client);
+        }
+        Ok(taken)
+    }
+
+    fn is_full(&self) -> bool {
+        self.buf.len() == self.buf.capacity()
+    }
+
+    /// Makes more room. A read has filled the buffer, and all of it was taken, so this is probably a long
+    /// stream.
+    fn grow(&mut self, from: &Stream, to: &Stream) {
+        if self.buf.capacity() >= BUF_BYTES_MAX && !self.without {
+            self.pipe = SplicePipe::between(from, to);
+            self.without = self.pipe.is_none();
+        }
+        match self.pipe {
+            Some(_) => drop(self.buf.take_room()),
+            None => self.buf.grow_for_a_stream(BUF_BYTES_MAX),
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! The keys of a listener of raw TCP, and what must hold between them.
+
+use std::sync::Arc;
+
+use crate::config::{
+    Choice, Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional,
+    Placed, Places, Positive, ReadRule, Reader, TcpUrl, TermKeys, Tlv, True, UpstreamKeys, accept_proxy,
+    build_rules, fences_of,
+};
+use crate::decide::rules::{Action, Former, TcpFence, TcpResource, TcpRule, TcpToken};
+use crate::{scalars, section, words};
+
+/// The checked keys of a listener of raw TCP.
+#[derive(Debug)]
+pub struct Settings {
+    /// The keys, as they are read.
+    pub keys: TcpKeys,
+    /// Whether each connection begins with a PROXY header.
+    pub accept_proxy: bool,
+    /// The rule that all sessions fall under.
+    pub rule: Arc<TcpRule>,
+}
+
+section! {
+    /// A listener of any protocol over TCP.
+    pub struct TcpKeys = "a listener" {
+        ..listener: ListenerKeys,
+        /// The backend.
+        upstream: TcpUpstreamKeys,
+        /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, as the rule needs
+        /// it.
+        accept_proxy: Optional<Flag> => "true",
+        /// Limits for clients.
+        limits: Limits = "{}",
+        /// The one rule that all sessions fall under.
+        rules: List<RuleKeys> => "[{ name: db, resource: db/main, token: { proxy_tlv: 0xE1 } }]",
+    }
+}
+
+section! {
+    /// The backend.
+    pub struct TcpUpstreamKeys = "an upstream" {
+        /// The backend's address: tcp://HOST:PORT or unix:/PATH.
+        url: TcpUrl => "tcp://127.0.0.1:7000",
+        /// How long what a session sent may still take effect once its connection is lost. A session that is
+        /// cut waits as long for the backend to close its side.
+        settle_after: Positive = "60s",
+        /// v2 tells the backend the client's address in a PROXY header.
+        proxy_protocol: Choice<ProxyProtocol> = "none",
+        ..shared: UpstreamKeys,
+    }
+}
+
+section! {
+    /// Limits for clients.
+    pub struct Limits = "limits" {
+        /// How long TLS, a PROXY header and a first line may take to arrive, together.
+        header_timeout: Positive = "10s",
+        /// How large a PROXY header or a first line may be.
+        max_header_bytes: HeadSize = "64KiB",
+        /// How long a session may be idle. If left out, for ever.
+        idle_timeout: Optional<Positive> => "1h",
+        /// How many sessions may wait at once for older ones.
+        max_waiting: Count = "1024",
+    }
+}
+
+section! {
+    /// One rule.
+    pub struct RuleKeys = "a rule" => ReadRule<(), TcpFence> {
+        ..terms: TermKeys,
+        /// The resource's name, or where the client names it.
+        resource: Optional<Either<ResourceName, PlaceKeys>> => "db/main",
+        /// Where the token comes from.
+        token: Optional<TokenKeys>,
+        /// Several resources, each with its token, in place of resource and token.
+        fences: Optional<List<FenceKeys>>,
+    }
+}
+
+section! {
+    /// A resource and its token.
+    pub struct FenceKeys = "a fence" {
+        /// The resource's name, or where the client names it.
+        resource: Either<ResourceName, PlaceKeys> => "db/main",
+        /// Where the token comes from.
+        token: TokenKeys,
+    }
+}
+
+section! {
+    /// Where a client says something: exactly one of the two.
+    pub struct PlaceKeys = "resource" => TcpToken {
+        /// The TLV of the PROXY header that holds it.
+        proxy_tlv: Optional<Tlv> => "0xE0",
+        /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
+        preface: Optional<True> => "true",
+    }
+}
+
+section! {
+    /// Where a token comes from, and how it is written.
+    pub struct TokenKeys = "token" => ReadToken {
+        /// The TLV of the PROXY header that holds it.
+        proxy_tlv: Optional<Tlv> => "0xE1",
+        /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
+        preface: Optional<True> => "true",
+        ..form: FormatKeys,
+    }
+}
+
+/// Whether a backend is told the client's address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProxyProtocol {
+    /// It is not.
+    None,
+    /// In a PROXY header of version 2, without TLVs.
+    V2,
+}
+
+words! {
+    ProxyProtocol: "none" => ProxyProtocol::None, "v2" => ProxyProtocol::V2;
+}
+
+scalars! {
+    /// The name of a resource, in which nothing is captured.
+    ResourceName(Box<str>): "a name as \"db/main\"", "names", Form::Text, resource_name;
+}
+
+/// Where a token comes from and how it is written.
+#[derive(Clone, Debug)]
+pub struct ReadToken {
+    place: TcpToken,
+    form: FormatKeys,
+}
+
+impl PlaceKeys {
+    fn check(self, reader: &mut Reader) -> Option<TcpToken> {
+        place(reader, &self.places, self.proxy_tlv, self.preface)
+    }
+}
+
+impl TokenKeys {
+    fn check(self, reader: &mut Reader) -> Option<ReadToken> {
+        self.form.check_step(reader);
+        Some(ReadToken {
+            place: place(reader, &self.places, self.proxy_tlv, self.preface)?,
+            form: self.form,
+        })
+    }
+}
+
+fn place(reader: &mut Reader, places: &Places, tlv: Option<u8>, preface: Option<True>) -> Option<TcpToken> {
+    match (tlv, preface) {
+        (Some(kind), None) => Some(TcpToken::Tlv(kind)),
+        (None, Some(True)) => Some(TcpToken::Preface),
+        (Some(_), Some(True)) => {
+            let path = places.path("preface");
+            let message = format!("{path} can't be used together with proxy_tlv; keep one of them");
+            reader.problem(places.key("preface"), message);
+            None
+        }
+        (None, None) => {
+            let message = format!("{} lacks the key \"proxy_tlv\", or preface: true", places.name());
+            reader.problem(places.at, message);
+            None
+        }
+    }
+}
+
+impl RuleKeys {
+    fn check(self, reader: &mut Reader) -> Option<ReadRule<(), TcpFence>> {
+        let single = (self.resource, self.token);
+        let one = |places, resource, token| FenceKeys {
+            places,
+            resource,
+            token,
+        };
+        let fences = fences_of(reader, (&self.places, Action::Fence), single, self.fences, one)?;
+        let fences: Vec<Placed<TcpFence>> = fences
+            .into_iter()
+            .filter_map(|fence| fence.build(reader))
+            .collect();
+        let mut by_preface = fences
+            .iter()
+            .filter(|fence| fence.value.token == TcpToken::Preface);
+        if let (Some(_), Some(second)) = (by_preface.next(), by_preface.next()) {
+            let message = format!(
+                "{}: a second fence takes its token from the preface, but a session has only one preface; take this token from a proxy_tlv",
+                self.places.path("fences")
+            );
+            reader.problem(second.at, message);
+        }
+        Some(ReadRule {
+            terms: self.terms,
+            keys: (),
+            fences,
+        })
+    }
+}
+
+impl FenceKeys {
+    fn build(self, reader: &mut Reader) -> Option<Placed<TcpFence>> {
+        let ReadToken { place: token, form } = self.token;
+        let resource = match self.resource {
+            Either::Value(name) => TcpResource::Fixed(name),
+            Either::Map(TcpToken::Tlv(kind)) => TcpResource::Tlv(kind),
+            Either::Map(TcpToken::Preface) => TcpResource::Preface,
+        };
+        let wrong = match (&resource, token) {
+            (TcpResource::Tlv(kind), TcpToken::Tlv(other)) if *kind == other => {
+                "resource and token come from the same TLV; give each its own, as 0xE0 and 0xE1"
+            }
+            (TcpResource::Tlv(_), TcpToken::Preface) | (TcpResource::Preface, TcpToken::Tlv(_)) => {
+                "resource and token come from different places; take both from TLVs, or both from the preface"
+            }
+            _ => {
+                let value = TcpFence {
+                    resource,
+                    token,
+                    format: form.format,
+                    max_step: form.max_step,
+                };
+                let at = self.places.value("resource");
+                return Some(Placed { at, value });
+            }
+        };
+        reader.problem(
+            self.places.key("token"),
+            format!("{}: {wrong}", self.places.name()),
+        );
+        None
+    }
+}
+
+/// Nothing is agreed on inside of TLS: whatever the clients and the backend speak.
+const ALPN: &[&[u8]] = &[];
+
+/// Checks the keys of a listener. `None` means that a problem was reported.
+pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>> {
+    let backend = &keys.upstream;
+    if backend.shared.tls.is_some() && backend.proxy_protocol == ProxyProtocol::V2 {
+        // Backends want the header before the handshake.
+        let message = format!(
+            "{} can't be v2 where the connection to the backend has TLS",
+            backend.places.path("proxy_protocol")
+        );
+        reader.problem(backend.places.key("proxy_protocol"), message);
+    }
+    let listener =
+        keys.listener
+            .listener(reader, ALPN, &backend.shared, &backend.url, backend.settle_after)?;
+    let guards = reader.guards();
+    let build = |(): &(), fences, terms| TcpRule {
+        terms,
+        fences,
+        former: Former::under(Arc::clone(&guards)),
+    };
+    let (rules, mut fences) = build_rules(reader, &keys.listener, backend.settle_after, &keys.rules, build);
+    if let Some(second) = keys.rules.get(1) {
+        // Nothing in front of a session tells which of several rules it could be for.
+        let places = &second.terms.places;
+        let message = format!(
+            "{} is a second rule, but a listener with protocol: tcp can have only one; to use several fences at once, list them under fences; for other clients, add another listener",
+            places.name()
+        );
+        reader.problem(places.at, message);
+        fences.truncate(keys.rules[0].fences.len());
+    }
+    let rule = rules.into_iter().next()?;
+    let accept_proxy = accept_proxy(reader, &keys.places, keys.accept_proxy, rule.reads_tlvs());
+    Some(Configured {
+        listener,
+        rules: 1,
+        fences,
+        settings: Settings {
+            keys,
+            accept_proxy,
+            rule: Arc::new(rule),
+        },
+    })
+}
+
+fn resource_name(text: &str) -> Result<Box<str>, String> {
+    if text.is_empty() || text.len() > NAME_BYTES_MAX || text.chars().any(char::is_control) {
+        return Err(format!(
+            "{text:?} is not the name of a resource; it must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
+        ));
+    }
+    if text.contains(['{', '}']) {
+        return Err(format!(
+            "{text:?} has braces, and nothing is captured here: write one fixed name, or {{ proxy_tlv: 0xE0 }} or {{ preface: true }} without quotes"
+        ));
+    }
+    Ok(text.into())
+}
+
+const NAME_BYTES_MAX: usize = 512;

@@ -1,0 +1,8 @@
+//! Paths and functions that only programs written against a release use. Our own code, tests and benches don't.
+
+pub use crate::decide::{crew, fence, owner, proof, rules};
+pub use crate::gate::{admission, upstream};
+pub use crate::marks::{keeper, ledger, watcher};
+pub use crate::protocols::sql::{self as database, mysql, postgres};
+pub use crate::protocols::{http, redis, tcp};
+pub use crate::server::admin;

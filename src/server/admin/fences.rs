@@ -1,0 +1,300 @@
+//! Shows the fences and the audit trail. It changes nothing. A thread that may wait for the disk reads the
+//! ledger.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use serde::{Deserialize, Serialize};
+
+use super::problem::Problem;
+use super::{Admin, blocking};
+use crate::base::time::rfc3339;
+use crate::decide::crew::Want;
+use crate::marks::keeper::{FenceView, Keeper, Page};
+use crate::marks::ledger::etcd::PendingChange;
+use crate::marks::ledger::{AuditEntry, StoreError};
+
+/// One fence. Tokens are strings, because many programs round JSON numbers above 2^53.
+#[derive(Serialize, Debug)]
+pub(super) struct Fence {
+    resource: String,
+    /// The highest token seen.
+    highest: Option<String>,
+    /// The highest token that is durable; lower while a raise is under way.
+    mark: Option<String>,
+    format: &'static str,
+    in_flight: u64,
+    in_doubt: u64,
+    waiting: u64,
+    raised_at: Option<String>,
+    refused: u64,
+    /// What the change of the mark waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<String>,
+}
+
+impl Fence {
+    /// Adds what a change waits for, or would wait for. `pending` is the change that etcd had before the view.
+    fn explained(mut view: FenceView, keeper: &Keeper, mut pending: Option<PendingChange>) -> Fence {
+        pending
+            .take_if(|pending| matches!(pending.want, Want::Raise(level) if view.mark >= Some(level.token)));
+        let here = match (view.in_flight, view.in_doubt) {
+            _ if !is_changing(&view) => None,
+            (0, 0) => None,
+            (_, 0) => Some("older writes at this gate have no answer yet"),
+            _ => Some(
+                "an answer was lost at this gate, and its write may take effect until settle_after is over",
+            ),
+        };
+        let waits_for = keeper.why_waiting(&view.resource).or(here.map(str::to_owned));
+        if let Some(Want::Raise(level)) = pending.as_ref().map(|pending| pending.want) {
+            view.highest = view.highest.max(Some(level.token));
+        }
+        Fence {
+            waits_for: waits_for.or(pending.and_then(|pending| pending.why)),
+            ..view.into()
+        }
+    }
+}
+
+fn is_changing(view: &FenceView) -> bool {
+    view.highest != view.mark || view.waiting > 0
+}
+
+/// The fence of a change that this gate has no part in.
+fn seen_from_afar(pending: &PendingChange) -> FenceView {
+    let (Want::Raise(level) | Want::Reset(level, _)) = pending.want;
+    let mark = pending.mark.map(|mark| mark.token);
+    FenceView {
+        resource: pending.resource.clone(),
+        highest: mark,
+        mark,
+        format: pending.mark.unwrap_or(level).format,
+        in_flight: 0,
+        in_doubt: 0,
+        waiting: 0,
+        raised_at_ms: None,
+        refused: 0,
+    }
+}
+
+impl From<FenceView> for Fence {
+    fn from(view: FenceView) -> Fence {
+        let shown = |token| view.format.show(token).to_string();
+        Fence {
+            highest: view.highest.map(shown),
+            mark: view.mark.map(shown),
+            format: view.format.as_str(),
+            in_flight: view.in_flight,
+            in_doubt: view.in_doubt,
+            waiting: view.waiting,
+            raised_at: view.raised_at_ms.map(rfc3339),
+            refused: view.refused,
+            resource: view.resource,
+            waits_for: None,
+        }
+    }
+}
+
+/// A page of fences.
+#[derive(Serialize, Debug)]
+pub(super) struct Fences {
+    fences: Vec<Fence>,
+    /// The value of `after` for the next page.
+    next: Option<String>,
+}
+
+impl Fences {
+    /// A page of names that start with `prefix`. Only fences with a change under way say what they wait for.
+    fn listed(
+        admin: &Admin,
+        prefix: &str,
+        read: impl FnOnce() -> Result<Page, StoreError>,
+    ) -> Result<Fences, StoreError> {
+        let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
+        // After the pending changes: one that ends in between is then in both, and not in neither.
+        let page = read()?;
+        let fence = |view: FenceView| match pending.remove(&view.resource) {
+            None if !is_changing(&view) => view.into(),
+            pending => Fence::explained(view, &keeper, pending),
+        };
+        Ok(Fences {
+            fences: page.fences.into_iter().map(fence).collect(),
+            next: page.next,
+        })
+    }
+
+    /// The fences of this gate and those of the `pending` changes, each with what it waits for.
+    fn explained(
+        views: Vec<FenceView>,
+        keeper: &Keeper,
+        mut pending: BTreeMap<String, PendingChange>,
+    ) -> Fences {
+        let views = pending.values().map(seen_from_afar).chain(views);
+        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
+        let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
+        Fences {
+            fences: views.into_iter().take(LIMIT).map(fence).collect(),
+            next: None,
+        }
+    }
+}
+
+/// The changes that wait for an active gate, by their resources. It blocks the thread.
+fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
+    let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
+    all.map(|pending| (pending.resource.clone(), pending)).collect()
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListQuery {
+    prefix: Option<String>,
+    after: Option<String>,
+    limit: Option<usize>,
+    resource: Option<String>,
+}
+
+/// `GET /api/v1/fences`.
+pub(super) async fn list(
+    State(admin): State<Admin>,
+    query: Result<Query<ListQuery>, QueryRejection>,
+) -> Result<Json<Fences>, Problem> {
+    let query = understood(query)?;
+    let limit = limit(query.limit)?;
+    if query.resource.is_some() && (query.prefix.is_some() || query.after.is_some()) {
+        return Err(Problem::bad(
+            "resource can't be combined with prefix or after: it names one fence",
+        ));
+    }
+    let fences = read(&admin.clone(), move |keeper| {
+        let Some(resource) = query.resource else {
+            let prefix = query.prefix.unwrap_or_default();
+            return Fences::listed(&admin, &prefix, || {
+                keeper.list(&prefix, query.after.as_deref(), limit)
+            });
+        };
+        let (mut pending, view) = (pending(&admin, &resource, 1), keeper.show(&resource)?);
+        pending.retain(|name, _| *name == resource);
+        Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
+    })
+    .await?;
+    Ok(Json(fences))
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SearchQuery {
+    text: String,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+/// `GET /api/v1/fences/search`.
+pub(super) async fn search(
+    State(admin): State<Admin>,
+    query: Result<Query<SearchQuery>, QueryRejection>,
+) -> Result<Json<Fences>, Problem> {
+    let query = understood(query)?;
+    let limit = limit(query.limit)?;
+    let fences = read(&admin.clone(), move |keeper| {
+        Fences::listed(&admin, "", || keeper.search(&query.text, query.after, limit))
+    })
+    .await?;
+    Ok(Json(fences))
+}
+
+/// `GET /api/v1/fences/waiting`.
+pub(super) async fn waiting(State(admin): State<Admin>) -> Result<Json<Fences>, Problem> {
+    let fences = blocking(move || {
+        let keeper = admin.keeper();
+        Fences::explained(keeper.waiting(LIMIT), &keeper, pending(&admin, "", LIMIT))
+    });
+    Ok(Json(fences.await?))
+}
+
+/// One reset in the audit trail.
+#[derive(Serialize, Debug)]
+struct AuditLine {
+    sequence: u64,
+    resource: String,
+    /// The highest token seen before the reset. `None` if there was none.
+    from: Option<String>,
+    to: String,
+    at: String,
+    reason: String,
+    by: String,
+}
+
+impl From<AuditEntry> for AuditLine {
+    fn from(entry: AuditEntry) -> AuditLine {
+        AuditLine {
+            sequence: entry.sequence,
+            resource: entry.name,
+            from: Some(entry.audit.from).filter(|from| !from.is_empty()),
+            to: entry.mark.format.show(entry.mark.token).to_string(),
+            at: rfc3339(entry.mark.raised_at_ms),
+            reason: entry.audit.reason,
+            by: entry.audit.by,
+        }
+    }
+}
+
+/// The latest resets. The newest is the first.
+#[derive(Serialize, Debug)]
+pub(super) struct AuditTrail {
+    audit: Vec<AuditLine>,
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AuditQuery {
+    limit: Option<usize>,
+}
+
+/// `GET /api/v1/audit`.
+pub(super) async fn audit(
+    State(admin): State<Admin>,
+    query: Result<Query<AuditQuery>, QueryRejection>,
+) -> Result<Json<AuditTrail>, Problem> {
+    let limit = limit(understood(query)?.limit)?;
+    let entries = read(&admin, move |keeper| keeper.audit_trail(limit)).await?;
+    Ok(Json(AuditTrail {
+        audit: entries.into_iter().map(AuditLine::from).collect(),
+    }))
+}
+
+/// One fence, if a token was seen for this resource.
+pub(super) async fn show(admin: &Admin, resource: String) -> Result<Option<FenceView>, Problem> {
+    read(admin, move |keeper| keeper.show(&resource)).await
+}
+
+/// Asks the keeper on a thread that may wait for the disk.
+async fn read<T: Send + 'static>(
+    admin: &Admin,
+    ask: impl FnOnce(&Keeper) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, Problem> {
+    let keeper = admin.keeper();
+    let answer = blocking(move || ask(&keeper)).await?;
+    answer.map_err(|error| Problem::unread(&error))
+}
+
+pub(super) fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
+    query
+        .map(|Query(query)| query)
+        .map_err(|rejection| Problem::bad(rejection.body_text()))
+}
+
+/// Limits the size of a page. `next` tells where the following page begins.
+pub(super) fn limit(asked: Option<usize>) -> Result<usize, Problem> {
+    match asked {
+        None => Ok(LIMIT),
+        Some(0) => Err(Problem::bad("limit: at least 1")),
+        Some(n) => Ok(n.min(LIMIT_MAX)),
+    }
+}
+
+const LIMIT: usize = 100;
+const LIMIT_MAX: usize = 1000;

@@ -1,0 +1,113 @@
+//! The gates that share this gate's marks, for the API, readiness and metrics.
+
+use axum::Json;
+use axum::extract::State;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::Admin;
+use crate::base::time::rfc3339;
+use crate::marks::ledger::etcd::{Member, MemberState};
+use crate::observe::instance;
+
+/// One gate. Of another gate with `store.active: one`, only the name is known.
+#[derive(Serialize, Default, Debug)]
+struct Gate {
+    name: String,
+    /// One run of the gate, as the keys in etcd name it.
+    id: Option<String>,
+    state: &'static str,
+    this: bool,
+    version: Option<String>,
+    since: Option<String>,
+    /// For a gate that was retired: how long new holders of its resources still wait, if no proof comes.
+    wait_ms: Option<u64>,
+    /// Why this gate stands by, or what else new holders wait for after a gate was retired.
+    why: Option<String>,
+}
+
+impl From<Member> for Gate {
+    fn from(member: Member) -> Gate {
+        let state = word(&member.state);
+        let (wait_ms, why) = match member.state {
+            MemberState::Retired { wait_left, why } => (u64::try_from(wait_left.as_millis()).ok(), why),
+            MemberState::Active | MemberState::Stopped => (None, None),
+        };
+        Gate {
+            name: member.who,
+            id: Some(member.id.to_string()),
+            state,
+            this: member.is_this,
+            version: Some(member.version),
+            since: Some(rfc3339(member.since_ms)),
+            wait_ms,
+            why,
+        }
+    }
+}
+
+/// `GET /api/v1/gates`. It asks nobody, so it also answers while etcd is away, with what this gate knew last.
+pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
+    let (members, is_active) = (members(&admin), admin.keeper().is_owner());
+    let mode = if members.is_some() { "all" } else { "one" };
+    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect();
+    let owner = admin.agent.as_ref().and_then(|agent| agent.status().owner);
+    let other_owner = owner.filter(|owner| !is_active && *owner != instance());
+    gates.extend(other_owner.map(|name| Gate {
+        name,
+        state: "active",
+        ..Gate::default()
+    }));
+    if !gates.iter().any(|gate| gate.this) {
+        gates.push(Gate {
+            name: instance(),
+            state: "active",
+            this: true,
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            since: Some(rfc3339(admin.metrics.recent.since_ms)),
+            ..Gate::default()
+        });
+    }
+    for gate in gates.iter_mut().filter(|gate| gate.this && !is_active) {
+        (gate.state, gate.why) = ("standby", Some(why_standing_by(&admin)));
+    }
+    gates.sort_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
+    Json(json!({ "active": mode, "gates": gates }))
+}
+
+/// Why this gate lets no fenced request through. Only for a gate that doesn't.
+pub(super) fn why_standing_by(admin: &Admin) -> String {
+    let Some(agent) = &admin.agent else {
+        return admin.keeper().why_no_owner().1.to_owned();
+    };
+    let status = agent.status();
+
+    let other_owner = status.owner.filter(|owner| *owner != instance());
+    let why = status
+        .history
+        .or(status.unreachable)
+        .or_else(|| agent.why_standing_by());
+    why.or_else(|| other_owner.map(|owner| format!("{owner} is the active gate")))
+        .unwrap_or_else(|| "etcd has not confirmed yet that this gate may be active".to_owned())
+}
+
+pub(super) fn set_gauges(admin: &Admin) {
+    if let Some(members) = members(admin) {
+        for state in ["active", "stopped", "retired"] {
+            let count = members.iter().filter(|one| word(&one.state) == state).count();
+            admin.metrics.owner.set_gates(state, count);
+        }
+    }
+}
+
+fn members(admin: &Admin) -> Option<Vec<Member>> {
+    admin.agent.as_ref()?.members()
+}
+
+fn word(state: &MemberState) -> &'static str {
+    match state {
+        MemberState::Active => "active",
+        MemberState::Stopped => "stopped",
+        MemberState::Retired { .. } => "retired",
+    }
+}

@@ -1,0 +1,262 @@
+//! The address for operators: a page, health, readiness, metrics, events, the configuration in use, and the
+//! fences, which an operator can raise and reset. Requests to the store never come through here.
+//!
+//! It listens on a loopback address only, unless clients must show a token or a certificate. With the token
+//! or the certificate, a client may do everything. `guard.rs` refuses requests that a page of another site
+//! sends from an operator's browser.
+
+mod body;
+mod effective;
+mod events;
+mod fences;
+mod floors;
+mod gates;
+mod guard;
+mod listeners;
+mod older;
+mod operate;
+mod page;
+mod problem;
+mod recent;
+mod reload;
+mod remarks;
+mod serve;
+mod upstreams;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwap;
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+pub use self::effective::Effective;
+use self::guard::Guard;
+pub use self::listeners::Gates;
+use self::problem::Problem;
+pub use self::reload::{NotReloaded, Reload, Reloaded};
+pub use self::serve::serve;
+use crate::base::Secret;
+use crate::base::clock::wall_ms;
+use crate::base::time::rfc3339;
+use crate::marks::keeper::{CurrentKeeper, Keeper};
+use crate::marks::ledger::etcd::{self, Agent};
+use crate::net::ServerTls;
+use crate::observe::log::Lines;
+use crate::observe::{Levels, Metrics, TextFormat};
+
+/// What the admin address shows and acts on.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    /// The fences.
+    pub current_keeper: Arc<CurrentKeeper>,
+    /// The agent that watches the ownership of a shared store.
+    pub agent: Option<Arc<Agent>>,
+    /// The metrics.
+    pub metrics: Arc<Metrics>,
+    /// The log, which counts the lines that it had to drop.
+    pub log: Lines,
+    /// How many connections may be open at the same time.
+    pub connections_max: usize,
+    /// Whether this instance takes writes: from the moment that every listener is open until it is told to
+    /// stop.
+    pub ready: Arc<AtomicBool>,
+    /// TLS towards its clients.
+    pub tls: Option<Arc<ServerTls>>,
+    /// The token that clients must show, if there is one.
+    pub token: Option<Secret>,
+    /// The configuration in use.
+    pub effective: Arc<ArcSwap<Effective>>,
+    /// The listeners in use.
+    pub gates: Arc<ArcSwap<Gates>>,
+    /// Takes orders to read the configuration again.
+    pub reloads: mpsc::Sender<Reload>,
+}
+
+impl Admin {
+    fn keeper(&self) -> Arc<Keeper> {
+        self.current_keeper.get()
+    }
+}
+
+fn router(admin: Admin) -> Router {
+    let guard = Guard {
+        token: admin.token.clone(),
+        secure: admin.tls.is_some(),
+    };
+    page::routes()
+        .route("/healthz", get(|| async { "alive\n" }))
+        .route("/readyz", get(readyz))
+        .route("/metrics", get(metrics))
+        .route("/api/v1/fences", get(fences::list))
+        .route("/api/v1/fences/raise", post(operate::raise))
+        .route("/api/v1/fences/reset", post(operate::reset))
+        .route("/api/v1/floors", get(floors::list))
+        .route("/api/v1/floors/reset", post(floors::reset))
+        .route("/api/v1/gates", get(gates::list))
+        .route("/api/v1/audit", get(fences::audit))
+        .route("/api/v1/config", get(config))
+        .route("/api/v1/config/reload", post(reload::reload))
+        .route("/api/v1/events", get(events::follow))
+        .route("/api/v1/fences/search", get(fences::search))
+        .route("/api/v1/fences/waiting", get(fences::waiting))
+        .route("/api/v1/refusals", get(recent::refusals))
+        .route("/api/v1/timelines", get(recent::timelines))
+        .route("/api/v1/rules", get(listeners::rules))
+        .route("/api/v1/explain", post(listeners::explain))
+        .route("/api/v1/upstreams/check", post(listeners::check_upstreams))
+        .route(
+            "/api/v1/upstreams/forget-primary",
+            post(upstreams::forget_primary),
+        )
+        .route("/api/v1/status", get(status))
+        .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "not-found", "there is nothing here") })
+        .method_not_allowed_fallback(|| async {
+            Problem::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method-not-allowed",
+                "this path does not take this method",
+            )
+        })
+        .layer(axum::middleware::from_fn_with_state(
+            Arc::new(guard),
+            guard::guard,
+        ))
+        .with_state(admin)
+}
+
+/// Answers 200 as long as writes can be admitted. A store that fails changes nothing: writes with the highest
+/// token go on, and another instance could not help. The wait after a crash changes nothing either, because
+/// only raises have to wait. A listener without a primary counts only with `?upstreams`: the others go on.
+async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    let (mut code, body) = readiness(&admin);
+    let asks = |query: String| {
+        query
+            .split('&')
+            .any(|option| option.split('=').next() == Some("upstreams"))
+    };
+    if body["upstreams"] == "failing" && query.is_some_and(asks) {
+        code = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    (code, Json(body)).into_response()
+}
+
+/// The body of `/readyz`, and more about this instance.
+async fn status(State(admin): State<Admin>) -> Json<Value> {
+    let (keeper, metrics) = (admin.keeper(), &admin.metrics);
+    let (_, mut body) = readiness(&admin);
+    body["version"] = json!(env!("CARGO_PKG_VERSION"));
+    body["now"] = json!(rfc3339(wall_ms()));
+    body["started_at"] = json!(rfc3339(metrics.recent.since_ms));
+    body["fences"] = json!(keeper.fences());
+    body["in_flight"] = json!(keeper.in_flight());
+    body["in_doubt"] = json!(keeper.in_doubt());
+    body["last_reload_successful"] = json!(metrics.last_reload_successful());
+    body["log_lines_dropped"] = json!(admin.log.dropped());
+    body["listeners"] = upstreams::listed(&admin);
+    body["warnings"] = listeners::warnings(&admin.gates.load());
+    let locks = metrics.locks.all().into_iter();
+    body["locks"] = locks
+        .map(|(name, trouble)| json!({ "name": name, "trouble": trouble }))
+        .collect();
+    Json(body)
+}
+
+fn readiness(admin: &Admin) -> (StatusCode, Value) {
+    let keeper = admin.keeper();
+    let owner = keeper.is_owner();
+    let ready = admin.ready.load(Ordering::SeqCst) && owner;
+    let code = if ready {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    let status = admin.agent.as_ref().map(|agent| agent.status());
+    let trouble = status.as_ref().and_then(|status| {
+        let doubtful = status.history.as_deref().map(|why| ("doubtful", why));
+        let unreachable = status.unreachable.as_deref();
+        let lapsed = "the owner's lease could not be renewed in time";
+        let unreachable = unreachable.or((status.role == etcd::Role::Lapsed).then_some(lapsed));
+        doubtful.or(unreachable.map(|why| ("unreachable", why)))
+    });
+    let (store, why) = match trouble {
+        Some((word, why)) => (word, Some(why)),
+        None if keeper.store_is_failing() || !owner && admin.agent.is_none() => ("failing", None),
+        None => ("ok", None),
+    };
+    let left_ms = keeper.hold_left().as_micros().div_ceil(1000);
+    let mut body = json!({
+        "ready": ready,
+        "role": if owner { "active" } else { "standby" },
+        "store": store,
+        "crash_wait_ms": u64::try_from(left_ms).unwrap_or(u64::MAX),
+    });
+    if let Some(have_primaries) = upstreams::have_primaries(admin) {
+        body["upstreams"] = json!(if have_primaries { "ok" } else { "failing" });
+    }
+    if let Some(status) = &status {
+        body["owner"] = json!(status.owner);
+        body["store_trouble"] = json!(why);
+        if !owner {
+            body["why_standby"] = json!(gates::why_standing_by(admin));
+        }
+    }
+    (code, body)
+}
+
+async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Response, Problem> {
+    let keeper = admin.keeper();
+    let levels = Levels {
+        in_flight: keeper.in_flight(),
+        in_doubt: i64::try_from(keeper.in_doubt()).unwrap_or(i64::MAX),
+        fences: i64::try_from(keeper.fences()).unwrap_or(i64::MAX),
+        observed: i64::try_from(keeper.observed()).unwrap_or(i64::MAX),
+        owner: keeper.is_owner(),
+        dropped_lines: admin.log.dropped(),
+    };
+    let floors = i64::try_from(keeper.floors().all().len()).unwrap_or(i64::MAX);
+    admin.metrics.forgetting.floors.set(floors);
+    let format = wanted(&headers);
+    let kind = [(header::CONTENT_TYPE, format.content_type())];
+    blocking(move || {
+        upstreams::set_gauges(&admin);
+        gates::set_gauges(&admin);
+        (kind, admin.metrics.text(levels, format)).into_response()
+    })
+    .await
+}
+
+/// `OpenMetrics` for clients that ask for it. All others get the older text format.
+fn wanted(headers: &HeaderMap) -> TextFormat {
+    let names_it = headers.get_all(header::ACCEPT).iter().any(|value| {
+        value
+            .to_str()
+            .is_ok_and(|text| text.contains("application/openmetrics-text"))
+    });
+    if names_it {
+        TextFormat::OpenMetrics
+    } else {
+        TextFormat::Prometheus
+    }
+}
+
+async fn config(State(admin): State<Admin>) -> Result<Response, Problem> {
+    let effective = admin.effective.load_full();
+    blocking(move || {
+        let mut json = effective.json.clone();
+        older::add_members(&mut json);
+        Json(json).into_response()
+    })
+    .await
+}
+
+/// Does slow work on another thread, because this thread also accepts the clients' connections.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
+}

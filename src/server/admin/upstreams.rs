@@ -1,0 +1,89 @@
+//! What the listeners know about the roles of their servers, for the status, readiness, metrics and events. An
+//! operator can overrule it.
+
+use axum::Json;
+use axum::extract::{Request, State};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::problem::Problem;
+use super::{Admin, blocking, body};
+use crate::base::Reason;
+use crate::gate::upstream::Finding;
+use crate::observe::UpstreamChange;
+use crate::observe::events::Text;
+
+/// Each listener whose servers are asked, by its name.
+fn findings(admin: &Admin) -> Vec<(String, Finding)> {
+    let gates = admin.gates.load();
+    let found = gates
+        .iter()
+        .filter_map(|(listener, gate)| Some((listener.name.to_string(), gate.finding()?)));
+    found.collect()
+}
+
+/// The member `listeners` of the status.
+pub(super) fn listed(admin: &Admin) -> Value {
+    let one = |(name, finding): (String, Finding)| {
+        json!({
+            "name": name,
+            "state": finding.state.as_str(),
+            "server": finding.server.map(|server| server.to_string()),
+            "trouble": finding.trouble,
+        })
+    };
+    findings(admin).into_iter().map(one).collect()
+}
+
+/// Whether each listener leads to a primary, as far as that is known. `None` if the gate asks no server.
+pub(super) fn have_primaries(admin: &Admin) -> Option<bool> {
+    let all = findings(admin).into_iter();
+    all.map(|(_, finding)| !finding.state.is_failing())
+        .reduce(|all, one| all && one)
+}
+
+pub(super) fn set_gauges(admin: &Admin) {
+    let all = findings(admin);
+    let all = all
+        .iter()
+        .map(|(name, finding)| (&**name, finding.state, finding.trouble.is_some()));
+    admin.metrics.set_upstreams(all);
+}
+
+/// The members of an event.
+pub(super) fn members(change: &UpstreamChange) -> Vec<(&'static str, Value)> {
+    vec![
+        ("listener", json!(change.listener)),
+        ("state", json!(change.state.as_str())),
+        ("server", json!(change.server)),
+        ("before", json!(change.before)),
+        ("closed", json!(change.closed)),
+        ("reason", json!(change.trouble.as_ref().map(Text::of))),
+    ]
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+struct Order {
+    listener: String,
+}
+
+/// `POST /api/v1/upstreams/forget-primary`: all gates choose the listener's primary anew, from the servers that answer.
+pub(super) async fn forget_primary(
+    State(admin): State<Admin>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let Order { listener } = body::read(request).await?;
+    let gates = admin.gates.load_full();
+    let gate = gates.iter().find(|(one, _)| *one.name == *listener).cloned();
+    let outcome = blocking(move || gate?.1.forget_primary()).await?;
+    let unknown = || Problem::bad(format!("no listener with several servers is named {listener:?}"));
+    outcome
+        .ok_or_else(unknown)?
+        .map_err(|why| Problem::later(Reason::StoreUnavailable, why))?;
+    tracing::warn!(
+        listener,
+        "an operator has made the gates forget the newest primary"
+    );
+    Ok(Json(json!({ "listener": listener })))
+}
