@@ -1,6 +1,7 @@
 //! Measures how many raises a second become durable in a real etcd, first one by one and then all at once, and
 //! how long a new owner needs to read many marks: `cargo bench --bench etcd`.
 
+#[allow(dead_code, unused_imports, reason = "the bench uses only a part")]
 #[path = "../tests/harness/mod.rs"]
 mod harness;
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 
+use crate::clients::held::entrance;
 use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY, program, run};
 use crate::harness::gate::Setup;
-use crate::held::entrance;
 
 /// Reads pass, so that each command gets as far as its write.
 const BUCKET: &str = r#"

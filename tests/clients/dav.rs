@@ -5,9 +5,9 @@
 use std::fs;
 use std::process::Stdio;
 
+use crate::clients::held::{entrance, held};
 use crate::harness::backends::{Apache, Nginx, ProgramOutput, program, python, run};
 use crate::harness::gate::{Gate, RULE, Setup, ask, rule_with};
-use crate::held::{entrance, held};
 use tempfile::TempDir;
 
 // ---- litmus

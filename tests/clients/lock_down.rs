@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::bypass::{bypass, psql, says};
+use crate::clients::bypass::{bypass, psql, says};
 use crate::harness::backends::{Apache, Nginx, installed, program, run};
 use crate::harness::gate::{self, Setup, ask, put, wait_until};
 use crate::harness::locks::{PASSWORD, Service};

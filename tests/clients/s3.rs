@@ -7,10 +7,10 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::mpsc::channel;
 
+use crate::clients::held::entrance;
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python, run};
 use crate::harness::gate::{self, Conn, Gate, PATIENCE, Pki, RawBackend, Setup, read_request};
 use crate::harness::secrets::Secrets;
-use crate::held::entrance;
 use tempfile::TempDir;
 
 /// A bucket is one resource. Requests for the bucket itself, such as a bulk delete, belong to it, too.

@@ -149,7 +149,7 @@ fn each_spelling_of_a_value_gives_the_result_of_the_clean_one() {
         for other in *others {
             let text = with(pair, other);
             assert_same(&with(pair, clean), &text);
-            assert_eq!(crate::schema::problems(&text), [""; 0], "{other}");
+            assert_eq!(crate::command_line::schema::problems(&text), [""; 0], "{other}");
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use std::thread;
 
-use crate::client::{CANCEL_REQUEST, opening};
-use crate::database::{BLOCKED, Database, fails, raise};
+use crate::databases::client::{CANCEL_REQUEST, opening};
+use crate::databases::database::{BLOCKED, Database, fails, raise};
 use crate::harness::gate::{PATIENCE, wait_until};
 use crate::harness::locks::Service;
 use crate::harness::relay::{Relay, Way};

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::client::{Client, Login, Protocol, text};
+use crate::databases::client::{Client, Login, Protocol, text};
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program, remove_at_exit};
 use crate::harness::relay::Relay;

@@ -3,8 +3,8 @@
 use std::mem::ManuallyDrop;
 use std::process::Command;
 
-use crate::client::{Login, Protocol};
-use crate::database::Database as Shared;
+use crate::databases::client::{Login, Protocol};
+use crate::databases::database::Database as Shared;
 use crate::harness::backends::free_port;
 use crate::harness::etcd::Etcd;
 use crate::harness::failover::{Holders, assert_has_primary, assert_in_order, wait_for_upstream};

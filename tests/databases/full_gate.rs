@@ -1,7 +1,7 @@
 //! Sessions of an older holder that take all of `upstream.max_connections` can't keep a new holder out.
 
-use crate::client::{Client, Login};
-use crate::database::{Database, fails, insert};
+use crate::databases::client::{Client, Login};
+use crate::databases::database::{Database, fails, insert};
 use crate::harness::gate::{Gate, Setup, wait_until};
 
 for_both!(

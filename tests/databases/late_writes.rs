@@ -2,8 +2,8 @@
 
 use std::net::Shutdown;
 
-use crate::client::Login;
-use crate::database::{BLOCKED, Database, fails, insert, raise};
+use crate::databases::client::Login;
+use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::dice::Dice;
 use crate::harness::gate::sessions::wait_for_metric;

@@ -1,8 +1,8 @@
 //! With several active gates and no `upstream.username`, only a new holder's login can end an old session. Whatever
 //! happens to the gates or to etcd, that login must hear of a statement that has outlasted `settle_after`.
 
-use crate::client::Client;
-use crate::database::{BLOCKED, Database};
+use crate::databases::client::Client;
+use crate::databases::database::{BLOCKED, Database};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, Setup, ask, wait_until, waiting};

@@ -1,7 +1,7 @@
 //! A token belongs to its lock: a login can say which lock that is.
 
-use crate::client::Login;
-use crate::database::{Database, fails, insert};
+use crate::databases::client::Login;
+use crate::databases::database::{Database, fails, insert};
 use crate::harness::gate::{Gate, Setup, fences};
 
 for_both!(

@@ -1,7 +1,7 @@
 //! The parts of MySQL's protocol that PostgreSQL doesn't have.
 
-use crate::client::{DEPRECATE_EOF, Login, PACKET_MAX};
-use crate::database::{BLOCKED, Database, PKI, fails, insert, raise};
+use crate::databases::client::{DEPRECATE_EOF, Login, PACKET_MAX};
+use crate::databases::database::{BLOCKED, Database, PKI, fails, insert, raise};
 use crate::harness::gate::{Gate, wait_until, waiting};
 
 #[test]

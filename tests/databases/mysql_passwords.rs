@@ -6,12 +6,12 @@ use std::process::Command;
 
 use mysql_async::prelude::Queryable;
 
-use crate::database::{BY_USER, Database, PKI, fails, output, raise};
+use crate::databases::database::{BY_USER, Database, PKI, fails, output, raise};
+use crate::databases::tls::with_tls;
 use crate::harness::gate::{Gate, fences, is_long_run, program};
 use crate::harness::locks::{PASSWORD, oracle_program};
 use crate::harness::pages::at;
 use crate::harness::skip;
-use crate::tls::with_tls;
 
 #[test]
 fn mysql_client_logs_in_under_hold() {

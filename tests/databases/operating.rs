@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::process::Command;
 
-use crate::client::{FLUSH, SYNC, extended};
-use crate::database::{BLOCKED, Database, fails, insert, output};
+use crate::databases::client::{FLUSH, SYNC, extended};
+use crate::databases::database::{BLOCKED, Database, fails, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, program, wait_until};
 use crate::harness::pages::{blocks, page};

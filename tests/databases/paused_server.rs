@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{Protocol, message};
-use crate::database::Database;
+use crate::databases::client::{Protocol, message};
+use crate::databases::database::Database;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, wait_until};
 

@@ -1,10 +1,10 @@
 //! The parts of PostgreSQL's protocol that MySQL doesn't have.
 
-use crate::client::{
+use crate::databases::client::{
     BIND, CANCEL_REQUEST, Client, EXECUTE, FLUSH, GSS_REQUEST, Login, SSL_REQUEST, SYNC, extended, message,
     opening, parse, text,
 };
-use crate::database::{BLOCKED, Database, fails, insert, raise};
+use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, PATIENCE, wait_until, waiting};
 use crate::harness::relay::Way;
@@ -366,7 +366,7 @@ fn types_of_answers(client: &mut Client) -> String {
         match client.message() {
             Ok((b'D', row)) if row.ends_with(b"end") => return types + &text(&client.until(b'Z').unwrap()),
             Ok((kind, _)) => types.push(kind.into()),
-            Err(error) if error == crate::client::CLOSED => return types,
+            Err(error) if error == crate::databases::client::CLOSED => return types,
             Err(error) => types += &format!("({error})"),
         }
     }

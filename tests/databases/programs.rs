@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use crate::database::{BY_USER, Database, fails, insert, output};
+use crate::databases::database::{BY_USER, Database, fails, insert, output};
 use crate::harness::gate::Gate;
 use crate::harness::locks::{PASSWORD, postgres_program};
 use crate::harness::pages::at;

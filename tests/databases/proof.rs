@@ -5,8 +5,8 @@ mod remote_work;
 
 use std::process::Command;
 
-use crate::client::{Client, Login, Protocol, extended, message};
-use crate::database::{Database, PKI, insert, output, raise};
+use crate::databases::client::{Client, Login, Protocol, extended, message};
+use crate::databases::database::{Database, PKI, insert, output, raise};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until, waiting};

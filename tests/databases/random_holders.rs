@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{Answer, Client};
-use crate::database::{Database, insert};
+use crate::databases::client::{Answer, Client};
+use crate::databases::database::{Database, insert};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, wait_until};
 use crate::harness::relay::{Relay, Way};

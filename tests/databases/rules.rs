@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::client::Login;
-use crate::database::{BY_TLV, Database, fails, insert};
+use crate::databases::client::Login;
+use crate::databases::database::{BY_TLV, Database, fails, insert};
 use crate::harness::gate::{fences, sessions};
 
 for_both!(

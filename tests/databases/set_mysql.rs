@@ -1,7 +1,7 @@
 //! In MySQL only a login presents a token. Every other way to set it is an error.
 
-use crate::client::{Client, PACKET_MAX};
-use crate::database::{BY_USER, Database, fails, insert};
+use crate::databases::client::{Client, PACKET_MAX};
+use crate::databases::database::{BY_USER, Database, fails, insert};
 
 for_both!(login_with_a_name_that_its_rule_does_not_read_is_refused);
 

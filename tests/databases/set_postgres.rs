@@ -1,7 +1,7 @@
 //! A statement that sets a token or a resource in PostgreSQL takes effect, or is an error.
 
-use crate::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
-use crate::database::{Database, fails, insert, raise};
+use crate::databases::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
+use crate::databases::database::{Database, fails, insert, raise};
 use crate::harness::gate::{Gate, fences};
 
 /// `#` stands for the token.

@@ -6,8 +6,8 @@ use fencegate::wire::mysql::{MysqlConversation, MysqlStatements, Reading, packet
 use fencegate::wire::postgres::{PostgresConversation, PostgresStatements, Value};
 use fencegate::wire::sql::Names;
 
-use crate::client::message;
-use crate::database::Database;
+use crate::databases::client::message;
+use crate::databases::database::Database;
 use crate::harness::gate::dice::{Dice, rounds, seed};
 
 #[test]

@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
 
-use crate::client::{CANCEL_REQUEST, SSL_REQUEST, message, opening};
-use crate::database::{BLOCKED, BY_TLV, BY_USER, Database, PKI, fails, insert, output, raise};
+use crate::databases::client::{CANCEL_REQUEST, SSL_REQUEST, message, opening};
+use crate::databases::database::{BLOCKED, BY_TLV, BY_USER, Database, PKI, fails, insert, output, raise};
 use crate::harness::gate::{Conn, Gate, Pki, Setup, fences, sessions};
 use crate::harness::locks::postgres_program;
 

@@ -4,13 +4,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use crate::client::Client;
-use crate::database::{BLOCKED, Database, fails, insert};
+use crate::databases::client::Client;
+use crate::databases::database::{BLOCKED, Database, fails, insert};
+use crate::databases::transactions_postgres::batch;
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
 use crate::harness::relay::Way;
-use crate::transactions_postgres::batch;
 
 for_both!(
     one_connection_serves_many_orders,

@@ -1,6 +1,6 @@
 //! `scope: transaction` while the server or etcd fails.
 
-use crate::database::{Database, insert};
+use crate::databases::database::{Database, insert};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{PATIENCE, Setup, ask, wait_until};

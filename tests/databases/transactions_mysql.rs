@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use crate::database::{BLOCKED, Database, fails, insert};
+use crate::databases::database::{BLOCKED, Database, fails, insert};
 use crate::harness::locks::PASSWORD;
 
 #[test]

@@ -1,7 +1,7 @@
 //! `scope: transaction` in PostgreSQL: the extended protocol, snapshots, COPY, and real drivers.
 
-use crate::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
-use crate::database::{BLOCKED, Database, fails, insert, output};
+use crate::databases::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
+use crate::databases::database::{BLOCKED, Database, fails, insert, output};
 use crate::harness::pages::at;
 
 /// The statements in the extended protocol, with one Sync.

@@ -5,7 +5,7 @@
 
 use std::io::Read;
 
-use crate::database::{Database, insert};
+use crate::databases::database::{Database, insert};
 use crate::harness::gate::sessions::{self, Backend, Manners};
 use crate::harness::gate::{Front, Gate, Setup, Stub, ask, wait_until};
 use crate::harness::redis;

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use serde_json::Value;
 
-use crate::database::{Database, insert};
+use crate::databases::database::{Database, insert};
 use crate::harness::gate::sessions::{self, Backend, Manners};
 use crate::harness::gate::{Conn, Gate, Setup, ask, put, start_with};
 use crate::harness::redis;

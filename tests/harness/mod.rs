@@ -1,7 +1,5 @@
-//! Shared code of the test programs: it starts the gate as a child process, stores and lock services on
-//! loopback, and clients. Each test program compiles this folder for itself.
-
-#![allow(dead_code, unused_imports, reason = "no test program uses all of it")]
+//! Shared code of the tests: it starts the gate as a child process, stores and lock services on loopback, and
+//! clients.
 
 pub mod admin;
 pub mod backends;

@@ -7,7 +7,7 @@ use crate::harness::gate::{
     Conn, Gate, RULE, Reply, Setup, Stub, ask, assert_never_backwards, head, put, rule_with, wait_until,
     waiting,
 };
-use crate::standby::{port_of, role, wait_active};
+use crate::http::standby::{port_of, role, wait_active};
 
 const PREFIX: &str = "/fencegate/test/";
 

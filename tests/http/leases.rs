@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{self, Etcd, Forwarder, Mode};
 use crate::harness::gate::{self, Gate, Stub, ask, put, sleep_until, wait_until};
-use crate::standby::{port_of, role, wait_active, with_lease};
+use crate::http::standby::{port_of, role, wait_active, with_lease};
 
 /// Writes with token 5 at the old owner and with token 6 at the new one, until only the new one takes writes.
 fn write_at_both(old: &Gate, new: &Gate) {

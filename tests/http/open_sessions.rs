@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
 use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, free_ports, program, put, rule_with};
 use crate::harness::redis::{self, Client, says};
-use crate::reload::{change, reload_ok};
+use crate::http::reload::{change, reload_ok};
 
 fn echo_behind(line: &str) -> (Backend, Gate) {
     let backend = Backend::start(Manners {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::harness::backends::{free_port, installed};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, ask, program, put, wait_until};
-use crate::standby::{role, wait_active};
+use crate::http::standby::{role, wait_active};
 
 struct Stage {
     etcd: Etcd,

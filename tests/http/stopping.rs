@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{self, Conn, Gate, Setup, Stub, ask, head, put, start_with, wait_until};
-use crate::standby::{role, wait_active, with_lease};
+use crate::http::standby::{role, wait_active, with_lease};
 
 /// Two gates with their marks in etcd. The first is active.
 fn pair(settle_after: &str, shutdown_timeout: &str) -> (Etcd, Stub, Gate, Gate) {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::harness::gate::wait_until;
 use crate::harness::processes::is_alive;
 use crate::harness::redis::Server;
-use crate::hold::{hold, run, signal, text_of};
+use crate::locks::hold::{hold, run, signal, text_of};
 
 fn nightly(server: &Server) -> String {
     format!("redis://127.0.0.1:{}/nightly", server.port)

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::etcd::{Job, assert_says, hold, run};
 use crate::harness::backends::free_port;
 use crate::harness::etcd::far_away;
 use crate::harness::gate::{Pki, ask, sleep_until, wait_until};
 use crate::harness::locks::Consul;
+use crate::locks::etcd::{Job, assert_says, hold, run};
 
 #[test]
 fn hold_and_consul_lock_wait_for_each_other() {

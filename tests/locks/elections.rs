@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::harness::gate::wait_until;
 use crate::harness::processes::is_alive;
-use crate::hold::{SHORT_TTL, hold, run, text_of};
+use crate::locks::hold::{SHORT_TTL, hold, run, text_of};
 
 #[test]
 fn an_election_of_others_is_followed_for_one_term() {

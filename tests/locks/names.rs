@@ -9,7 +9,7 @@ use fencegate::locks::{LockState, ServiceUrl};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, OK, RULE, RawBackend, Setup, program, put, start_with, wait_until};
 use crate::harness::locks::Service;
-use crate::hold::{hold, run};
+use crate::locks::hold::{hold, run};
 
 /// A `hold` whose job ends with its input.
 pub struct Running(pub Child);

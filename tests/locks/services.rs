@@ -13,7 +13,7 @@ use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
-use crate::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
+use crate::locks::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
 
 /// The arguments with which `hold` takes a lock.
 pub struct Lock {

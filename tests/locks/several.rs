@@ -6,8 +6,8 @@ use crate::harness::etcd::Etcd;
 use crate::harness::gate::{RULE, fences, program, start_with, wait_until};
 use crate::harness::processes::is_alive;
 use crate::harness::redis::Server;
-use crate::hold::{hold, signal};
-use crate::names::{Running, assert_ends, guarded};
+use crate::locks::hold::{hold, signal};
+use crate::locks::names::{Running, assert_ends, guarded};
 
 /// Two services. In the order, `locks/a` in etcd comes before `locks/b` in Redis, and that before `locks/c` in etcd.
 struct Services {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use crate::harness::gate::{program, wait_until};
 use crate::harness::processes::{is_alive, is_stopped};
 use crate::harness::redis::Server;
-use crate::hold::{hold, run, signal, text_of};
+use crate::locks::hold::{hold, run, signal, text_of};
 
 /// Starts a job in the folder, and returns the first line that it writes to the file `began`.
 fn start(lock: &str, options: &[&str], folder: &tempfile::TempDir, script: &str) -> (Child, String) {

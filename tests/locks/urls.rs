@@ -3,7 +3,7 @@
 
 use crate::harness::etcd::Etcd;
 use crate::harness::redis::Server;
-use crate::hold::{hold, run};
+use crate::locks::hold::{hold, run};
 
 /// What follows the host, and the lock that 0.1.0 takes for it.
 const RELEASED: [(&str, &str); 13] = [

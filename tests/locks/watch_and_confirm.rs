@@ -10,8 +10,8 @@ use crate::harness::gate::{
 };
 use crate::harness::locks::{Consul, PASSWORD, Service};
 use crate::harness::redis::{self, Client, Server};
-use crate::names::{assert_observer_finds, assert_writes_only_docs};
-use crate::services::{Holder, Lock};
+use crate::locks::names::{assert_observer_finds, assert_writes_only_docs};
+use crate::locks::services::{Holder, Lock};
 
 #[test]
 fn etcd_guards_its_resources() {

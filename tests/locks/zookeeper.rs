@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::harness::etcd::{Forwarder, Mode};
 use crate::harness::gate::{Gate, RULE, Reply, Setup, Stub, ask, fences, program, start_with, wait_until};
 use crate::harness::locks::zookeeper::{Zookeeper, ZookeeperClient, port_of};
-use crate::services::{Holder, Lock};
+use crate::locks::services::{Holder, Lock};
 
 #[test]
 fn zookeeper_works_with_other_libraries_logins_and_a_chroot() {

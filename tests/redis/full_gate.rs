@@ -135,7 +135,7 @@ fn a_spare_connection_that_gets_no_place_is_closed() {
 
 #[test]
 fn a_listener_for_pools_has_no_spare_connections() {
-    let (_server, gate) = start_with(limited(crate::transactions::ORDERS, 1));
+    let (_server, gate) = start_with(limited(crate::redis::transactions::ORDERS, 1));
     let mut pooled = enter(&gate, "MULTI; FENCE 33; SET orders:1 a; EXEC");
     says(&once(&gate, "HELLO 3"), &["-FENCED overloaded"]);
     assert_eq!(pooled.ask("PING"), "+PONG");

@@ -2,7 +2,7 @@
 
 use crate::harness::gate::Gate;
 use crate::harness::redis::{Client, RULES, Server, fences, says, setup, start, start_with, until};
-use crate::transactions::ORDERS;
+use crate::redis::transactions::ORDERS;
 
 const COUNT: usize = 200;
 

@@ -1,15 +1,15 @@
 //! `fencegate store`: inspect and export change nothing. An import is complete or has no effect, and never
 //! lowers a mark.
 
-use crate::ledger;
+use crate::stores::ledger;
 use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::configured_store::{ConfiguredStore, SETTLE};
-use crate::ledger::{change, open, open_with, raise, reset};
+use crate::stores::configured_store::{ConfiguredStore, SETTLE};
+use crate::stores::ledger::{change, open, open_with, raise, reset};
 use fencegate::marks::ledger::Ledger;
 
 #[test]

@@ -1,13 +1,13 @@
 //! `fencegate store` with marks in etcd: a move to etcd and back keeps everything, an import is refused
 //! while an instance owns the prefix, and inspect and export change nothing.
 
-use crate::ledger;
+use crate::stores::ledger;
 use std::fs;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::configured_store::{ConfiguredStore, SETTLE};
 use crate::harness::etcd::{Etcd, Instance, raise, reset, settings, wait_for};
+use crate::stores::configured_store::{ConfiguredStore, SETTLE};
 use fencegate::marks::ledger::Ledger;
 use fencegate::marks::ledger::SettleAfter;
 use fencegate::marks::ledger::etcd::Settings;

@@ -9,7 +9,7 @@ use fencegate::base::{Token, TokenFormat};
 use fencegate::marks::ledger::file::Offline;
 use fencegate::marks::ledger::{Change, Contents, Ledger, Mark};
 
-use crate::ledger::{change, fast_folder, open_with, raise, reset};
+use crate::stores::ledger::{change, fast_folder, open_with, raise, reset};
 
 pub const SETTLE: Duration = Duration::from_secs(60);
 

@@ -11,10 +11,11 @@ use crate::harness::etcd::{Etcd, Instance, brief, raise, wait_for};
 fn an_etcd_that_is_away_costs_next_to_nothing() {
     const ALONE: &str = "FENCEGATE_TEST_ALONE";
     if std::env::var_os(ALONE).is_none() {
-        let name = "etcd_away::an_etcd_that_is_away_costs_next_to_nothing";
+        let name = "stores::etcd_away::an_etcd_that_is_away_costs_next_to_nothing";
         let mut alone = Command::new(std::env::current_exe().unwrap());
-        let ended = alone.args([name, "--exact"]).env(ALONE, "1").status();
-        assert!(ended.unwrap().success());
+        let ended = alone.args([name, "--exact"]).env(ALONE, "1").output().unwrap();
+        let said = String::from_utf8_lossy(&ended.stdout);
+        assert!(said.contains(" 1 passed"), "{said}");
         return;
     }
     let mut etcd = Etcd::one();

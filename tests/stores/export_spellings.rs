@@ -1,7 +1,7 @@
 //! An export that went through an editor, git or PowerShell is imported whole, and a changed one is refused.
 
-use crate::configured_store::{ConfiguredStore, SETTLE};
-use crate::ledger::{change, open_with, raise};
+use crate::stores::configured_store::{ConfiguredStore, SETTLE};
+use crate::stores::ledger::{change, open_with, raise};
 
 #[test]
 fn an_export_is_read_in_each_encoding_and_its_checksum_still_covers_the_content() {

@@ -1,13 +1,15 @@
 //! The file ledger without disk faults: marks, resets, pages, the lock, the marker and the first start.
 
-use crate::ledger;
+use crate::stores::ledger;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::ledger::{SETTLE, all_marks, change, fast_folder, mark, open, open_with, raise, reset, submit};
+use crate::stores::ledger::{
+    SETTLE, all_marks, change, fast_folder, mark, open, open_with, raise, reset, submit,
+};
 use fencegate::marks::ledger::file::{FileLedger, OpenError};
 use fencegate::marks::ledger::memory::MemoryLedger;
 use fencegate::marks::ledger::{Ledger, StoreError};

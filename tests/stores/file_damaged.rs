@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::ledger::{SeededRandom, all_marks, change, fast_folder, is_long_run, open, raise, reset};
+use crate::stores::ledger::{SeededRandom, all_marks, change, fast_folder, is_long_run, open, raise, reset};
 use fencegate::marks::ledger::Ledger as _;
 use fencegate::marks::ledger::file::OpenError;
 

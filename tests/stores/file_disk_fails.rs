@@ -2,7 +2,7 @@
 //! from its standard input. A small library, `tests/harness/failing_disk.c`, makes system calls of this
 //! process fail.
 
-use crate::ledger;
+use crate::stores::ledger;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
@@ -12,7 +12,7 @@ use std::process::{Child, ChildStdout, Command};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use crate::ledger::{
+use crate::stores::ledger::{
     SeededRandom, all_marks, change, folder_from_parent, is_long_run, open, raise, spawn_child,
 };
 use fencegate::marks::ledger::file::OpenError;

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
 
-use crate::ledger::{Opened, SETTLE, all_marks, change, fast_folder, open, raise};
+use crate::stores::ledger::{Opened, SETTLE, all_marks, change, fast_folder, open, raise};
 use fencegate::marks::ledger::file::OpenError;
 use fencegate::marks::ledger::{Ledger as _, StoreError};
 

@@ -1,12 +1,14 @@
 //! The process is killed at random moments. The next start must find every acknowledged mark, and none may be
 //! lower. `FENCEGATE_LONG=1` runs many more rounds.
 
-use crate::ledger;
+use crate::stores::ledger;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::{Duration, Instant};
 
-use crate::ledger::{SeededRandom, fast_folder, folder_from_parent, is_long_run, open, raise, spawn_child};
+use crate::stores::ledger::{
+    SeededRandom, fast_folder, folder_from_parent, is_long_run, open, raise, spawn_child,
+};
 use fencegate::marks::ledger::Ledger as _;
 
 const NAMES: u128 = 5;

@@ -4,12 +4,12 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::configured_store::ConfiguredStore;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{
     Conn, Gate, RULE, Setup, Stub, ask, assert_never_backwards, fences, is_long_run, program, put, rule_with,
     start_with, wait_until,
 };
+use crate::stores::configured_store::ConfiguredStore;
 
 const FILE: &str = "{ kind: file, path: ./data }";
 

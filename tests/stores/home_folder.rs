@@ -11,7 +11,7 @@ use fencegate::marks::ledger::Ledger as _;
 use fencegate::marks::ledger::file::Offline;
 
 use crate::harness::gate::{Gate, Setup, Stub, program, put};
-use crate::ledger::{change, fast_folder, open_with, raise};
+use crate::stores::ledger::{change, fast_folder, open_with, raise};
 
 /// A home folder, a configuration, and the folders `a` and `b` to start in.
 struct Machine(tempfile::TempDir);

@@ -1,5 +1,5 @@
 //! Helpers for the tests of the ledger: open a ledger, change marks and wait for the answer, random numbers
-//! with a seed, and running a test of this binary in a child process that can be killed.
+//! with a seed, and running a test of `stores` in a child process that can be killed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -113,7 +113,7 @@ impl SeededRandom {
 pub fn spawn_child(name: &str, folder: &Path, more: &[(&str, PathBuf)]) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args([name, "--exact", "--ignored", "--nocapture"])
+        .args([&format!("stores::{name}"), "--exact", "--ignored", "--nocapture"])
         .env("FENCEGATE_FOLDER", folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());

@@ -6,8 +6,8 @@
 use std::process::Command;
 
 use super::with_user;
-use crate::client::{Client, Protocol};
-use crate::database::{BLOCKED, Database, fails, output, raise};
+use crate::databases::client::{Client, Protocol};
+use crate::databases::database::{BLOCKED, Database, fails, output, raise};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, fences, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};

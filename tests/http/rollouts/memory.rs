@@ -3,7 +3,7 @@
 use super::{Stage, renamed, run, says, wait_for_standby};
 use crate::harness::gate::{Gate, RULE, Setup, program, put, rule_with, start_with};
 use crate::harness::released::older_program;
-use crate::standby::wait_active;
+use crate::http::standby::wait_active;
 
 /// Only the old name has the mark 34 after this.
 fn rename_after_34(gate: &mut Gate) {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{Stage, name, renamed, says, wait_for_standby};
 use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, put, start_with, wait_until};
 use crate::harness::released::older_program;
-use crate::standby::wait_active;
+use crate::http::standby::wait_active;
 
 const S3: &str = "s3: { domains: [store.test] }";
 

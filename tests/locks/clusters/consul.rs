@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use super::rivals::Rivals;
 use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
-use crate::etcd::busy_machine;
 use crate::harness::backends::Namespace;
 use crate::harness::gate::sleep_until;
 use crate::harness::locks::{Consul, Datacenter};
+use crate::locks::etcd::busy_machine;
 
 /// One agent is killed, and another one leaves. A holder that also knows the server goes on.
 #[test]

@@ -6,9 +6,9 @@ use tempfile::TempDir;
 
 use super::rivals::Rivals;
 use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
-use crate::etcd::busy_machine;
 use crate::harness::etcd::{Etcd, Forwarder, Mode, PASSWORD, Setup};
 use crate::harness::gate::sleep_until;
+use crate::locks::etcd::busy_machine;
 
 #[test]
 fn jobs_survive_a_leader_that_is_paused_and_wakes_up() {

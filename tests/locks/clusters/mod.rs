@@ -2,7 +2,7 @@
 //! and cut off, the leader changes, and so do logins. Two jobs never run under one lock, and a job survives
 //! if the service can still keep its lock.
 //!
-//! Each service has a short test, and a long one with all accidents: `cargo test --test locks -- --ignored`.
+//! Each service has a short test, and a long one with all accidents: `cargo test locks:: -- --ignored`.
 
 mod consul;
 mod etcd;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
 use crate::harness::etcd::{Forwarder, Mode};
 use crate::harness::locks::{Database, Kind, PASSWORD};
-use crate::sql::{Hold, wait_for_waiters};
+use crate::locks::sql::{Hold, wait_for_waiters};
 
 #[test]
 fn a_lock_follows_the_primary_of_postgres() {

@@ -6,8 +6,8 @@ use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
 use crate::harness::etcd::Mode;
 use crate::harness::gate::wait_until;
 use crate::harness::locks::zookeeper::{Zookeeper, ZookeeperClient};
-use crate::services::{Holder, Lock};
-use crate::zookeeper::{Guard, hold, run};
+use crate::locks::services::{Holder, Lock};
+use crate::locks::zookeeper::{Guard, hold, run};
 
 #[test]
 fn zookeeper_keeps_its_word_with_a_follower_that_is_cut_off() {

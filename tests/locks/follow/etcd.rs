@@ -9,7 +9,7 @@ use super::Follower;
 use super::queues::{Blind, Scene};
 use crate::harness::etcd::{Etcd, Mode, Setup, wait_for};
 use crate::harness::gate::program;
-use crate::hold::run;
+use crate::locks::hold::run;
 
 fn scene_of(etcd: &Etcd) -> Scene {
     let port = etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap();

@@ -9,8 +9,8 @@ use super::{job_of, number_of, slowly, start, url_with, wait_for_renewal};
 use crate::harness::gate::{Conn, ask, program};
 use crate::harness::locks::Kubernetes;
 use crate::harness::locks::kubernetes::{ACCOUNTS, LEASES, Scenario};
-use crate::hold::hold;
-use crate::names::assert_ends;
+use crate::locks::hold::hold;
+use crate::locks::names::assert_ends;
 
 pub const ALL: &[Scenario] = &[
     ("a pod's token rotates", rotation),

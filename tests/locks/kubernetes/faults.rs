@@ -12,8 +12,8 @@ use super::{job_of, number_of, slowly, start, url_with, wait_for_renewal};
 use crate::harness::gate::read_request;
 use crate::harness::locks::Kubernetes;
 use crate::harness::locks::kubernetes::Scenario;
-use crate::hold::hold;
-use crate::names::assert_ends;
+use crate::locks::hold::hold;
+use crate::locks::names::assert_ends;
 
 pub const ALL: &[Scenario] = &[
     ("a write whose answer is lost is found again", lost_answers),

@@ -6,7 +6,7 @@ use super::{held_by, job_of, slowly, start, url_with, wait_for_renewal};
 use crate::harness::gate::{Gate, Reply, Setup, Stub, ask, fences, start_with};
 use crate::harness::locks::Kubernetes;
 use crate::harness::locks::kubernetes::Scenario;
-use crate::hold::signal;
+use crate::locks::hold::signal;
 
 pub const ALL: &[Scenario] = &[
     ("confirm knows the number of hold, and watch its end", own_holders),

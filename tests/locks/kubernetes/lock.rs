@@ -7,9 +7,9 @@ use serde_json::json;
 use super::{held_by, job_of, number_of, slowly, start, wait_for_renewal};
 use crate::harness::locks::Kubernetes;
 use crate::harness::locks::kubernetes::{Scenario, version};
-use crate::hold::{hold, signal};
-use crate::names::{Running, assert_ends, assert_observer_finds};
-use crate::services::{Lock, assert_excludes_and_counts, assert_late_write_is_refused};
+use crate::locks::hold::{hold, signal};
+use crate::locks::names::{Running, assert_ends, assert_observer_finds};
+use crate::locks::services::{Lock, assert_excludes_and_counts, assert_late_write_is_refused};
 
 pub const ALL: &[Scenario] = &[
     ("like every lock", like_every_lock),
@@ -145,7 +145,7 @@ fn dead_holder(cluster: &Kubernetes) {
     let mut printed = String::new();
     slowly("a try that succeeds", || {
         let code;
-        (code, printed) = crate::hold::run(hold(&url, &["--try"], "echo $FENCING_TOKEN"));
+        (code, printed) = crate::locks::hold::run(hold(&url, &["--try"], "echo $FENCING_TOKEN"));
         assert!(code == 0 || code == 75, "{printed}");
         code == 0
     });

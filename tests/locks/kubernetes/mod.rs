@@ -15,8 +15,8 @@ use crate::harness::etcd::wait_for;
 use crate::harness::gate::sleep_until;
 use crate::harness::locks::Kubernetes;
 use crate::harness::locks::kubernetes::side_by_side;
-use crate::hold::{hold, run};
-use crate::names::Running;
+use crate::locks::hold::{hold, run};
+use crate::locks::names::Running;
 
 #[test]
 fn a_lease_is_a_lock() {

@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use crate::harness::gate::program;
-use crate::hold::hold;
-use crate::names::assert_ends;
+use crate::locks::hold::hold;
+use crate::locks::names::assert_ends;
 
 fn without_credentials(mut command: Command, home: &tempfile::TempDir) -> Command {
     command.env_clear().env("HOME", home.path());

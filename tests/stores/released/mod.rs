@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::harness::etcd::{Etcd, Instance, settings};
-use crate::ledger::{all_marks, change, fast_folder, open, raise};
+use crate::stores::ledger::{all_marks, change, fast_folder, open, raise};
 use fencegate::marks::ledger::etcd::Settings;
 use serde_json::Value;
 

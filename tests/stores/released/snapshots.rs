@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Setup, Stub, ask, program};
 use crate::harness::released::files;
-use crate::ledger::fast_folder;
+use crate::stores::ledger::fast_folder;
 
 #[test]
 fn each_released_folder_opens_whole_and_refuses_stale_tokens() {

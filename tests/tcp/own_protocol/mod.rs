@@ -97,7 +97,7 @@ fn a_stale_set_is_refused() {
         .args([
             "--ignored",
             "--exact",
-            "own_protocol::it_serves_where_it_is_started_as_the_gate",
+            "tcp::own_protocol::it_serves_where_it_is_started_as_the_gate",
             "--nocapture",
         ])
         .env(CONFIG, &path)

@@ -1,9 +1,6 @@
 //! Tests of the TCP gate, which fences whole connections, and of a protocol that is added outside of the
 //! crate.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod lock_names;
 mod own_protocol;
 mod paused_store;

@@ -1,8 +1,5 @@
 //! Tests of what an operator uses: the configuration, the admin address, the demo and the documentation.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod admin;
 mod admin_events;
 mod admin_page;

@@ -1,8 +1,5 @@
 //! Unmodified S3 and WebDAV clients use real stores through the gate.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 #[cfg(feature = "demo")]
 mod aws_cli;
 mod bypass;

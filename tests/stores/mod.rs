@@ -1,8 +1,5 @@
 //! Tests of the stores for marks (a file or etcd), of the keeper that uses them, and of `fencegate store`.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod chaos;
 mod command;
 mod command_etcd;

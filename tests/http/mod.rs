@@ -1,8 +1,5 @@
 //! HTTP requests through the gate: which of them pass, which are refused, and which wait.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod all_active;
 mod bodies;
 mod claims;

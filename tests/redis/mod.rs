@@ -1,8 +1,5 @@
 //! Tests of the Redis gate with a real Redis.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod changed_keys;
 mod cluster;
 mod credentials;

@@ -2,21 +2,18 @@
 //!
 //! Some tests also use Oracle's MySQL. With `FENCEGATE_MYSQL=oracle`, all tests use it that don't need MariaDB.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 /// Makes two tests of each function: it gets a PostgreSQL database in one, and a MariaDB database in the other.
 macro_rules! for_both {
     ($($claim:ident),* $(,)?) => {$(
         mod $claim {
             #[test]
             fn postgres() {
-                super::$claim(&crate::database::Database::postgres());
+                super::$claim(&crate::databases::database::Database::postgres());
             }
 
             #[test]
             fn mysql() {
-                super::$claim(&crate::database::Database::mysql());
+                super::$claim(&crate::databases::database::Database::mysql());
             }
         }
     )*};

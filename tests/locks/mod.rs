@@ -1,8 +1,5 @@
 //! `fencegate hold` with real lock services.
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod at_least;
 mod clusters;
 mod consul;
