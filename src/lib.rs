@@ -4,29 +4,30 @@
 //! directly in a folder are one module here, and each folder in it that has a line of its own is another.
 //!
 //! ```text
-//! 14 main.rs                   the program: it only calls cli/
+//! 15 main.rs                   the program: it only calls cli/
 //!    released/                 paths and functions that only older callers use
-//! 13 cli/                      the commands
-//! 12 server/                   start, reload and stop of the gates
+//! 14 cli/                      the commands
+//! 13 server/                   start, reload and stop of the gates
 //!    protocols/                the table of protocols, a line for each
-//! 11 server/admin/             the address for operators
+//! 12 server/admin/             the address for operators
 //!    protocols/http/           a gate for each protocol. These folders never import each other
 //!    protocols/redis/
 //!    protocols/tcp/
 //!    protocols/sql/postgres/
 //!    protocols/sql/mysql/
-//! 10 protocols/sql/            what PostgreSQL and MySQL share: the session after the login
-//!  9 gate/                     what all gates have in common, and how a new configuration replaces one
+//! 11 protocols/sql/            what PostgreSQL and MySQL share: the session after the login
+//! 10 gate/                     what all gates have in common, and how a new configuration replaces one
 //!    gate/admission/           how a verdict becomes a flight: the comparison, the wait, the texts of refusals
-//!  8 gate/upstream/            connections to the store. Sending needs a `&Flight`
-//!  7 marks/                    the marks of a running gate
+//!  9 gate/upstream/            connections to the store. Sending needs a `&Flight`
+//!  8 marks/                    the marks of a running gate
 //!    marks/watcher/            follows and asks the lock services of the configuration
-//!  6 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
-//!  5 marks/ledger/             where marks are durable: in a file, in etcd or in memory
-//!  4 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
-//!  3 hold/                     runs a job under a lock, and adds the lock's number to its writes
-//!  2 locks/                    lock services: take a lock, keep it, give it back, and read its number
+//!  7 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
+//!  6 marks/ledger/             where marks are durable: in a file, in etcd or in memory
+//!  5 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
+//!  4 hold/                     runs a job under a lock, and adds the lock's number to its writes
+//!  3 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
+//!  2 clients/                  our own connections to Redis, etcd, PostgreSQL and MySQL
 //!    decide/proof/             old sessions at a store, and which raises wait for them
 //!    decide/crew/              pure: how several active gates share the fences
 //!  1 decide/owner/             pure: which instance may admit writes where several share the marks
@@ -58,6 +59,7 @@
 
 pub mod base;
 pub mod cli;
+mod clients;
 pub mod config;
 pub mod decide;
 pub mod gate;

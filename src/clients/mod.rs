@@ -1,0 +1,1 @@
+//! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
