@@ -153,7 +153,7 @@ impl LockKeys {
 
     fn warn_of_other_syntax(&self, reader: &mut Reader) {
         for (key, text) in [("lock", &self.lock), ("resource", &self.resource)] {
-            let doubt = if text.replace("{*", "{").contains('*') {
+            let warning = if text.replace("{*", "{").contains('*') {
                 "* is fixed text here; write {name} for a part that varies"
             } else if key == "lock" && text.contains("://") {
                 "this is only the lock's name; the service's URL belongs under url"
@@ -162,7 +162,7 @@ impl LockKeys {
             };
             reader.warn(
                 self.places.value(key),
-                format!("{}: {doubt}", self.places.path(key)),
+                format!("{}: {warning}", self.places.path(key)),
             );
         }
     }

@@ -11,7 +11,6 @@
 mod across;
 mod cover;
 mod credentials;
-mod doubt;
 mod encoding;
 mod expand;
 mod expressions;
@@ -40,6 +39,7 @@ mod tree;
 mod units;
 mod url;
 mod values;
+mod warnings;
 
 use std::path::Path;
 use std::time::Duration;
@@ -48,7 +48,6 @@ use serde_json::Value as Json;
 
 pub(crate) use self::cover::Cover;
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
-pub(crate) use self::doubt::{Doubted, Doubtful, doubt_of_resource, nearest, warn_of_shadows};
 pub use self::key::{Kind, Scalar, Section};
 pub use self::kinds::{AnyNumber, Choice, Either, List, OneOrMore, Optional, Pairs, Placed, WithPlace, Word};
 pub use self::listener::{
@@ -71,6 +70,7 @@ pub use self::store::{EtcdStore, EtcdTls, EtcdUser, Password, Store};
 pub use self::tls::Alpn;
 pub use self::url::{HttpUrl, Target, TcpUrl, Url};
 pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
+pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_about_resource};
 
 pub(crate) use self::encoding::Encoding;
 pub(crate) use self::paths::file_named;

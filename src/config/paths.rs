@@ -30,15 +30,15 @@ impl Reader {
         };
         if path != written {
             self.respell(item, path.display().to_string());
-        } else if let Some(doubt) = doubt_about(&path) {
-            self.warn(item.node.at, format!("{}: {doubt}", item.path));
+        } else if let Some(warning) = warning_about(&path) {
+            self.warn(item.node.at, format!("{}: {warning}", item.path));
         }
         Ok(path)
     }
 }
 
 /// A warning for a path that is taken as it is written, although it looks as if a part should be replaced.
-pub(super) fn doubt_about(path: &Path) -> Option<String> {
+pub(super) fn warning_about(path: &Path) -> Option<String> {
     let text = path.to_str().filter(|text| !text.starts_with("./"))?;
     let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';

@@ -15,7 +15,7 @@ use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::decide::rules::{
     Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
-    TokenPattern, Unmatched, covered, doubt_of_glob,
+    TokenPattern, Unmatched, covered, warning_about_glob,
 };
 use crate::{scalars, section, words};
 
@@ -102,8 +102,8 @@ words! {
 
 impl AllowKeys {
     fn check(self, reader: &mut Reader) -> Option<Allow> {
-        let doubt = self.client_cert.as_ref().and_then(doubt_of_certificate);
-        reader.doubt(&self.places, "client_cert", doubt);
+        let warning = self.client_cert.as_ref().and_then(warning_about_certificate);
+        reader.warn_at_value(&self.places, "client_cert", warning);
         if self.cidr.is_none() && self.client_cert.is_none() {
             let message = format!(
                 "{} allows nobody; give it cidr, client_cert or both, or leave it out",
@@ -316,7 +316,7 @@ fn check_denial(reader: &mut Reader, places: &Places) {
 }
 
 /// A warning about a name in a certificate that is a whole subject, or has the syntax of another tool.
-fn doubt_of_certificate(pattern: &CertPattern) -> Option<String> {
+fn warning_about_certificate(pattern: &CertPattern) -> Option<String> {
     let text = pattern.as_str();
     let starts_attribute = |at: &usize| {
         let rest = text[at + 1..].trim_start();
@@ -337,7 +337,7 @@ fn doubt_of_certificate(pattern: &CertPattern) -> Option<String> {
     let name = ["CN=", "SAN=DNS:", "SAN=URI:"]
         .iter()
         .find_map(|kind| text.strip_prefix(kind))?;
-    doubt_of_glob(name, Syntax::Value)
+    warning_about_glob(name, Syntax::Value)
 }
 
 fn step(text: &str) -> Result<u64, String> {

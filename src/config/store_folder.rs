@@ -18,7 +18,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::paths::doubt_about;
+use super::paths::warning_about;
 use super::reader::{Places, Reader};
 use crate::base::home;
 
@@ -29,7 +29,7 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
     }
     let config = absolute(&reader.file);
     let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
-        None => (written.clone(), doubt_about_folder(&written, &config)),
+        None => (written.clone(), warning_about_folder(&written, &config)),
         Some(at_home) => {
             let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
             let old = old_stores(&written, at_home.as_deref().ok(), &starts);
@@ -52,26 +52,26 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
 }
 
 /// The warning for a path that is taken as it is written. `config` is the configuration's file.
-fn doubt_about_folder(written: &Path, config: &Path) -> Option<String> {
+fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
     let (whole, danger) = (absolute(written), "Without them, old tokens would be accepted");
-    match (doubt_about(written), may_hold_marks(written)) {
-        (Some(doubt), true) => Some(format!(
-            "{doubt}. But there are marks in that folder. {danger}. So stop the gate, correct the path, and run: fencegate \
+    match (warning_about(written), may_hold_marks(written)) {
+        (Some(warning), true) => Some(format!(
+            "{warning}. But there are marks in that folder. {danger}. So stop the gate, correct the path, and run: fencegate \
              store export --folder {} | fencegate store import -c {} -",
             quoted(&whole),
             quoted(config)
         )),
-        (Some(doubt), false) => Some(format!(
-            "{doubt}. If a gate has run with this path, it has left marks. {danger}. So before you correct the path, run \
+        (Some(warning), false) => Some(format!(
+            "{warning}. If a gate has run with this path, it has left marks. {danger}. So before you correct the path, run \
              `fencegate check` in the folder in which that gate was started"
         )),
         (None, true) => None,
-        (None, false) => doubt_about_new_store(&whole),
+        (None, false) => warning_about_new_store(&whole),
     }
 }
 
 /// The warning for a folder without marks, if its path was probably misspelled before.
-fn doubt_about_new_store(whole: &Path) -> Option<String> {
+fn warning_about_new_store(whole: &Path) -> Option<String> {
     let old = misspelled(whole);
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
@@ -91,7 +91,7 @@ fn misspelled(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
     let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
     let mut stores = Vec::new();
-    for name in names.filter(|name| doubt_about(&name.join("x")).is_some()) {
+    for name in names.filter(|name| warning_about(&name.join("x")).is_some()) {
         let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
         stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
     }

@@ -173,13 +173,13 @@ impl Foreign {
 }
 
 /// The warning for a pattern whose only wildcard is `*`, if it has the syntax of another tool.
-pub(crate) fn doubt_of_glob(text: &str, syntax: Syntax) -> Option<String> {
+pub(crate) fn warning_about_glob(text: &str, syntax: Syntax) -> Option<String> {
     Some(Foreign::read(text, syntax)?.warning(text, |_| true))
 }
 
 /// The warning for a pattern of keys with a hash tag that looks like a placeholder of Jinja or Go: `{{id}}`,
 /// `{{ order }}`. Other names, as in `{{orders}}`, are usual hash tags.
-pub(crate) fn doubt_of_placeholder(text: &str) -> Option<String> {
+pub(crate) fn warning_about_placeholder(text: &str) -> Option<String> {
     let (before, rest) = text.split_once("{{")?;
     let (inside, after) = rest.split_once("}}")?;
     let name = inside.trim().trim_start_matches('.');

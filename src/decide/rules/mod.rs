@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::allow::{Allow, CertPattern, Sender};
-pub(crate) use self::foreign::{Syntax, doubt_of_glob};
+pub(crate) use self::foreign::{Syntax, warning_about_glob};
 pub(crate) use self::forgetting::Forgetting;
 pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, take_over};

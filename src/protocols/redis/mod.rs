@@ -9,7 +9,6 @@ mod classify;
 mod command;
 mod control;
 mod credentials;
-mod doubts;
 mod error_reply;
 mod explain;
 mod follow;
@@ -21,6 +20,7 @@ mod sentinel;
 mod session;
 mod settings;
 mod tables;
+mod warnings;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

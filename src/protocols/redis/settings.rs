@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
-use super::doubts::{doubt_in_rule, doubt_of_name};
+use super::warnings::{warning_about_name, warning_in_rule};
 use crate::base::url::Host;
 use crate::config::{
-    Choice, Configured, Count, Cover, Credentials, Doubted, Doubtful, File, Flag, Form, FormatKeys, List,
+    Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted, List,
     ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
-    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, doubt_of_resource, fences_of, in_file,
-    settle_after, warn_of_shadows,
+    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, in_file, settle_after,
+    warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
 use crate::decide::rules::{Action, Former, Reads, RuleTerms, Scope};
@@ -136,10 +136,10 @@ section! {
     pub struct MatchKeys = "match" => MatchKeys {
         /// The keys. {name} stands for everything up to the fixed text after it, or else up to the next colon.
         /// A * at the end stands for the rest. {{ and }} are the braces of a hash tag.
-        keys: Optional<Doubted<KeyName>> => "orders:{id}*",
+        keys: Optional<Linted<KeyName>> => "orders:{id}*",
         /// The commands, such as FLUSHALL or CONFIG SET. If keys is left out, the rule also takes commands
         /// that name no key.
-        commands: Optional<List<Doubted<CommandName>>> => "[FLUSHALL]",
+        commands: Optional<List<Linted<CommandName>>> => "[FLUSHALL]",
         /// Whether the rule takes writes whose keys are unknown: scripts that declare none, and unknown
         /// commands.
         undeclared_keys: Flag = "false",
@@ -178,15 +178,15 @@ scalars! {
     Advertised((String, Option<u16>)): "HOST or HOST:PORT", "addresses", Form::Text, advertised;
 }
 
-impl Doubtful for KeyName {
-    fn doubt(text: &str) -> Option<String> {
-        KeyPattern::doubt(text)
+impl Lint for KeyName {
+    fn warning(text: &str) -> Option<String> {
+        KeyPattern::warning(text)
     }
 }
 
-impl Doubtful for CommandName {
-    fn doubt(text: &str) -> Option<String> {
-        doubt_of_name(text)
+impl Lint for CommandName {
+    fn warning(text: &str) -> Option<String> {
+        warning_about_name(text)
     }
 }
 
@@ -194,10 +194,10 @@ impl MatchKeys {
     /// Warns of keys and commands that don't fit the rest of their rule.
     fn warn(&self, reader: &mut Reader, action: Action, fences: &[FenceKeys]) {
         for name in self.commands.iter().flatten() {
-            reader.doubt(
+            reader.warn_at_value(
                 &self.places,
                 "commands",
-                doubt_in_rule(name, self.keys.is_some(), action),
+                warning_in_rule(name, self.keys.is_some(), action),
             );
         }
         let Some(keys) = &self.keys else {
@@ -208,12 +208,12 @@ impl MatchKeys {
                 .iter()
                 .any(|fence| fence.resource.contains(&format!("{{{name}}}")))
         };
-        reader.doubt(&self.places, "keys", keys.doubt_of_hash_tag(is_used));
+        reader.warn_at_value(&self.places, "keys", keys.warning_about_hash_tag(is_used));
         for fence in fences {
-            reader.doubt(
+            reader.warn_at_value(
                 &fence.places,
                 "resource",
-                doubt_of_resource(&fence.resource, keys.captures()),
+                warning_about_resource(&fence.resource, keys.captures()),
             );
         }
     }
@@ -273,9 +273,9 @@ impl RuleKeys {
         self.r#match.warn(reader, self.action, &fences);
         for token in fences.iter().map(|fence| &fence.token) {
             let is_unused = self.scope == Scope::Transaction && token.pattern.is_some();
-            let doubt =
+            let warning =
                 "it finds tokens in names, and under scope: transaction only FENCE counts; leave it out";
-            reader.doubt(&token.places, "pattern", is_unused.then(|| doubt.into()));
+            reader.warn_at_value(&token.places, "pattern", is_unused.then(|| warning.into()));
         }
         let keys = self.r#match.keys.as_ref();
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));

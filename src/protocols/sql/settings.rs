@@ -7,14 +7,15 @@ use std::time::Duration;
 use super::harmless::listed;
 use crate::base::Secret;
 use crate::config::{
-    Alpn, Choice, Configured, Count, DatabaseUrl, Doubted, Doubtful, Either, Flag, Form, FormatKeys, List,
+    Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Lint, Linted, List,
     ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
-    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, doubt_of_resource, fences_of, in_file,
+    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, fences_of, in_file,
+    warning_about_resource,
 };
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming,
 };
-use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, doubt_of_glob};
+use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, warning_about_glob};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -117,9 +118,9 @@ section! {
     /// The logins that a rule matches.
     pub struct MatchKeys = "match" {
         /// The name of the database. A * stands for any characters. If left out, all databases.
-        database: Optional<Doubted<NamePattern>> => "ledger",
+        database: Optional<Linted<NamePattern>> => "ledger",
         /// The name of the user. A * stands for any characters. If left out, all users.
-        user: Optional<Doubted<NamePattern>> => "app",
+        user: Optional<Linted<NamePattern>> => "app",
     }
 }
 
@@ -181,9 +182,9 @@ impl Scalar for NamePattern {
     }
 }
 
-impl Doubtful for NamePattern {
+impl Lint for NamePattern {
     /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
-    fn doubt(text: &str) -> Option<String> {
+    fn warning(text: &str) -> Option<String> {
         let quotes = ['\'', '"', '`'];
         let is_host = |host: &str| {
             host == "localhost" || host.starts_with(|c: char| "%*'\"`".contains(c) || c.is_ascii_digit())
@@ -197,7 +198,7 @@ impl Doubtful for NamePattern {
             _ if bare != text => Some(format!(
                 "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
             )),
-            _ => doubt_of_glob(text, Syntax::Name),
+            _ => warning_about_glob(text, Syntax::Name),
         }
     }
 }
@@ -278,10 +279,10 @@ impl FenceKeys {
             Either::Map(source) => Naming::Client(source),
         };
         if let Naming::Template(text) = &resource {
-            reader.doubt(
+            reader.warn_at_value(
                 &self.places,
                 "resource",
-                doubt_of_resource(text, ["database", "user"].into_iter()),
+                warning_about_resource(text, ["database", "user"].into_iter()),
             );
         }
         let at = self.places.value("resource");

@@ -39,7 +39,7 @@ impl Pattern {
     }
 
     /// A warning if an accepted pattern has the syntax of another tool.
-    pub(crate) fn doubt(text: &str) -> Option<String> {
+    pub(crate) fn warning(text: &str) -> Option<String> {
         Some(Foreign::read(text, Syntax::Path)?.warning(text, is_valid))
     }
 

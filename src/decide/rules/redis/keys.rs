@@ -9,7 +9,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::decide::rules::fold::fold;
-use crate::decide::rules::foreign::{Foreign, Syntax, doubt_of_placeholder};
+use crate::decide::rules::foreign::{Foreign, Syntax, warning_about_placeholder};
 use crate::decide::rules::index::Sketch;
 use crate::decide::rules::pieces::{Piece, TEXT_BYTES_MAX, list_captures, no_border, quoted, split};
 use crate::decide::rules::{Shape, ShapePart};
@@ -52,12 +52,12 @@ impl KeyPattern {
     }
 
     /// A warning if an accepted pattern has the syntax of another tool, or looks like a prefix.
-    pub(crate) fn doubt(text: &str) -> Option<String> {
+    pub(crate) fn warning(text: &str) -> Option<String> {
         if let Some(foreign) = Foreign::read(text, Syntax::Key) {
             return Some(foreign.warning(text, is_valid));
         }
-        if let Some(doubt) = doubt_of_placeholder(text) {
-            return Some(doubt);
+        if let Some(warning) = warning_about_placeholder(text) {
+            return Some(warning);
         }
         let start = text.strip_suffix([':', '/'])?;
         let literal = format!("{start}{{'{}'}}", &text[start.len()..]);
@@ -68,7 +68,7 @@ impl KeyPattern {
 
     /// A warning if a capture that names no resource looks like a hash tag: it is a number, or all that the
     /// pattern asks of a key.
-    pub(crate) fn doubt_of_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
+    pub(crate) fn warning_about_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
         let is_all = |name: &str| {
             self.text
                 .strip_prefix(&format!("{{{name}}}"))

@@ -1,8 +1,8 @@
 //! The keys of a listener that speaks HTTP. Checks whether they fit together.
 
-mod doubts;
 mod rule;
 mod s3;
+mod warnings;
 mod words;
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use self::words::{Method, Status};
 use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
 use crate::config::{
-    Choice, Configured, Count, Credentials, Doubted, Flag, HeadSize, HttpUrl, List, ListenerKeys, Optional,
+    Choice, Configured, Count, Credentials, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys, Optional,
     Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
 };
 use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
@@ -93,7 +93,7 @@ section! {
         /// that no resource is named after.
         paths: Choice<Paths> = "strict",
         /// The methods that only read. Every other method is a write.
-        safe_methods: List<WithPlace<Doubted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
+        safe_methods: List<WithPlace<Linted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
         upgrades: Choice<Upgrades> = "refuse",

@@ -1,12 +1,12 @@
 //! The keys of one rule for HTTP.
 
-use super::doubts::{Folders, doubt_of_denied, doubt_of_header, doubt_of_query};
+use super::warnings::{Folders, warning_about_denied, warning_about_header, warning_about_query};
 use super::words::{
     CookieName, Host, MatchedField, Method, PathField, PathPattern, QueryName, TextPattern, TokenField,
 };
 use crate::config::{
-    Choice, Doubted, Flag, FormatKeys, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
-    Text, TokenExpression, WithPlace, doubt_of_resource, fences_of, warn_of_shadows,
+    Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
+    Text, TokenExpression, WithPlace, fences_of, warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::{
     Action, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms, Template,
@@ -43,16 +43,16 @@ section! {
     pub struct MatchKeys = "match" {
         /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end. Both
         /// can have fixed text beside them, as in {name}.csv.
-        path: Optional<Doubted<PathPattern>> => "/orders/{id}",
+        path: Optional<Linted<PathPattern>> => "/orders/{id}",
         /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
         /// the other conditions count.
-        methods: Optional<List<WithPlace<Doubted<Method>>>> => "[PUT, DELETE]",
+        methods: Optional<List<WithPlace<Linted<Method>>>> => "[PUT, DELETE]",
         /// The host: store.test, or *.store.test for all names below it.
-        host: Optional<OneOrMore<Doubted<Host>>> => "store.test",
+        host: Optional<OneOrMore<Linted<Host>>> => "store.test",
         /// Header fields that the request must have, with their values. A * stands for any characters.
-        headers: Optional<Pairs<MatchedField, Doubted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
+        headers: Optional<Pairs<MatchedField, Linted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
         /// Query fields that the request must have, with their values. A * stands for any characters.
-        query: Optional<Pairs<QueryName, Doubted<TextPattern>>> => "{ delete: \"\" }",
+        query: Optional<Pairs<QueryName, Linted<TextPattern>>> => "{ delete: \"\" }",
     }
 }
 
@@ -201,10 +201,10 @@ fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
 
 impl FenceKeys {
     fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Placed<FenceRule>> {
-        reader.doubt(
+        reader.warn_at_value(
             &self.places,
             "resource",
-            doubt_of_resource(&self.resource, path.captures()),
+            warning_about_resource(&self.resource, path.captures()),
         );
         let resource = Template::parse(&self.resource, path);
         let value = FenceRule {
@@ -226,15 +226,15 @@ impl MatchKeys {
     /// Warns of methods and fields that clients probably never send.
     fn warn(&self, reader: &mut Reader, action: Action) {
         let denied = self.methods.iter().flatten().filter(|_| action == Action::Deny);
-        let methods = denied.map(|method| ("methods", method.at, doubt_of_denied(&method.value)));
+        let methods = denied.map(|method| ("methods", method.at, warning_about_denied(&method.value)));
         let headers = self.headers.iter().flatten();
-        let headers = headers.map(|(name, _)| ("headers", name.at, doubt_of_header(&name.value)));
+        let headers = headers.map(|(name, _)| ("headers", name.at, warning_about_header(&name.value)));
         let query = self.query.iter().flatten();
         let query =
-            query.map(|(name, value)| ("query", name.at, doubt_of_query(&name.value, value.as_str())));
-        for (key, at, doubt) in methods.chain(headers).chain(query) {
-            if let Some(doubt) = doubt {
-                reader.warn(at, format!("{}: {doubt}", self.places.path(key)));
+            query.map(|(name, value)| ("query", name.at, warning_about_query(&name.value, value.as_str())));
+        for (key, at, warning) in methods.chain(headers).chain(query) {
+            if let Some(warning) = warning {
+                reader.warn(at, format!("{}: {warning}", self.places.path(key)));
             }
         }
     }
@@ -253,7 +253,7 @@ pub(super) fn warn_of_reach(
     });
     let folders = Folders::of(rules, unmatched_writes);
     for (rule, read) in rules.iter().zip(read) {
-        reader.doubt(&read.keys.r#match.places, "path", folders.doubt(rule));
+        reader.warn_at_value(&read.keys.r#match.places, "path", folders.warning(rule));
         if let Some((first, second)) = rule.clashing_fields() {
             let message = format!(
                 "rule {:?} never matches: some backends take {first} and {second} for one field, so a request \
@@ -339,7 +339,7 @@ impl RuleKeys {
     /// If `path_from` names a field, every write without that field is refused.
     fn warn_if_all_need_a_field(&self, reader: &mut Reader, rule: &Rule) {
         let Conditions { headers, query, .. } = &rule.conditions;
-        let doubt = |field| match PathFrom::of(field) {
+        let warning = |field| match PathFrom::of(field) {
             PathFrom::Header(field) => {
                 let is_condition = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(field));
                 (!is_condition).then_some((field, "list the methods that have it, as methods: [MOVE, COPY]"))
@@ -350,7 +350,7 @@ impl RuleKeys {
             )),
         };
         let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-        if let Some((field, cure)) = fields.find_map(doubt) {
+        if let Some((field, cure)) = fields.find_map(warning) {
             let message = format!(
                 "{}: a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}",
                 self.places.path("match")

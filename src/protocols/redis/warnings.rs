@@ -7,7 +7,7 @@ use crate::config::nearest;
 use crate::decide::rules::Action;
 
 /// A warning about a name that no server knows, or whose command the rules never get.
-pub(super) fn doubt_of_name(text: &str) -> Option<String> {
+pub(super) fn warning_about_name(text: &str) -> Option<String> {
     let name = text.to_ascii_lowercase();
     let (first, below) = name.split_once(' ').unwrap_or((&name, ""));
     if has(OF_THE_CONNECTION, first) {
@@ -64,14 +64,14 @@ fn cure_of_spelling(first: &str, below: &str) -> Option<String> {
 }
 
 /// A warning about a command that doesn't fit the rest of its rule. `name` is in lower case.
-pub(super) fn doubt_in_rule(name: &str, has_keys: bool, action: Action) -> Option<String> {
+pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: Action) -> Option<String> {
     let is_only = |lists: &[&str]| {
         let is_listed = |known| lists.iter().any(|list| has(list, known));
         is_known(name) && taken_by(name).all(is_listed)
     };
     // A server can have commands of other names. Only a rule that denies lets a command through by missing it.
-    let is_strange = || !is_known(name) && !name.contains('.') && doubt_of_name(name).is_none();
-    let doubt = match action {
+    let is_strange = || !is_known(name) && !name.contains('.') && warning_about_name(name).is_none();
+    let warning = match action {
         Action::Deny if is_only(&[READS, KEYLESS_READS]) => {
             "only reads, and action: deny refuses only writes; to forbid it, use an ACL of the server"
         }
@@ -83,7 +83,7 @@ pub(super) fn doubt_in_rule(name: &str, has_keys: bool, action: Action) -> Optio
         }
         Action::Deny | Action::Fence => return None,
     };
-    Some(format!("{} {doubt}", name.to_ascii_uppercase()))
+    Some(format!("{} {warning}", name.to_ascii_uppercase()))
 }
 
 fn is_known(name: &str) -> bool {

@@ -8,16 +8,16 @@ use super::tree::Value;
 use crate::decide::rules::{AnyRule, Shadow, rivals};
 
 /// A single value that can deserve a warning.
-pub trait Doubtful: Scalar {
-    /// What is doubtful about an accepted text, and what to write in its place.
-    fn doubt(text: &str) -> Option<String>;
+pub trait Lint: Scalar {
+    /// What is suspicious about an accepted text, and what to write in its place.
+    fn warning(text: &str) -> Option<String>;
 }
 
-/// Reads a value, and warns at its place if it is doubtful.
+/// Reads a value, and warns at its place if it is suspicious.
 #[derive(Debug)]
-pub struct Doubted<K>(K);
+pub struct Linted<K>(K);
 
-impl<K: Doubtful> Kind for Doubted<K> {
+impl<K: Lint> Kind for Linted<K> {
     type Value = K::Value;
 
     fn shape() -> Shape {
@@ -27,19 +27,19 @@ impl<K: Doubtful> Kind for Doubted<K> {
     fn read(reader: &mut Reader, item: &Item<'_>) -> Option<K::Value> {
         let value = <K as Kind>::read(reader, item)?;
         if let Value::Text(text) = &item.node.value
-            && let Some(doubt) = K::doubt(text)
+            && let Some(warning) = K::warning(text)
         {
-            reader.warn(item.node.at, format!("{}: {doubt}", item.path));
+            reader.warn(item.node.at, format!("{}: {warning}", item.path));
         }
         Some(value)
     }
 }
 
 impl Reader {
-    /// Warns at the place of a key's value, if there is a doubt.
-    pub(crate) fn doubt(&mut self, places: &Places, name: &str, doubt: Option<String>) {
-        if let Some(doubt) = doubt {
-            self.warn(places.value(name), format!("{}: {doubt}", places.path(name)));
+    /// Warns at the place of a key's value, if there is a warning.
+    pub(crate) fn warn_at_value(&mut self, places: &Places, name: &str, warning: Option<String>) {
+        if let Some(warning) = warning {
+            self.warn(places.value(name), format!("{}: {warning}", places.path(name)));
         }
     }
 
@@ -93,7 +93,10 @@ pub(crate) fn nearest<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> O
 
 /// A warning if a resource's name refers to a capture in the syntax of another tool. All requests would share
 /// this one name.
-pub(crate) fn doubt_of_resource<'c>(text: &str, captures: impl Iterator<Item = &'c str>) -> Option<String> {
+pub(crate) fn warning_about_resource<'c>(
+    text: &str,
+    captures: impl Iterator<Item = &'c str>,
+) -> Option<String> {
     if text.starts_with(['“', '„', '‘']) {
         return Some(format!(
             "the quotation marks in {text} are a part of the name; write plain ones (\")"

@@ -3,23 +3,23 @@
 use std::collections::HashSet;
 
 use super::words::{Host, Method, PathPattern, TextPattern};
-use crate::config::{Doubtful, nearest};
-use crate::decide::rules::{Action, Conditions, Pattern, Policy, Rule, Syntax, doubt_of_glob};
+use crate::config::{Lint, nearest};
+use crate::decide::rules::{Action, Conditions, Pattern, Policy, Rule, Syntax, warning_about_glob};
 
-impl Doubtful for PathPattern {
-    fn doubt(text: &str) -> Option<String> {
-        Pattern::doubt(text)
+impl Lint for PathPattern {
+    fn warning(text: &str) -> Option<String> {
+        Pattern::warning(text)
     }
 }
 
-impl Doubtful for TextPattern {
-    fn doubt(text: &str) -> Option<String> {
-        doubt_of_glob(text, Syntax::Value)
+impl Lint for TextPattern {
+    fn warning(text: &str) -> Option<String> {
+        warning_about_glob(text, Syntax::Value)
     }
 }
 
-impl Doubtful for Host {
-    fn doubt(text: &str) -> Option<String> {
+impl Lint for Host {
+    fn warning(text: &str) -> Option<String> {
         let name = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
         if matches!(name.map_or(text, |(name, _)| name), "_" | "0.0.0.0" | "[::]") {
             return Some(format!(
@@ -33,8 +33,8 @@ impl Doubtful for Host {
     }
 }
 
-impl Doubtful for Method {
-    fn doubt(text: &str) -> Option<String> {
+impl Lint for Method {
+    fn warning(text: &str) -> Option<String> {
         let method = text.to_ascii_uppercase();
         if is_known(&method) {
             return None;
@@ -57,8 +57,8 @@ impl Doubtful for Method {
 
 /// A warning about a method of a rule that denies, if the method is like no known one. A backend can have
 /// methods of its own, so other rules get no warning: a write that they miss is refused by default.
-pub(super) fn doubt_of_denied(method: &str) -> Option<String> {
-    (!is_known(method) && Method::doubt(method).is_none()).then(|| {
+pub(super) fn warning_about_denied(method: &str) -> Option<String> {
+    (!is_known(method) && Method::warning(method).is_none()).then(|| {
         format!(
             "{method:?} is not a known HTTP method; the rule denies it only if clients send this very word"
         )
@@ -70,7 +70,7 @@ fn is_known(method: &str) -> bool {
 }
 
 /// A warning about the name of a header field that a rule asks for.
-pub(super) fn doubt_of_header(name: &str) -> Option<String> {
+pub(super) fn warning_about_header(name: &str) -> Option<String> {
     if let Some(field) = name.strip_prefix("$http_") {
         let field = field.replace('_', "-");
         return Some(format!(
@@ -83,7 +83,7 @@ pub(super) fn doubt_of_header(name: &str) -> Option<String> {
 }
 
 /// A warning about a query field that a rule asks for.
-pub(super) fn doubt_of_query(name: &str, value: &str) -> Option<String> {
+pub(super) fn warning_about_query(name: &str, value: &str) -> Option<String> {
     let bare = name.trim().trim_start_matches(['?', '&']);
     if bare != name || name.contains('=') {
         let (bare, value) = bare.split_once('=').unwrap_or((bare, value));
@@ -97,7 +97,7 @@ pub(super) fn doubt_of_query(name: &str, value: &str) -> Option<String> {
         Some(text) => Some(format!(
             "rules match the decoded query: write {text:?} without percent-encoding"
         )),
-        None => doubt_of_header(name),
+        None => warning_about_header(name),
     }
 }
 
@@ -122,7 +122,7 @@ impl<'r> Folders<'r> {
 
     /// Names of files and of an API's actions have other characters than these, or start with `_`. A rule with
     /// methods or conditions is precise on purpose.
-    pub(super) fn doubt(&self, rule: &Rule) -> Option<String> {
+    pub(super) fn warning(&self, rule: &Rule) -> Option<String> {
         let path = rule.path.as_str();
         let is_plain = |c: char| c.is_alphanumeric() || "/-_".contains(c);
         let is_folder = path.chars().all(is_plain) && path != "/" && !path.contains("/_");
