@@ -95,7 +95,7 @@ impl Dialect for Mysql {
         let password = server.own_password(reader, password_file.as_deref());
         let killer = username.map(|user| Killer::new(user, password, &server));
         let proof_covers = Cover::read_in(reader, &places);
-        database::check(
+        sql::check(
             reader,
             (&keys.listener, &server, &keys.session),
             &keys.rules,
@@ -138,7 +138,7 @@ impl Dialect for Mysql {
             greeting: None,
             is_free: true,
         };
-        database::proof::parts_after_cancel::<Self>(&mut line).await
+        sql::proof::parts_after_cancel::<Self>(&mut line).await
     }
 
     async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
@@ -147,7 +147,7 @@ impl Dialect for Mysql {
         };
         let open = |server: &_, _database: Option<&str>| role::open(user, server);
         let cover = Cover::new(&gate.settings.options.proof_covers);
-        database::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, &cover, open).await
+        sql::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, &cover, open).await
     }
 
     async fn log_in(
@@ -158,7 +158,7 @@ impl Dialect for Mysql {
     }
 
     async fn relay(session: &mut Session<'_, Self>) -> End {
-        database::transaction::relay(session).await
+        sql::transaction::relay(session).await
     }
 
     /// Under `scope: session`, only a login presents a token. A command that tries it in another way ends the session.

@@ -107,7 +107,7 @@ impl Dialect for Postgres {
 
     fn check(reader: &mut Reader, keys: PostgresKeys) -> Option<Configured<Settings<PostgresKeys>>> {
         let shared = (&keys.listener, &*keys.upstream, &keys.session);
-        database::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
+        sql::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
     }
 
     fn search(guide: Guide, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<Search> {
@@ -137,7 +137,7 @@ impl Dialect for Postgres {
         conversation: &PostgresConversation,
     ) -> Result<Vec<String>, End> {
         let mut line = Borrowed::after_cancel(server, answer_len, conversation.status());
-        database::proof::parts_after_cancel::<Self>(&mut line).await
+        sql::proof::parts_after_cancel::<Self>(&mut line).await
     }
 
     async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
@@ -151,12 +151,12 @@ impl Dialect for Postgres {
             }
             role::open(upstream.at(server), login)
         };
-        database::proof::prove::<Self, _, _>(upstream, cases, &Cover::new(&keys.proof_covers), open).await
+        sql::proof::prove::<Self, _, _>(upstream, cases, &Cover::new(&keys.proof_covers), open).await
     }
 
     async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {
         let (mut line, holder, client) = Borrowed::of(session, None);
-        database::proof::admit(holder, client, &mut line).await
+        sql::proof::admit(holder, client, &mut line).await
     }
 
     async fn log_in(
@@ -167,7 +167,7 @@ impl Dialect for Postgres {
     }
 
     async fn relay(session: &mut Session<'_, Self>) -> End {
-        database::transaction::relay(session).await
+        sql::transaction::relay(session).await
     }
 
     fn screen(
