@@ -209,7 +209,7 @@ impl List {
         let mut seen = HashSet::new();
         List {
             protocol: one.listener.protocol.to_owned(),
-            rules: rules.as_array().into_iter().flatten().map(essence).collect(),
+            rules: rules.as_array().into_iter().flatten().map(naming_keys).collect(),
             names: names.filter(|names| seen.insert(names.clone())).collect(),
         }
     }
@@ -277,15 +277,15 @@ impl Names {
 }
 
 /// The keys of a rule that decide which requests it fences, and under which names.
-fn essence(rule: &Value) -> Value {
+fn naming_keys(rule: &Value) -> Value {
     let kept = RULE_KEYS.map(|key| Some((key.to_owned(), rule.get(key)?.clone())));
-    let mut essence = Value::Object(kept.into_iter().flatten().collect());
-    drop_defaults(&mut essence);
-    if let Some(Value::Array(fences)) = essence.get_mut("fences") {
+    let mut naming_keys = Value::Object(kept.into_iter().flatten().collect());
+    drop_defaults(&mut naming_keys);
+    if let Some(Value::Array(fences)) = naming_keys.get_mut("fences") {
         fences.iter_mut().for_each(drop_defaults);
         fences.sort_by_cached_key(Value::to_string);
     }
-    essence
+    naming_keys
 }
 
 /// Removes the defaults of a rule or a fence, so that an older version can read it if no new key is in use.

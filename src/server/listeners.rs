@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::Failure;
 use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
-use super::succession::{One, heirs, may_share_data};
+use super::succession::{One, may_share_data, successors};
 use crate::config::Listener;
 use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, Siblings};
@@ -103,11 +103,15 @@ impl Listeners {
     ) -> Vec<String> {
         let before = std::mem::take(&mut self.open);
         let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
-        for (one, heir) in all.iter().zip(heirs(all, &listeners)) {
-            let gates: Vec<_> = heir.predecessors.iter().map(|at| &*before[*at].gate).collect();
+        for (one, successor) in all.iter().zip(successors(all, &listeners)) {
+            let gates: Vec<_> = successor
+                .predecessors
+                .iter()
+                .map(|at| &*before[*at].gate)
+                .collect();
             let open = self.open(
                 one,
-                heir.replaced.map(|at| &before[at]),
+                successor.replaced.map(|at| &before[at]),
                 &gates,
                 shutdown_timeout,
                 forget_old_names,

@@ -62,7 +62,7 @@ impl<'c> Names<'c> {
     /// Whether a gate has served with the present rules of each listener.
     pub(super) fn have_served(&self, stored: &[Entry]) -> bool {
         self.own.iter().enumerate().all(|(at, own)| {
-            let mut stored = stored.iter().filter(|entry| self.is_heir(at, entry));
+            let mut stored = stored.iter().filter(|entry| self.is_successor(at, entry));
             stored.any(|entry| (&entry.description, &entry.locks) == (&own[0].description, &own[0].locks))
         })
     }
@@ -73,7 +73,7 @@ impl<'c> Names<'c> {
             let mut patterns = Vec::new();
             for entry in stored
                 .iter()
-                .filter(|entry| self.is_heir(at, entry) && !self.has(at, entry))
+                .filter(|entry| self.is_successor(at, entry) && !self.has(at, entry))
             {
                 let Some(earlier) = entry.settings(one) else {
                     tracing::error!(listener = &*one.listener.name, "{UNREADABLE}");
@@ -92,11 +92,12 @@ impl<'c> Names<'c> {
     pub(super) fn record(&self, stored: &mut Vec<Entry>, forget: bool) {
         let own = self.entries();
         stored.retain(|entry| {
-            let mut heirs = (0..self.own.len())
-                .filter(|at| self.is_heir(*at, entry))
+            let mut successors = (0..self.own.len())
+                .filter(|at| self.is_successor(*at, entry))
                 .peekable();
             !own.contains(entry)
-                && (heirs.peek().is_none() || !forget && heirs.any(|at| !self.has_names_of(at, entry)))
+                && (successors.peek().is_none()
+                    || !forget && successors.any(|at| !self.has_names_of(at, entry)))
         });
         // The rest is about requests that this gate doesn't fence. The oldest entries go first.
         let mut room = SPARE_BYTES_MAX;
@@ -109,8 +110,8 @@ impl<'c> Names<'c> {
         stored.extend(own);
     }
 
-    /// Whether this listener may get the clients of the entry's listener, as in [`super::succession::heirs`].
-    fn is_heir(&self, at: usize, entry: &Entry) -> bool {
+    /// Whether this listener may get the clients of the entry's listener, as in [`super::succession::successors`].
+    fn is_successor(&self, at: usize, entry: &Entry) -> bool {
         let is_alike = |own: &&Entry| own.description.list.protocol == entry.description.list.protocol;
         let mut present = self.own.iter().map(|own| &own[0]).filter(is_alike);
         let namesake = present.find(|own| own.listener == entry.listener);
@@ -137,9 +138,9 @@ impl<'c> Names<'c> {
 }
 
 impl Entry {
-    fn settings(&self, heir: &One) -> Option<Box<dyn Settings>> {
+    fn settings(&self, successor: &One) -> Option<Box<dyn Settings>> {
         let Description { list, s3 } = &self.description;
-        let settings = heir.settings.reader()(&list.configuration(s3.as_deref()))?;
+        let settings = successor.settings.reader()(&list.configuration(s3.as_deref()))?;
         settings.descriptions(&|| json!(self.description).to_string());
         Some(settings)
     }

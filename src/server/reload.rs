@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::succession::{heirs, replaced_by};
+use super::succession::{replaced_by, successors};
 use crate::config::means_the_same;
 use crate::decide::rules::{Fenced, Kinds, Misfits, Mode, Namesakes};
 use crate::gate::Config;
@@ -64,15 +64,19 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .iter()
         .map(|old| (&*old.listener, old.rules))
         .collect();
-    for (one, heir) in after.listeners.iter().zip(heirs(&after.listeners, &listeners)) {
-        let replaced = heir.replaced;
+    for (one, successor) in after
+        .listeners
+        .iter()
+        .zip(successors(&after.listeners, &listeners))
+    {
+        let replaced = successor.replaced;
         if replaced.is_some_and(|at| one.settings.is_stricter_than(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: the rules get stricter. A reload ends the open sessions that could write past them",
                 one.listener.name
             ));
         }
-        let mut earlier = heir.predecessors.into_iter();
+        let mut earlier = successor.predecessors.into_iter();
         if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload or a restart, requests are fenced under the earlier names too, until \
@@ -139,11 +143,11 @@ pub fn check_kinds(before: &Config, after: &Kinds) -> Result<(), NotReloaded> {
 pub fn has_new_fences(before: &Config, after: &Config) -> bool {
     let fences = |config: &Config| -> HashSet<_> {
         let enforced = config.fences().filter(|fence| fence.mode == Mode::Enforce);
-        let essence = |fence: Fenced| {
+        let naming_keys = |fence: Fenced| {
             let names: Vec<_> = fence.shape.parts(fence.fold_case).collect();
             (names, fence.format.as_str())
         };
-        enforced.map(essence).collect()
+        enforced.map(naming_keys).collect()
     };
     !fences(after).is_subset(&fences(before))
 }

@@ -166,7 +166,7 @@ impl Running {
         }));
         let mut tasks = JoinSet::new();
         tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
-        tasks.spawn(Arc::clone(&proof).pursue());
+        tasks.spawn(Arc::clone(&proof).poll_upstreams());
         tasks.spawn(Naming::maintain(Arc::clone(&naming)));
         tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);

@@ -29,7 +29,7 @@ pub fn replaced_by<'l>(
 }
 
 /// What a new listener takes over from the old ones.
-pub struct Heir {
+pub struct Successor {
     /// The one that it replaces.
     pub replaced: Option<usize>,
     /// Those that hand their names for resources over to it. The replaced one comes first. The others have the
@@ -37,8 +37,8 @@ pub struct Heir {
     pub predecessors: Vec<usize>,
 }
 
-/// The [`Heir`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
-pub fn heirs(all: &[One], before: &[(&Listener, usize)]) -> Vec<Heir> {
+/// The [`Successor`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
+pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> {
     let replaces = |one: &One| replaced_by(&one.listener, all, before.iter().map(|(old, _)| *old));
     let replaced: Vec<Option<usize>> = all.iter().map(replaces).collect();
     let keeps_its_rules = |at: usize| {
@@ -46,24 +46,24 @@ pub fn heirs(all: &[One], before: &[(&Listener, usize)]) -> Vec<Heir> {
         all.any(|(one, replaced)| *replaced == Some(at) && one.rules >= before[at].1)
     };
     let losers: Vec<usize> = (0..before.len()).filter(|at| !keeps_its_rules(*at)).collect();
-    let heir = |(one, replaced): (&One, &Option<usize>)| {
+    let successor = |(one, replaced): (&One, &Option<usize>)| {
         let merged = losers.iter().copied().filter(|at| {
             let (old, new) = (before[*at].0, &one.listener);
             Some(*at) != *replaced && (old.protocol, &old.upstream.url) == (new.protocol, &new.upstream.url)
         });
-        Heir {
+        Successor {
             replaced: *replaced,
             predecessors: replaced.iter().copied().chain(merged).collect(),
         }
     };
-    all.iter().zip(&replaced).map(heir).collect()
+    all.iter().zip(&replaced).map(successor).collect()
 }
 
 /// Gives the listeners `all` the earlier names that a reload from `before` keeps.
 pub fn inherit(all: &[One], before: &[One]) {
     let listeners: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
-    for (one, heir) in all.iter().zip(heirs(all, &listeners)) {
-        let earlier: Vec<_> = heir
+    for (one, successor) in all.iter().zip(successors(all, &listeners)) {
+        let earlier: Vec<_> = successor
             .predecessors
             .iter()
             .map(|at| &*before[*at].settings)

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Session;
-use super::looker::Lookers;
+use super::checker::Checkers;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ pub(crate) enum Wait {
     /// Not at all.
     Over,
     /// The time is over, but a session was never seen to end.
-    Unlooked,
+    Unchecked,
     /// Until this moment, unless there is proof before.
     Until(Instant),
     /// Until the next finding.
@@ -62,7 +62,7 @@ impl Wait {
 #[derive(Debug)]
 pub struct Case {
     pub(crate) session: Session,
-    /// No other case of its docket has it.
+    /// No other case of its registry has it.
     pub(super) number: u64,
     settle_after: Duration,
     state: Mutex<State>,
@@ -104,7 +104,7 @@ impl Case {
         state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.was_passed, true)
     }
 
-    pub(crate) fn wait(&self, docket: &Docket, now: Instant) -> Wait {
+    pub(crate) fn wait(&self, registry: &CaseRegistry, now: Instant) -> Wait {
         let state = self.state.lock();
         let timed = Wait::timed(state.until, now);
         match state.finding {
@@ -112,14 +112,14 @@ impl Case {
             Some(Finding::Alive) => Wait::Proof,
             Some(Finding::Unprovable(_)) if self.session.identity.is_none() => timed,
             _ if (state.finding.is_none() || state.is_demanded)
-                && docket.provers.lock().contains(&self.session.upstream) =>
+                && registry.provers.lock().contains(&self.session.upstream) =>
             {
                 Wait::Proof
             }
-            _ if timed == Wait::Over && docket.lookers.owe(self) => Wait::Proof,
-            _ if now > state.until + UNLOOKED_MAX => Wait::Over,
+            _ if timed == Wait::Over && registry.checkers.owe(self) => Wait::Proof,
+            _ if now > state.until + UNCHECKED_MAX => Wait::Over,
             // Another login, or a later look, may still see the session.
-            Some(Finding::Unprovable(_)) | None => timed.max(Wait::Unlooked),
+            Some(Finding::Unprovable(_)) | None => timed.max(Wait::Unchecked),
         }
     }
 
@@ -138,17 +138,17 @@ impl Case {
 
 /// All cases of one keeper. A case ends when nothing waits for it any more.
 #[derive(Debug, Default)]
-pub(crate) struct Docket {
+pub(crate) struct CaseRegistry {
     cases: Mutex<Vec<Weak<Case>>>,
     /// The upstreams whose cases get a finding soon, without a client.
     provers: Mutex<HashSet<String>>,
-    pub(crate) lookers: Lookers,
+    pub(crate) checkers: Checkers,
     /// Told of each new case.
     pub(crate) opened: Notify,
     count: AtomicU64,
 }
 
-impl Docket {
+impl CaseRegistry {
     /// Opens a case. Without proof, its writes count as settled at `until`.
     pub(crate) fn open(&self, session: Session, until: Instant, settle_after: Duration) -> Arc<Case> {
         let is_unknown = session.identity.is_none();
@@ -177,14 +177,14 @@ impl Docket {
         case
     }
 
-    /// How many cases have opened so far. A later call of [`Docket::cases`] has those of them that are still open.
+    /// How many cases have opened so far. A later call of [`CaseRegistry::unresolved`] has those of them that are still open.
     #[inline]
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
     /// The cases that a look at the store could still change.
-    pub(crate) fn cases(&self) -> Vec<Arc<Case>> {
+    pub(crate) fn unresolved(&self) -> Vec<Arc<Case>> {
         let mut all = self.cases.lock();
         all.retain(|case| case.strong_count() > 0);
         let is_open =
@@ -193,11 +193,11 @@ impl Docket {
     }
 
     /// A new holder has come. Its raise waits for one more look at the sessions of this upstream whose time is over,
-    /// or could end before that look. The caller tells [`Docket::opened`].
+    /// or could end before that look. The caller tells [`CaseRegistry::opened`].
     pub(crate) fn demand(&self, upstream: &str) {
         let soon = Instant::now() + LOOK_USUAL;
-        for case in self.cases() {
-            if case.session.upstream == upstream && case.wait(self, soon) == Wait::Unlooked {
+        for case in self.unresolved() {
+            if case.session.upstream == upstream && case.wait(self, soon) == Wait::Unchecked {
                 case.state.lock().is_demanded = true;
             }
         }
@@ -215,4 +215,4 @@ impl Docket {
 /// Within this time, a look follows the arrival of a new holder.
 const LOOK_USUAL: Duration = Duration::from_millis(500);
 /// How long after its time a case stays open.
-const UNLOOKED_MAX: Duration = Duration::from_secs(3600);
+const UNCHECKED_MAX: Duration = Duration::from_secs(3600);

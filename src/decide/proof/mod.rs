@@ -5,17 +5,17 @@
 //! the findings, and says what they mean for a raise.
 
 mod case;
-mod legacy;
-mod looker;
+mod checker;
+mod unclean_run;
 
 use std::fmt;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::case::{Case, Docket, Finding, Wait};
-pub(crate) use self::legacy::{Left, Legacy};
-pub(crate) use self::looker::Looker;
+pub(crate) use self::case::{Case, CaseRegistry, Finding, Wait};
+pub(crate) use self::checker::Checker;
+pub(crate) use self::unclean_run::{Leftovers, UncleanRun};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;

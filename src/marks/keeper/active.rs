@@ -35,7 +35,7 @@ pub struct ActiveFence {
     pub(super) raised_by: Option<Source>,
     /// Where the token came from that is on its way to the ledger.
     pub(super) storing_for: Option<Source>,
-    sleepers: Vec<Sleeper>,
+    waiters: Vec<Waiter>,
 }
 
 /// The latest attempt to join the resource.
@@ -55,15 +55,15 @@ pub struct PendingReset {
 
 /// A request that is woken when the fence moves.
 #[derive(Debug)]
-struct Sleeper {
-    id: SleeperId,
-    kind: Sleeps,
+struct Waiter {
+    id: WaiterId,
+    kind: WaiterKind,
     waker: Waker,
 }
 
 /// The state of a request that is to be woken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Sleeps {
+pub enum WaiterKind {
     /// A request that waits to be admitted.
     Waiting,
     /// A flight before its commit point.
@@ -76,15 +76,15 @@ pub enum Sleeps {
     Session,
 }
 
-/// A place in a fence's list of sleepers. The id is unique in the process: a fence's active state comes and
-/// goes, and the owner of an old place must not match a sleeper in the new list.
+/// A place in a fence's list of waiters. The id is unique in the process: a fence's active state comes and
+/// goes, and the owner of an old place must not match a waiter in the new list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SleeperId(u64);
+pub struct WaiterId(u64);
 
-impl SleeperId {
-    fn new() -> SleeperId {
+impl WaiterId {
+    fn new() -> WaiterId {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        SleeperId(NEXT.fetch_add(1, Ordering::Relaxed))
+        WaiterId(NEXT.fetch_add(1, Ordering::Relaxed))
     }
 }
 
@@ -102,20 +102,20 @@ impl ActiveFence {
             is_kept: false,
             raised_by: None,
             storing_for: None,
-            sleepers: Vec::new(),
+            waiters: Vec::new(),
         }
     }
 
     /// Whether nothing is under way here, and no request or session is registered.
     pub(super) fn is_idle(&self) -> bool {
         self.core.is_at_rest()
-            && self.sleepers.is_empty()
+            && self.waiters.is_empty()
             && self.reset.is_none()
             && self.join != Join::UnderWay
     }
 
     /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens.
-    pub(super) fn stands(&mut self, door: &Door, standing: &Standing) {
+    pub(super) fn note_standing(&mut self, door: &Door, standing: &Standing) {
         self.is_kept = standing.is_joined && standing.mark.is_none();
         if standing.mark.is_some_and(|mark| mark.is_vacant) && self.raised_by.is_none() {
             door.set_vacant(true);
@@ -142,14 +142,14 @@ impl ActiveFence {
     }
 
     /// Registers a waker, in the place `id` if that still exists.
-    pub fn sleep(&mut self, id: &mut Option<SleeperId>, kind: Sleeps, waker: &Waker) {
-        if let Some(old) = self.sleepers.iter_mut().find(|s| Some(s.id) == *id) {
+    pub fn register(&mut self, id: &mut Option<WaiterId>, kind: WaiterKind, waker: &Waker) {
+        if let Some(old) = self.waiters.iter_mut().find(|s| Some(s.id) == *id) {
             old.waker.clone_from(waker);
             return;
         }
-        let new = SleeperId::new();
+        let new = WaiterId::new();
         *id = Some(new);
-        self.sleepers.push(Sleeper {
+        self.waiters.push(Waiter {
             id: new,
             kind,
             waker: waker.clone(),
@@ -158,18 +158,18 @@ impl ActiveFence {
 
     /// Takes all wakers. A request that still waits registers again.
     pub fn take_wakers(&mut self) -> Vec<Waker> {
-        self.sleepers.drain(..).map(|s| s.waker).collect()
+        self.waiters.drain(..).map(|s| s.waker).collect()
     }
 
     /// The wakers of the requests of this kind. They stay registered.
-    pub fn wakers(&self, kind: Sleeps) -> impl Iterator<Item = Waker> {
-        let of_kind = self.sleepers.iter().filter(move |s| s.kind == kind);
+    pub fn wakers(&self, kind: WaiterKind) -> impl Iterator<Item = Waker> {
+        let of_kind = self.waiters.iter().filter(move |s| s.kind == kind);
         of_kind.map(|s| s.waker.clone())
     }
 
     /// How many requests of this kind are registered here.
-    pub fn count(&self, kind: Sleeps) -> usize {
-        self.sleepers.iter().filter(|s| s.kind == kind).count()
+    pub fn count(&self, kind: WaiterKind) -> usize {
+        self.waiters.iter().filter(|s| s.kind == kind).count()
     }
 
     /// Tells the operator that the reset is durable, and returns its entry in the audit trail.
@@ -186,11 +186,11 @@ pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(Core::at_rest(&fence.door))))
 }
 
-/// Takes a sleeper off the fence's list.
-pub fn forget(fence: &Fence<'_>, id: SleeperId) {
+/// Takes a waiter off the fence's list.
+pub fn forget(fence: &Fence<'_>, id: WaiterId) {
     let mut slot = fence.active();
     if let Some(active) = slot.as_deref_mut() {
-        active.sleepers.retain(|s| s.id != id);
+        active.waiters.retain(|s| s.id != id);
         rest(&mut slot);
     }
 }

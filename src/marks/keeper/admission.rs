@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
-use super::active::{self, ActiveFence, SleeperId, Sleeps};
+use super::active::{self, ActiveFence, WaiterId, WaiterKind};
 use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
 use super::fence_ref::FenceRef;
@@ -17,7 +17,7 @@ use super::flight::Flight;
 use super::joining::{Begun, Joins};
 use super::lapse_waiters::LapseWaiter;
 use super::raises::{Access, Source};
-use super::{Chores, Fence, Keeper, joining};
+use super::{Deferred, Fence, Keeper, joining};
 use crate::base::Moment;
 use crate::decide::fence::{self, Arrival, Comparison, Effects, Party, Step};
 use crate::observe::events::Actor;
@@ -67,7 +67,7 @@ impl Keeper {
                 fence: self.table.get_or_bare(self.table.key(ask.name)),
                 index,
                 access: Access::of(write || by == Actor::Operator, false),
-                sleeper: None,
+                waiter: None,
             })
             .collect();
         waits.sort_by_key(|wait| wait.fence.key()); // all requests take the fences' locks in this order
@@ -116,7 +116,7 @@ struct Wait<'k> {
     /// The ask of this fence.
     index: usize,
     access: Access,
-    sleeper: Option<SleeperId>,
+    waiter: Option<WaiterId>,
 }
 
 /// Why a request has not arrived at its fences. Nothing has changed there.
@@ -154,7 +154,7 @@ impl<'k> Admission<'k, '_> {
             .permit
             .take()
             .or_else(|| self.wait_limit.0.try_acquire().ok());
-        let (arrival, chores) = loop {
+        let (arrival, deferred) = loop {
             ready!(self.confirmation.poll(cx))?;
             match self.arrive(cx.waker()) {
                 Ok(arrived) => break arrived,
@@ -171,15 +171,15 @@ impl<'k> Admission<'k, '_> {
                 Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
             }
         };
-        for (wait, mut chores) in self.waits.iter().zip(chores) {
-            if let Some(source) = chores.raised.take() {
+        for (wait, mut deferred) in self.waits.iter().zip(deferred) {
+            if let Some(source) = deferred.raised.take() {
                 self.keeper.remember_raise(wait.fence.key(), source);
                 self.keeper.note_raise(self.asks[wait.index].name);
             }
-            if let Some((token, source)) = &chores.occupied {
+            if let Some((token, source)) = &deferred.occupied {
                 self.keeper.tell_occupied(&self.asks[wait.index], *token, source);
             }
-            self.keeper.carry_out(&wait.fence, chores);
+            self.keeper.carry_out(&wait.fence, deferred);
         }
         let ask_of = |party: usize| self.waits[party].index;
         Poll::Ready(Err(match arrival {
@@ -257,7 +257,7 @@ impl<'k> Admission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
-    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Chores; 1]>), Early> {
+    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Deferred; 1]>), Early> {
         let now = self.keeper.clock.now();
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
@@ -265,7 +265,7 @@ impl<'k> Admission<'k, '_> {
             wait.fence.door.touch();
             let mut slot = wait.fence.active();
             active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
-            locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.sleeper));
+            locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.waiter));
         }
         // A gate alone knows all marks, and a raise joins by itself. So it joins only for an admission.
         let is_equal = |slot: &Option<Box<ActiveFence>>, index: usize| {
@@ -281,7 +281,7 @@ impl<'k> Admission<'k, '_> {
         {
             let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
             let mut early = Early::Away;
-            for (slot, fence, index, access, sleeper) in &mut locked {
+            for (slot, fence, index, access, waiter) in &mut locked {
                 let active = slot.as_deref_mut().expect("opened above");
                 let source =
                     may_offer.then(|| source(self.keeper, self.statement.as_ref(), self.by, *access));
@@ -292,7 +292,7 @@ impl<'k> Admission<'k, '_> {
                 {
                     early = Early::Refused(Refused::Unstored);
                 }
-                active.sleep(sleeper, Sleeps::Waiting, waker);
+                active.register(waiter, WaiterKind::Waiting, waker);
             }
             return Err(early);
         }
@@ -331,8 +331,8 @@ impl<'k> Admission<'k, '_> {
             Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
         );
         let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
-        let mut chores = SmallVec::new();
-        for (at, (slot, fence, index, access, sleeper)) in locked.iter_mut().enumerate() {
+        let mut deferred = SmallVec::new();
+        for (at, (slot, fence, index, access, waiter)) in locked.iter_mut().enumerate() {
             let active = slot.as_deref_mut().expect("opened above");
             let source = || source(self.keeper, self.statement.as_ref(), self.by, *access);
             // An arrival wakes others only by a raise.
@@ -348,11 +348,11 @@ impl<'k> Admission<'k, '_> {
             }
             let occupied = occupant.and_then(|source| Some((active.occupy(&fence.door, &source)?, source)));
             // Before this request registers itself, since it need not wake itself.
-            let mut own = active.chores(effects[at]);
+            let mut own = active.defer(effects[at]);
             (own.raised, own.occupied) = (raised, occupied);
-            chores.push(own);
+            deferred.push(own);
             match arrival {
-                Arrival::Waits { .. } => active.sleep(sleeper, Sleeps::Waiting, waker),
+                Arrival::Waits { .. } => active.register(waiter, WaiterKind::Waiting, waker),
                 Arrival::Stale { index, .. }
                 | Arrival::Missing { index }
                 | Arrival::StepTooLarge { index, .. } => active.refused += u64::from(index == at),
@@ -360,14 +360,14 @@ impl<'k> Admission<'k, '_> {
             }
             active::rest(slot);
         }
-        Ok((arrival, chores))
+        Ok((arrival, deferred))
     }
 
-    /// Frees the place in `wait_limit` and the places in the fences' lists of sleepers.
+    /// Frees the place in `wait_limit` and the places in the fences' lists of waiters.
     fn leave(&mut self) {
         self.permit = None;
         for wait in &mut self.waits {
-            if let Some(id) = wait.sleeper.take() {
+            if let Some(id) = wait.waiter.take() {
                 active::forget(&wait.fence, id);
             }
         }

@@ -72,7 +72,7 @@ impl CurrentKeeper {
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
         *keeper.issuers.lock() = self.get().issuers();
-        keeper.docket().set_provers(self.get().docket().provers());
+        keeper.cases().set_provers(self.get().cases().provers());
         let rules = self.1.lock();
         keeper.forget_by(&rules);
         self.0.swap(for_each_thread(&keeper)).mine().0.retire();

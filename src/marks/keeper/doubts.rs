@@ -16,15 +16,15 @@ use super::active::{self, ActiveFence};
 use super::{Fence, Keeper};
 use crate::base::Moment;
 use crate::decide::fence::{Key, Step};
-use crate::decide::proof::{Case, Docket, Finding, Left, Legacy, Wait};
+use crate::decide::proof::{Case, CaseRegistry, Finding, Leftovers, UncleanRun, Wait};
 use crate::marks::ledger::Presence;
 
 #[derive(Debug, Default)]
 pub(super) struct Doubts {
-    pub(super) docket: Docket,
+    pub(super) registry: CaseRegistry,
     /// The ends of the doubts. Past ones are removed when the list is read.
     ends: Mutex<Vec<Moment>>,
-    legacy: ArcSwapOption<Legacy>,
+    unclean_run: ArcSwapOption<UncleanRun>,
     lost: Mutex<Vec<LostSession>>,
     /// Whether `lost` may have an entry with doubts.
     has_lost: AtomicBool,
@@ -57,12 +57,13 @@ pub(crate) enum Awaited {
 
 impl Doubts {
     /// For a keeper whose raises may have to wait for `hold` from `begun` on.
-    pub(super) fn after(left: Option<Left>, begun: Instant, hold: Duration) -> Doubts {
+    pub(super) fn after(left: Option<Leftovers>, begun: Instant, hold: Duration) -> Doubts {
         let doubts = Doubts::default();
         let left = left.unwrap_or_default();
         if !hold.is_zero() || !left.sessions.is_empty() {
-            let legacy = Legacy::new(left, begun + hold, hold.max(OUT_OF_SIGHT_MIN), &doubts.docket);
-            doubts.legacy.store(Some(Arc::new(legacy)));
+            let unclean_run =
+                UncleanRun::new(left, begun + hold, hold.max(OUT_OF_SIGHT_MIN), &doubts.registry);
+            doubts.unclean_run.store(Some(Arc::new(unclean_run)));
         }
         doubts
     }
@@ -70,8 +71,8 @@ impl Doubts {
 
 impl Keeper {
     /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report`].
-    pub(crate) fn docket(&self) -> &Docket {
-        &self.doubts.docket
+    pub(crate) fn cases(&self) -> &CaseRegistry {
+        &self.doubts.registry
     }
 
     /// How many writes may still take effect though their answer is lost.
@@ -93,14 +94,14 @@ impl Keeper {
     /// How much of the wait after a crash is left at most. While it waits for proof, this is at least a second.
     #[must_use]
     pub fn hold_left(&self) -> Duration {
-        let (legacy, now) = (self.doubts.legacy.load(), Instant::now());
-        let Some(legacy) = &*legacy else {
+        let (unclean_run, now) = (self.doubts.unclean_run.load(), Instant::now());
+        let Some(unclean_run) = &*unclean_run else {
             return Duration::ZERO;
         };
-        match legacy.wait(None, self.docket(), now) {
-            Wait::Over | Wait::Unlooked => Duration::ZERO,
+        match unclean_run.wait(None, self.cases(), now) {
+            Wait::Over | Wait::Unchecked => Duration::ZERO,
             Wait::Until(until) => until - now,
-            Wait::Proof => legacy
+            Wait::Proof => unclean_run
                 .until()
                 .saturating_duration_since(now)
                 .max(Duration::from_secs(1)),
@@ -126,21 +127,21 @@ impl Keeper {
             let mut of_key = lost
                 .iter()
                 .filter(|lost| lost.doubts.iter().any(|doubt| doubt.0 == key));
-            let lost = of_key.find(|lost| lost.case.wait(self.docket(), now) > Wait::Unlooked)?;
+            let lost = of_key.find(|lost| lost.case.wait(self.cases(), now) > Wait::Unchecked)?;
             Some(format!("an answer was lost, and {}", lost.case.why()))
         };
-        let of_legacy = || {
-            let legacy = self.doubts.legacy.load_full()?;
-            let why = legacy.why(Some(resource), self.docket(), now);
+        let of_unclean_run = || {
+            let unclean_run = self.doubts.unclean_run.load_full()?;
+            let why = unclean_run.why(Some(resource), self.cases(), now);
             let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
-            let waits = legacy.wait(Some(resource), self.docket(), now) > Wait::Unlooked;
+            let waits = unclean_run.wait(Some(resource), self.cases(), now) > Wait::Unchecked;
             waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
         };
         let session = of_lost()
             .or_else(|| self.doubts.interrupted.why(key, now))
             .map(|why| (Awaited::Session, why));
         session
-            .or_else(|| Some((Awaited::EarlierRun, of_legacy()?)))
+            .or_else(|| Some((Awaited::EarlierRun, of_unclean_run()?)))
             .or_else(|| Some((Awaited::Gates, self.waits_for_gates(resource)?)))
     }
 
@@ -169,9 +170,9 @@ impl Keeper {
     pub(crate) fn close_cases(self: &Arc<Self>) {
         let (footprint, now) = (self.ledger.footprint(), Instant::now());
         let mut lost = self.doubts.lost.lock();
-        let is_over = |lost: &mut LostSession| match lost.case.wait(self.docket(), now) {
+        let is_over = |lost: &mut LostSession| match lost.case.wait(self.cases(), now) {
             Wait::Over => true,
-            Wait::Unlooked => lost.doubts.is_empty(),
+            Wait::Unchecked => lost.doubts.is_empty(),
             Wait::Until(_) | Wait::Proof => false,
         };
         let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
@@ -185,9 +186,9 @@ impl Keeper {
             }
             footprint.sessions.inspect(|sessions| sessions.erase(lost.number));
         }
-        let legacy = self.doubts.legacy.load_full();
-        if legacy.is_some_and(|legacy| legacy.wait(None, self.docket(), now) == Wait::Over) {
-            self.doubts.legacy.store(None);
+        let unclean_run = self.doubts.unclean_run.load_full();
+        if unclean_run.is_some_and(|unclean_run| unclean_run.wait(None, self.cases(), now) == Wait::Over) {
+            self.doubts.unclean_run.store(None);
             footprint.sessions.inspect(|sessions| sessions.drop_left());
         }
         let held = std::mem::take(&mut *self.doubts.held.lock());
@@ -218,10 +219,10 @@ impl Keeper {
             };
             let hold = self.hold_of(&fence, active);
             let effects = active.core.prove(&fence.door, *until, self.clock.now(), hold);
-            let chores = active.chores(effects);
+            let deferred = active.defer(effects);
             active::rest(&mut slot);
             drop(slot);
-            self.carry_out(&fence, chores);
+            self.carry_out(&fence, deferred);
         }
     }
 
@@ -238,18 +239,18 @@ impl Keeper {
 
     /// Whether a session that may have had writes under way was never seen to end.
     pub(super) fn has_open_cases(&self) -> bool {
-        let (legacy, now) = (self.doubts.legacy.load(), Instant::now());
+        let (unclean_run, now) = (self.doubts.unclean_run.load(), Instant::now());
         let is_open =
-            |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(self.docket(), now) != Wait::Over;
-        legacy
+            |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(self.cases(), now) != Wait::Over;
+        unclean_run
             .as_ref()
-            .is_some_and(|legacy| legacy.wait(None, self.docket(), now) != Wait::Over)
+            .is_some_and(|unclean_run| unclean_run.wait(None, self.cases(), now) != Wait::Over)
             || self.doubts.lost.lock().iter().any(is_open)
     }
 
     /// Asks the other gates to look for a session, if this one can't.
     fn share(&self, lost: &mut LostSession) {
-        if let Wait::Until(_) | Wait::Unlooked = lost.case.wait(self.docket(), Instant::now()) {
+        if let Wait::Until(_) | Wait::Unchecked = lost.case.wait(self.cases(), Instant::now()) {
             self.publish(lost);
         }
     }
@@ -293,7 +294,7 @@ impl Keeper {
             .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
         lost.push(session);
         drop(lost);
-        self.docket().opened.notify_waiters();
+        self.cases().opened.notify_waiters();
     }
 
     /// Whether a lost session keeps the resource from settling, whatever the time is.
@@ -304,7 +305,7 @@ impl Keeper {
     }
 
     fn outlasts(&self, lost: &LostSession) -> bool {
-        lost.case.wait(self.docket(), Instant::now()) > Wait::Unlooked
+        lost.case.wait(self.cases(), Instant::now()) > Wait::Unchecked
     }
 
     /// The moment before which the change that is under way at this fence must not go to the ledger.
@@ -319,8 +320,8 @@ impl Keeper {
 
     /// The same for a change that may begin now.
     pub(super) fn hold_of_change(&self, fence: &Fence<'_>, name: &str) -> Moment {
-        let legacy = self.doubts.legacy.load();
-        if legacy.is_none() && !self.doubts.has_lost.load(Ordering::SeqCst) {
+        let unclean_run = self.doubts.unclean_run.load();
+        if unclean_run.is_none() && !self.doubts.has_lost.load(Ordering::SeqCst) {
             return Moment::default();
         }
         // Before the findings are read, so that no later one is missed.
@@ -330,16 +331,16 @@ impl Keeper {
         let of_key = lost
             .iter()
             .filter(|lost| lost.doubts.iter().any(|doubt| doubt.0 == fence.key()));
-        let waits = of_key.map(|lost| lost.case.wait(self.docket(), now));
+        let waits = of_key.map(|lost| lost.case.wait(self.cases(), now));
         match waits
             .chain(
-                legacy
+                unclean_run
                     .as_ref()
-                    .map(|legacy| legacy.wait(Some(name), self.docket(), now)),
+                    .map(|unclean_run| unclean_run.wait(Some(name), self.cases(), now)),
             )
             .max()
         {
-            None | Some(Wait::Over | Wait::Unlooked) => Moment::default(),
+            None | Some(Wait::Over | Wait::Unchecked) => Moment::default(),
             Some(Wait::Until(until)) => self.clock.now().plus(until - now),
             Some(Wait::Proof) => Moment(u64::MAX),
         }

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 pub use self::watch::Watch;
 use super::Keeper;
-use super::active::{self, Sleeps};
+use super::active::{self, WaiterKind};
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::lapse_waiters::LapseWaiter;
 use super::sessions::Recorded;
-use super::tally::{Counted, Work};
+use super::work::{Counted, Work};
 use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::fence::Claim;
@@ -26,7 +26,7 @@ pub struct Flight<'k> {
     /// `None` if no fence binds the request.
     keeper: Option<&'k Arc<Keeper>>,
     /// How often ownership had lapsed when the request was admitted.
-    born: u64,
+    epoch: u64,
     fence_refs: FenceRefs<'k>,
     kind: Kind,
     /// Where the keeper counts the flight, if it is a write.
@@ -107,10 +107,10 @@ impl<'k> Flight<'k> {
         let counts = keeper.filter(|_| kind == Kind::Write);
         Flight {
             keeper,
-            born: keeper.map_or(0, |keeper| keeper.lapses()),
+            epoch: keeper.map_or(0, |keeper| keeper.lapses()),
             fence_refs,
             kind,
-            counted: counts.map(|keeper| keeper.tally.begin(Work::Write)),
+            counted: counts.map(|keeper| keeper.counter.begin(Work::Write)),
             committed: false,
             settle_after: u64::MAX,
         }
@@ -138,8 +138,8 @@ impl<'k> Flight<'k> {
             && counted.work != work
         {
             // The new count begins first, so that the write is never missing.
-            let before = std::mem::replace(counted, keeper.tally.begin(work));
-            keeper.tally.end(before);
+            let before = std::mem::replace(counted, keeper.counter.begin(work));
+            keeper.counter.end(before);
         }
     }
 
@@ -234,7 +234,7 @@ impl<'k> Flight<'k> {
     /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
     /// of a stop, only writes past their commit point go on.
     pub(crate) fn may_go_on(&self) -> bool {
-        let sure = |keeper: &Keeper| keeper.lapses() == self.born && keeper.is_owner();
+        let sure = |keeper: &Keeper| keeper.lapses() == self.epoch && keeper.is_owner();
         let is_late = |keeper: &Keeper| keeper.is_sealed() && self.kind == Kind::Write && !self.committed;
         self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
     }
@@ -250,7 +250,7 @@ impl<'k> Flight<'k> {
     #[must_use]
     pub fn lapse_waiter(&self) -> Option<LapseWaiter> {
         let keeper = self.keeper.filter(|keeper| keeper.leased)?;
-        (self.kind != Kind::Free).then(|| keeper.lapse_waiters.enter(self.born))
+        (self.kind != Kind::Free).then(|| keeper.lapse_waiters.enter(self.epoch))
     }
 
     /// The socket did not take the last byte: undoes [`Flight::commit`].
@@ -311,17 +311,17 @@ impl<'k> Flight<'k> {
     /// before or after its commit point, as the flight is now.
     #[must_use]
     pub fn watch(&self) -> Watch<'k> {
-        let posts = self
+        let registrations = self
             .fence_refs
             .iter()
             .map(|fence_ref| (fence_ref.clone(), None))
             .collect();
         let kind = match self.committed {
-            true => Sleeps::Committed,
-            false => Sleeps::Uncommitted,
+            true => WaiterKind::Committed,
+            false => WaiterKind::Uncommitted,
         };
         Watch {
-            posts,
+            registrations,
             kind,
             keeper: self.keeper,
         }
@@ -367,9 +367,9 @@ impl<'k> Flight<'k> {
             let active = active::open(&mut slot, &fence_ref.fence);
             let hold = keeper.hold_of(&fence_ref.fence, active);
             let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
-            let chores = active.chores(effects);
+            let deferred = active.defer(effects);
             drop(slot);
-            keeper.carry_out(&fence_ref.fence, chores);
+            keeper.carry_out(&fence_ref.fence, deferred);
         }
         // The event comes last, since no decision depends on it.
         if keeper.metrics.events.wanted() {
@@ -414,7 +414,7 @@ impl Drop for Flight<'_> {
             self.leave_doubt(keeper, None);
         }
         if let Some(counted) = self.counted {
-            keeper.tally.end(counted);
+            keeper.counter.end(counted);
         }
     }
 }

@@ -111,7 +111,7 @@ impl Keeper {
 
     /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
     /// store, but doesn't wait.
-    pub(crate) fn shut_out_afar(&self, resource: &str, news: LockNews) {
+    pub(crate) fn shut_out_unjoined(&self, resource: &str, news: LockNews) {
         if let Presence::Shared(crew) = self.ledger.footprint().presence
             && self.is_away(resource)
         {
@@ -152,9 +152,9 @@ impl Keeper {
         active.raised_by = Some(Actor::Watch.into());
         let hold = self.hold_of_change(&fence, resource);
         let effects = active.core.raise(&fence.door, mark, now, hold);
-        let chores = active.chores(effects);
+        let deferred = active.defer(effects);
         drop(slot);
         self.remember_raise(key, Actor::Watch.into());
-        self.carry_out(&fence, chores);
+        self.carry_out(&fence, deferred);
     }
 }

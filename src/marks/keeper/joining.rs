@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::active::{self, ActiveFence, Join, SleeperId, Sleeps};
+use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
 use super::raises::Source;
 use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{Level, Offer, Standing, Want};
 use crate::decide::fence::{Claim, Comparison, Effects, Key};
-use crate::decide::proof::{Docket, Finding, NameId};
-use crate::marks::ledger::{Floors, Presence, Resident, StoreError, Tidings};
+use crate::decide::proof::{CaseRegistry, Finding, NameId};
+use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, StoreError};
 use crate::observe::events::Actor;
 use crate::observe::{events, paced};
 
@@ -118,23 +118,23 @@ impl Joins {
 }
 
 /// Waits until a fence has the store's mark, and raises nothing.
-pub(super) struct Knowing<'a, 'k> {
+pub(super) struct MarkFetch<'a, 'k> {
     keeper: &'k Arc<Keeper>,
     fence: &'a Fence<'k>,
     ask: Ask<'a>,
     joins: Joins,
-    sleeper: Option<SleeperId>,
+    waiter: Option<WaiterId>,
     lapse: Option<LapseWaiter>,
 }
 
-impl<'a, 'k> Knowing<'a, 'k> {
+impl<'a, 'k> MarkFetch<'a, 'k> {
     pub(super) fn new(
         keeper: &'k Arc<Keeper>,
         fence: &'a Fence<'k>,
         name: &'a str,
         format: TokenFormat,
     ) -> Self {
-        Knowing {
+        MarkFetch {
             keeper,
             fence,
             ask: Ask {
@@ -144,7 +144,7 @@ impl<'a, 'k> Knowing<'a, 'k> {
                 max_step: None,
             },
             joins: Joins::default(),
-            sleeper: None,
+            waiter: None,
             lapse: keeper.lapse_waiter(),
         }
     }
@@ -166,16 +166,16 @@ impl<'a, 'k> Knowing<'a, 'k> {
         if !self.joins.note(self.fence, active, &self.ask, None, true) {
             return Poll::Ready(Err(Refused::Unstored));
         }
-        active.sleep(&mut self.sleeper, Sleeps::Waiting, cx.waker());
+        active.register(&mut self.waiter, WaiterKind::Waiting, cx.waker());
         drop(slot);
         self.joins.start(self.keeper);
         Poll::Pending
     }
 }
 
-impl Drop for Knowing<'_, '_> {
+impl Drop for MarkFetch<'_, '_> {
     fn drop(&mut self) {
-        if let Some(id) = self.sleeper {
+        if let Some(id) = self.waiter {
             active::forget(self.fence, id);
         }
     }
@@ -226,7 +226,7 @@ impl Keeper {
     }
 
     /// The ledger's answer to a join. Only a shared ledger tells a standing.
-    fn joined(self: &Arc<Self>, request: Request, answer: Result<Option<Tidings>, StoreError>) {
+    fn joined(self: &Arc<Self>, request: Request, answer: Result<Option<CrewReply>, StoreError>) {
         let Request {
             key,
             name,
@@ -263,7 +263,7 @@ impl Keeper {
                     is_vacant: false,
                 });
                 let (is_joined, want) = (true, None);
-                active.stands(
+                active.note_standing(
                     &fence.door,
                     &Standing {
                         is_joined,
@@ -273,14 +273,14 @@ impl Keeper {
                 );
                 active.core.learn(&fence.door, remembered, true);
             }
-            Ok(Some(Tidings {
+            Ok(Some(CrewReply {
                 standing,
                 has_raised,
                 before,
             })) => {
                 active.raised_by = None;
                 fence.door.set_vacant(is_unheld && !has_raised);
-                active.stands(&fence.door, standing);
+                active.note_standing(&fence.door, standing);
                 let mark = standing.mark.map(|mark| mark.token);
                 active.core.learn(&fence.door, mark, standing.is_joined);
                 if let Some(want) = standing.want {
@@ -297,8 +297,8 @@ impl Keeper {
             Err(_) => {}
         }
         // They stay registered, which keeps the outcome for them.
-        let waiting: Vec<Waker> = active.wakers(Sleeps::Waiting).collect();
-        let chores = active.chores(effects);
+        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect();
+        let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);
         if let Some((before, (offer, source, _))) = raise {
@@ -310,16 +310,16 @@ impl Keeper {
             paced!(error, resource = &*name, %error, "the use of a resource can't be recorded: its requests get 503");
         }
         waiting.into_iter().for_each(Waker::wake);
-        self.carry_out(fence, chores);
+        self.carry_out(fence, deferred);
     }
 
     /// Fails a join that has found a mark which the request's token can't be compared with. The fence stays away.
     fn check_kind(
         &self,
-        told: Option<Tidings>,
+        told: Option<CrewReply>,
         name: &str,
         format: Option<TokenFormat>,
-    ) -> Result<Option<Tidings>, StoreError> {
+    ) -> Result<Option<CrewReply>, StoreError> {
         let mark = told.and_then(|told| told.standing.mark);
         let Some((mark, format)) = mark
             .zip(format)
@@ -375,7 +375,7 @@ impl Keeper {
     }
 }
 
-impl Resident for Keeper {
+impl KeeperHandle for Keeper {
     fn wanted(self: Arc<Self>, name: &str, want: Want) {
         let Some(fence) = self.table.get(self.table.key(name)) else {
             return;
@@ -388,10 +388,10 @@ impl Resident for Keeper {
         let (Want::Raise(level) | Want::Reset(level, _)) = want;
         active.is_named(name, level.format);
         let effects = self.follow(&fence, active, want);
-        let chores = active.chores(effects);
+        let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);
-        self.carry_out(&fence, chores);
+        self.carry_out(&fence, deferred);
     }
 
     fn has_waiters(&self, name: &str) -> bool {
@@ -400,7 +400,7 @@ impl Resident for Keeper {
             fence
                 .active()
                 .as_ref()
-                .is_some_and(|active| active.count(Sleeps::Waiting) > 0)
+                .is_some_and(|active| active.count(WaiterKind::Waiting) > 0)
         })
     }
 
@@ -436,7 +436,7 @@ impl Resident for Keeper {
         }
     }
 
-    fn docket(&self) -> &Docket {
-        &self.doubts.docket
+    fn cases(&self) -> &CaseRegistry {
+        &self.doubts.registry
     }
 }

@@ -39,7 +39,7 @@ impl Default for LapseWaiters {
 /// A place in the list of wakers, from [`LapseWaiters::enter`]. Dropping it frees the place.
 #[derive(Debug)]
 pub struct LapseWaiter {
-    born: u64,
+    epoch: u64,
     part: Arc<Apart<Part>>,
     index: Option<usize>,
 }
@@ -52,10 +52,10 @@ impl LapseWaiters {
         self.lapses.load(Ordering::Acquire)
     }
 
-    /// A place for a request that began when there had been `born` lapses.
-    pub fn enter(&self, born: u64) -> LapseWaiter {
+    /// A place for a request that began when there had been `epoch` lapses.
+    pub fn enter(&self, epoch: u64) -> LapseWaiter {
         LapseWaiter {
-            born,
+            epoch,
             part: Arc::clone(self.parts.mine()),
             index: None,
         }
@@ -77,7 +77,7 @@ impl LapseWaiter {
     pub fn poll_lapsed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut part = self.part.0.wakers.lock();
         // Under the lock under which a lapse takes the wakers, so that no lapse is missed.
-        if self.part.0.lapses.load(Ordering::Acquire) != self.born {
+        if self.part.0.lapses.load(Ordering::Acquire) != self.epoch {
             return Poll::Ready(());
         }
         let index = *self.index.get_or_insert_with(|| {

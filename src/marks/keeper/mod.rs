@@ -10,9 +10,9 @@ mod active;
 mod admission;
 mod ahead;
 mod ask;
-mod chores;
 mod confirmation;
 mod current;
+mod deferred;
 mod doubts;
 mod fence_ref;
 mod flight;
@@ -30,8 +30,8 @@ mod session_watch;
 mod sessions;
 mod stopping;
 mod sweeper;
-mod tally;
 mod timer;
+mod work;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -43,8 +43,8 @@ use smallvec::SmallVec;
 use self::active::ActiveFence;
 pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
-use self::chores::Chores;
 pub use self::current::CurrentKeeper;
+use self::deferred::Deferred;
 pub(crate) use self::doubts::Awaited;
 use self::doubts::Doubts;
 pub use self::flight::{Cut, Flight, Lost, Watch};
@@ -65,13 +65,13 @@ pub use self::session_watch::SessionWatch;
 pub(crate) use self::sessions::Recorded;
 pub(crate) use self::stopping::Busy;
 use self::sweeper::Sweeper;
-use self::tally::Tally;
-pub(crate) use self::tally::Work;
 use self::timer::Timer;
+pub(crate) use self::work::Work;
+use self::work::WorkCounter;
 use crate::base::{Clock, Reason, Token};
 use crate::decide::fence::{Held, Key, Table, TableBuilder};
 use crate::marks::ledger::vacant::Vacant;
-use crate::marks::ledger::{Ledger, Presence, Resident, StoreError};
+use crate::marks::ledger::{KeeperHandle, Ledger, Presence, StoreError};
 use crate::observe::events::LastRaise;
 use crate::observe::statement::{Raiser, Statements};
 use crate::observe::{Decision, Metrics};
@@ -94,7 +94,7 @@ pub struct Keeper {
     is_one_of_several: bool,
     in_use: InUse,
     /// Writes that were admitted and have not ended, and other work that a stop waits for.
-    tally: Tally,
+    counter: WorkCounter,
     /// Set at the end of a stop: no write passes its commit point any more.
     sealed: AtomicBool,
     doubts: Doubts,
@@ -152,7 +152,7 @@ impl Keeper {
             ledger,
             metrics,
             clock,
-            tally: Tally::default(),
+            counter: WorkCounter::default(),
             sealed: AtomicBool::new(false),
             doubts: Doubts::after(left, begun, hold),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
@@ -163,8 +163,8 @@ impl Keeper {
             unstored: AtomicUsize::new(0),
         });
         if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
-            let resident: Arc<dyn Resident> = keeper.clone();
-            crew.attach(Arc::downgrade(&resident));
+            let handle: Arc<dyn KeeperHandle> = keeper.clone();
+            crew.attach(Arc::downgrade(&handle));
         }
         Timer::start(&keeper);
         keeper
@@ -244,7 +244,7 @@ impl Keeper {
     /// high, but never too low.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
-        i64::try_from(self.tally.count(&Work::WRITES)).unwrap_or(i64::MAX)
+        i64::try_from(self.counter.count(&Work::WRITES)).unwrap_or(i64::MAX)
     }
 
     /// Whether marks can't be made durable now, as far as is known.
@@ -302,10 +302,10 @@ impl Keeper {
         let Some(active) = slot.as_deref_mut() else { return };
         let hold = self.hold_of(fence, active);
         let effects = active.core.advance(&fence.door, self.clock.now(), hold);
-        let chores = active.chores(effects);
+        let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);
-        self.carry_out(fence, chores);
+        self.carry_out(fence, deferred);
     }
 }
 

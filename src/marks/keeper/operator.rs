@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::active::{PendingReset, Sleeps};
-use super::joining::{Knowing, is_away};
+use super::active::{PendingReset, WaiterKind};
+use super::joining::{MarkFetch, is_away};
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
@@ -144,7 +144,7 @@ impl Keeper {
     }
 
     /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
-    /// answers while the store is away.
+    /// answers while the store is unreachable.
     #[must_use]
     pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
@@ -251,8 +251,8 @@ impl Keeper {
         let mut place = self.lapse_waiters.enter(self.lapses());
         let fence = self.table.get_or_bare(self.table.key(&order.resource));
         let (done, durable) = oneshot::channel();
-        let (before, chores) = loop {
-            self.know(&fence, &order.resource, order.format).await?;
+        let (before, deferred) = loop {
+            self.fetch_mark(&fence, &order.resource, order.format).await?;
             let mut slot = fence.active();
             let active = active::open(&mut slot, &fence);
             if self.is_unknown(&fence, active) {
@@ -276,10 +276,10 @@ impl Keeper {
             fence.door.set_vacant(false);
             let hold = self.hold_of_change(&fence, &order.resource);
             let effects = active.core.reset(&fence.door, order.token, now, hold);
-            break (before, active.chores(effects));
+            break (before, active.defer(effects));
         };
         self.note_raise(&order.resource);
-        self.carry_out(&fence, chores);
+        self.carry_out(&fence, deferred);
         tokio::select! {
             done = durable => match done {
                 Ok(()) => Ok(before),
@@ -290,14 +290,14 @@ impl Keeper {
     }
 
     /// Waits until the fence has the store's mark, which other gates may have changed.
-    async fn know(
+    async fn fetch_mark(
         self: &Arc<Self>,
         fence: &Fence<'_>,
         resource: &str,
         format: TokenFormat,
     ) -> Result<(), OperatorError> {
-        let mut knowing = Knowing::new(self, fence, resource, format);
-        poll_fn(|cx| knowing.poll(cx))
+        let mut fetch = MarkFetch::new(self, fence, resource, format);
+        poll_fn(|cx| fetch.poll(cx))
             .await
             .map_err(|refused| match refused {
                 Refused::NotOwner => OperatorError::NotOwner,
@@ -362,9 +362,9 @@ impl Keeper {
             if mark.is_none() {
                 view.format = active.format;
             }
-            view.in_flight += active.count(Sleeps::Uncommitted) as u64;
+            view.in_flight += active.count(WaiterKind::Uncommitted) as u64;
             view.in_doubt = active.core.in_doubt(self.clock.now()) as u64;
-            view.waiting = active.count(Sleeps::Waiting) as u64;
+            view.waiting = active.count(WaiterKind::Waiting) as u64;
             view.refused = active.refused;
         }
         view

@@ -112,7 +112,7 @@ impl Drop for Recorded {
         let until = Instant::now() + self.settle_after;
         keeper.add_lost(LostSession {
             number,
-            case: keeper.docket().open(session, until, self.settle_after),
+            case: keeper.cases().open(session, until, self.settle_after),
             doubts: std::mem::take(&mut self.doubts),
             ends: std::mem::take(&mut self.ends),
             is_shared: false,

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::Keeper;
-use super::active::Sleeps;
-use super::tally::{Counted, Work};
+use super::active::WaiterKind;
+use super::work::{Counted, Work};
 
 /// Work without a flight of its own. A stop sees it until this value is dropped.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Busy<'k> {
 impl Drop for Busy<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.keeper.tally.end(self.counted);
+        self.keeper.counter.end(self.counted);
     }
 }
 
@@ -26,18 +26,18 @@ impl Keeper {
     pub(crate) fn busy(&self, work: Work) -> Busy<'_> {
         Busy {
             keeper: self,
-            counted: self.tally.begin(work),
+            counted: self.counter.begin(work),
         }
     }
 
     /// From now on, all work that has begun counts for [`Keeper::has_earlier`].
     pub(crate) fn next_round(&self) {
-        self.tally.next_round();
+        self.counter.next_round();
     }
 
     /// Whether work of these kinds is under way that began before the last [`Keeper::next_round`].
     pub(crate) fn has_earlier(&self, kinds: &[Work]) -> bool {
-        self.tally.count_earlier(kinds) > 0
+        self.counter.count_earlier(kinds) > 0
     }
 
     /// Cuts all writes that have not passed their commit point, also later ones. The others go on. So once
@@ -52,8 +52,8 @@ impl Keeper {
         self.table.each_active(|_, active| {
             wakers.extend(
                 active
-                    .wakers(Sleeps::Uncommitted)
-                    .chain(active.wakers(Sleeps::Exposed)),
+                    .wakers(WaiterKind::Uncommitted)
+                    .chain(active.wakers(WaiterKind::Exposed)),
             )
         });
         wakers.into_iter().for_each(std::task::Waker::wake);

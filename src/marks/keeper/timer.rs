@@ -15,12 +15,12 @@ use crate::decide::fence::Key;
 #[derive(Debug)]
 pub struct Timer {
     clock: Clock,
-    agenda: Mutex<Agenda>,
+    schedule: Mutex<Schedule>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Agenda {
+struct Schedule {
     /// Fences by their moment. The number keeps entries of the same moment apart.
     due: BTreeMap<(Moment, u64), Key>,
     next_number: u64,
@@ -32,7 +32,7 @@ impl Timer {
     pub fn new(clock: Clock) -> Timer {
         Timer {
             clock,
-            agenda: Mutex::default(),
+            schedule: Mutex::default(),
             changed: Condvar::new(),
         }
     }
@@ -48,34 +48,34 @@ impl Timer {
 
     /// Advances the fence of `key` at `at`.
     pub fn at(&self, at: Moment, key: Key) {
-        let mut agenda = self.agenda.lock();
-        let number = agenda.next_number;
-        agenda.next_number += 1;
-        agenda.due.insert((at, number), key);
-        drop(agenda);
+        let mut schedule = self.schedule.lock();
+        let number = schedule.next_number;
+        schedule.next_number += 1;
+        schedule.due.insert((at, number), key);
+        drop(schedule);
         self.changed.notify_one();
     }
 
     /// Ends the thread.
     pub fn stop(&self) {
-        self.agenda.lock().stopped = true;
+        self.schedule.lock().stopped = true;
         self.changed.notify_one();
     }
 
     /// Waits for the next fence, but at most a second, so that the thread notices when the keeper is gone.
     fn next(&self) -> Next {
-        let mut agenda = self.agenda.lock();
-        if agenda.stopped {
+        let mut schedule = self.schedule.lock();
+        if schedule.stopped {
             return Next::Stopped;
         }
         let now = self.clock.now();
-        let latest = now.plus(PATIENCE);
-        let until = match agenda.due.first_entry() {
+        let latest = now.plus(WAIT_MAX);
+        let until = match schedule.due.first_entry() {
             Some(first) if first.key().0 <= now => return Next::Due(first.remove()),
             Some(first) => first.key().0.min(latest),
             None => latest,
         };
-        self.changed.wait_until(&mut agenda, self.clock.instant(until));
+        self.changed.wait_until(&mut schedule, self.clock.instant(until));
         Next::Nothing
     }
 }
@@ -88,7 +88,7 @@ enum Next {
 
 /// The gate leaves a resource at the second look without a use.
 const TIDY_AFTER: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 fn run(keeper: &Weak<Keeper>) {
     let mut tidied_at = Moment::default();

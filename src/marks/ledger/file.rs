@@ -5,19 +5,19 @@
 //! a file that lacks the latest acknowledged commit is an error at the start, and the error says what to do.
 //! It also never acknowledges a change that the next start would not find, because the files were moved away.
 
-mod book;
 mod disk;
+mod error;
 mod folder;
 mod footprint;
 mod inbox;
 mod journal;
+mod journal_state;
 mod offline;
 mod overlay;
 mod record;
 mod recording;
 mod slack;
 mod store;
-mod trouble;
 mod writer;
 
 use std::path::Path;
@@ -29,24 +29,24 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
-use self::book::{Book, Note};
 pub use self::disk::VERSION as FORMAT;
 use self::disk::{Disk, Marker};
+use self::error::FileError;
+pub use self::error::OpenError;
 use self::folder::Folder;
 use self::inbox::{Cover, Inbox};
+use self::journal_state::{JournalState, Note};
 pub use self::offline::Offline;
 use self::record::Head;
 use self::slack::Slack;
 use self::store::{Store, Unfinished};
-pub use self::trouble::OpenError;
-use self::trouble::Trouble;
 use self::writer::{Job, Shared, Writer};
 use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Mark, NamedMarks, Presence,
     StoreError, ms_up,
 };
 use crate::decide::owner::take_over;
-use crate::decide::proof::Left;
+use crate::decide::proof::Leftovers;
 
 /// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
 /// start takes that for an unclean stop.
@@ -58,7 +58,7 @@ pub struct FileLedger {
     was_marked: bool,
     /// The floors at the start.
     floors: Floors,
-    left: Mutex<Option<Left>>,
+    left: Mutex<Option<Leftovers>>,
 }
 
 impl FileLedger {
@@ -104,12 +104,12 @@ impl FileLedger {
             .stands(&writer.disk)
             .map_err(|trouble| trouble.at(path))?;
         let shared = writer.shared.clone();
-        let left = Mutex::new(writer.book.left().cloned());
+        let left = Mutex::new(writer.journal_state.left().cloned());
         let (jobs, coming) = channel();
         let writer = std::thread::Builder::new()
             .name("ledger".into())
             .spawn(move || writer.run(&coming))
-            .map_err(|e| Trouble::from_read("start its thread", &e).at(&file))?;
+            .map_err(|e| FileError::from_read("start its thread", &e).at(&file))?;
         let ledger = FileLedger {
             was_marked: shared.marked.load(Ordering::Acquire),
             shared,
@@ -208,7 +208,7 @@ fn make_if_never_made(folder: &Folder) -> Result<(), OpenError> {
     folder
         .replace()
         .and_then(|()| folder.sync())
-        .map_err(|e| Trouble::from_write("put it in place", &e).at(&folder.marks()))
+        .map_err(|e| FileError::from_write("put it in place", &e).at(&folder.marks()))
 }
 
 /// Opens and verifies the store, and begins a run. The run's marker is durable before anything else happens.
@@ -219,14 +219,14 @@ fn begin(
     settle_after: Duration,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     on_mark: &mut dyn FnMut(&str, Mark),
-) -> Result<(Writer, Found, Floors), Trouble> {
+) -> Result<(Writer, Found, Floors), FileError> {
     let file = folder.marks();
     let (store, head, no_room) = match Store::open(&file, on_mark) {
         Ok((store, head)) => {
             folder.sign()?;
             (store, head, None)
         }
-        Err(full @ Trouble::Full(_)) => {
+        Err(full @ FileError::Full(_)) => {
             // The last run has left something to repair, and there is no room for the repair either.
             let (store, head) = Store::look(Disk::open(&file)?, on_mark)?;
             (store, head, Some(full))
@@ -236,15 +236,15 @@ fn begin(
     let (found, floors) = (store.left(&head)?, store.floors(&head)?);
     let marker = take_over(Some(found), settle_after).marker;
     let now = Instant::now();
-    let mut book = Book::new(
+    let mut journal_state = JournalState::new(
         (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.vouches())),
         now,
     );
     if is_for_keeper {
-        book.take(Note::Begin, now);
+        journal_state.take(Note::Begin, now);
     }
     let begun = match no_room {
-        None => write_marker(&mut folder, &store, &head.marked(marker), &mut book),
+        None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal_state),
         Some(trouble) => Err(Unfinished {
             trouble,
             attempted: None,
@@ -265,14 +265,14 @@ fn begin(
         down: None,
         witness_pending: false,
         slack: Slack::default(),
-        book,
+        journal_state,
         notes_due: None,
         is_revoked: false,
         on_commit,
     };
     match begun {
         Ok(head) => writer.head = head,
-        Err(full) if matches!(full.trouble, Trouble::Full(_)) => begin_without_room(&mut writer, full)?,
+        Err(full) if matches!(full.trouble, FileError::Full(_)) => begin_without_room(&mut writer, full)?,
         Err(unfinished) => return Err(unfinished.trouble),
     }
     Ok((writer, found, floors))
@@ -282,11 +282,16 @@ fn write_marker(
     folder: &mut Folder,
     store: &Store,
     head: &Head,
-    book: &mut Book,
+    journal_state: &mut JournalState,
 ) -> Result<Head, Unfinished> {
-    let head = store.commit(head, std::iter::empty(), None, &book.edit(Instant::now()))?;
+    let head = store.commit(
+        head,
+        std::iter::empty(),
+        None,
+        &journal_state.edit(Instant::now()),
+    )?;
     let disk = store.disk();
-    let declared = writer::declare(folder, &disk, &head, book);
+    let declared = writer::declare(folder, &disk, &head, journal_state);
     // Carries the witness of this commit to the disk.
     Unfinished::after(head, declared.and_then(|()| disk.sync()))
 }
@@ -294,7 +299,7 @@ fn write_marker(
 /// Begins a run while the disk is full. The marks can be read, and the file has a place for the marker that
 /// needs no new room. If even that can't be written, nothing that is fenced may be sent, because the next
 /// start would not notice a crash.
-fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), Trouble> {
+fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), FileError> {
     let trouble = full.trouble.clone();
     let marker = Marker {
         sequence: full.attempted.as_deref().unwrap_or(&writer.head).sequence,
@@ -310,7 +315,7 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), Troub
     let is_marked = is_enough && writer.folder.retract().is_ok() || disk.mark_unclean(marker).is_ok();
     writer.disk = disk.again()?;
     writer.is_revoked = is_marked;
-    writer.book.has_failed(Instant::now());
+    writer.journal_state.has_failed(Instant::now());
     if is_marked {
         writer.shared.inbox.pending.lock().cover = Cover::Everything;
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
 use crate::decide::crew::{Level, Offer, Own, Standing, Want};
-use crate::decide::proof::{Docket, Finding, Left, NameId, Reach, Session};
+use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
@@ -50,7 +50,7 @@ pub(crate) trait Sessions: Send + Sync {
 
     /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
     /// until [`Sessions::drop_left`], or a clean stop without [`Sessions::keep`].
-    fn left(&self) -> Option<Left> {
+    fn left(&self) -> Option<Leftovers> {
         None
     }
 
@@ -73,7 +73,7 @@ pub(crate) trait Uses: Send + Sync {
 
 /// A shared ledger's answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tidings {
+pub(crate) struct CrewReply {
     pub(crate) standing: Standing,
     /// Whether the join's offer has raised the mark.
     pub(crate) has_raised: bool,
@@ -81,8 +81,8 @@ pub(crate) struct Tidings {
     pub(crate) before: Option<Token>,
 }
 
-/// The callback for [`Tidings`].
-pub(crate) type Told = Box<dyn FnOnce(Result<Tidings, StoreError>) + Send>;
+/// The callback for [`CrewReply`].
+pub(crate) type OnReply = Box<dyn FnOnce(Result<CrewReply, StoreError>) + Send>;
 
 /// From a resource's highest token to the one that it has to be raised to, if any.
 pub(crate) type Lift = Box<dyn Fn(Level) -> Option<Level> + Send>;
@@ -91,16 +91,16 @@ pub(crate) type Lift = Box<dyn Fn(Level) -> Option<Level> + Send>;
 /// in their order.
 pub(crate) trait Crew: Send + Sync {
     /// Comes before all other calls.
-    fn attach(&self, resident: Weak<dyn Resident>);
+    fn attach(&self, keeper: Weak<dyn KeeperHandle>);
 
-    fn join(&self, name: Arc<str>, offer: Option<Offer>, told: Told);
+    fn join(&self, name: Arc<str>, offer: Option<Offer>, on_reply: OnReply);
 
     fn leave(&self, id: NameId);
 
     fn announce(&self, name: Arc<str>, level: Level);
 
     /// `audit` belongs to a reset. The answer can take as long as other gates need.
-    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, told: Told);
+    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, on_reply: OnReply);
 
     /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
     fn lift(&self, name: Arc<str>, lift: Lift);
@@ -119,7 +119,7 @@ pub(crate) trait Crew: Send + Sync {
 }
 
 /// The keeper, as a [`Crew`] calls it.
-pub(crate) trait Resident: Send + Sync {
+pub(crate) trait KeeperHandle: Send + Sync {
     /// Another gate wants to change the mark.
     fn wanted(self: Arc<Self>, name: &str, want: Want);
 
@@ -141,11 +141,11 @@ pub(crate) trait Resident: Send + Sync {
     /// Whether no write of this keeper is in flight or in doubt, or in a session that was never seen to end.
     fn is_settled(&self) -> bool;
 
-    /// Whether the keeper needs [`Resident::hear_of_mark`].
+    /// Whether the keeper needs [`KeeperHandle::hear_of_mark`].
     fn follows_marks(&self) -> bool;
 
     /// Some gate has written this mark, or has deleted it.
     fn hear_of_mark(&self, name: &str, exists: bool);
 
-    fn docket(&self) -> &Docket;
+    fn cases(&self) -> &CaseRegistry;
 }

@@ -27,7 +27,7 @@ use std::time::Duration;
 pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
 pub use self::footprint::Footprint;
-pub(crate) use self::footprint::{Crew, Lift, Presence, Resident, Sessions, Tidings, Told, Uses};
+pub(crate) use self::footprint::{Crew, CrewReply, KeeperHandle, Lift, OnReply, Presence, Sessions, Uses};
 pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.

@@ -178,7 +178,7 @@ impl LockWatch<'_> {
         for (resource, may_raise) in resources {
             self.keeper.shut_out(&resource, self.service.config.format, news);
             if may_raise {
-                self.keeper.shut_out_afar(&resource, news);
+                self.keeper.shut_out_unjoined(&resource, news);
             }
         }
     }

@@ -119,7 +119,7 @@ async fn whole(request: Request) -> Result<Bytes, Problem> {
 }
 
 /// How long an operator's request may wait.
-pub(super) fn patience(text: Option<&str>) -> Result<Duration, Problem> {
+pub(super) fn wait_max(text: Option<&str>) -> Result<Duration, Problem> {
     let Some(text) = text else {
         return Ok(PATIENCE);
     };

@@ -64,7 +64,7 @@ fn is_changing(view: &FenceView) -> bool {
 }
 
 /// The fence of a change that this gate has no part in.
-fn seen_from_afar(pending: &PendingChange) -> FenceView {
+fn view_of_pending(pending: &PendingChange) -> FenceView {
     let (Want::Raise(level) | Want::Reset(level, _)) = pending.want;
     let mark = pending.mark.map(|mark| mark.token);
     FenceView {
@@ -132,7 +132,7 @@ impl Fences {
         keeper: &Keeper,
         mut pending: BTreeMap<String, PendingChange>,
     ) -> Fences {
-        let views = pending.values().map(seen_from_afar).chain(views);
+        let views = pending.values().map(view_of_pending).chain(views);
         let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
         let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
         Fences {

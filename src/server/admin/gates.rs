@@ -46,7 +46,7 @@ impl From<Member> for Gate {
     }
 }
 
-/// `GET /api/v1/gates`. It asks nobody, so it also answers while etcd is away, with what this gate knew last.
+/// `GET /api/v1/gates`. It asks nobody, so it also answers while etcd is unreachable, with what this gate knew last.
 pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
     let (members, is_active) = (members(&admin), admin.keeper().is_owner());
     let mode = if members.is_some() { "all" } else { "one" };

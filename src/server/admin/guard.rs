@@ -111,8 +111,8 @@ fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
     let kind = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
-    let essence = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
-    if essence.trim().eq_ignore_ascii_case("application/json") {
+    let naming_keys = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
+    if naming_keys.trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
     Err(Problem::new(

@@ -178,11 +178,11 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
     };
     let status = admin.agent.as_ref().map(|agent| agent.status());
     let trouble = status.as_ref().and_then(|status| {
-        let doubtful = status.history.as_deref().map(|why| ("doubtful", why));
+        let untrusted = status.history.as_deref().map(|why| ("doubtful", why));
         let unreachable = status.unreachable.as_deref();
         let lapsed = "the owner's lease could not be renewed in time";
         let unreachable = unreachable.or((status.role == etcd::Role::Lapsed).then_some(lapsed));
-        doubtful.or(unreachable.map(|why| ("unreachable", why)))
+        untrusted.or(unreachable.map(|why| ("unreachable", why)))
     });
     let (store, why) = match trouble {
         Some((word, why)) => (word, Some(why)),

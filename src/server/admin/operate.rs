@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Admin;
 use super::body::{
-    self, FormatName, RaiseOrder, ResetOrder, TokenText, check_reason, check_resource, patience,
+    self, FormatName, RaiseOrder, ResetOrder, TokenText, check_reason, check_resource, wait_max,
 };
 use super::fences::{Fence, show};
 use super::problem::Problem;
@@ -21,7 +21,7 @@ use crate::marks::ledger::StoreError;
 pub(super) async fn raise(State(admin): State<Admin>, request: Request) -> Result<Json<Fence>, Problem> {
     let order: RaiseOrder = body::read(request).await?;
     check_resource(&order.resource)?;
-    let patience = patience(order.timeout.as_deref())?;
+    let wait_max = wait_max(order.timeout.as_deref())?;
     let resource = order.resource;
     let known = known_format(&admin, &resource).await?;
     let format = match (known, order.format.map(TokenFormat::from)) {
@@ -37,7 +37,7 @@ pub(super) async fn raise(State(admin): State<Admin>, request: Request) -> Resul
     let token = token(&admin, &resource, &order.token, format)?;
     let keeper = admin.keeper();
     let raising = keeper.raise(&resource, token, format);
-    match tokio::time::timeout(patience, raising).await {
+    match tokio::time::timeout(wait_max, raising).await {
         Ok(Ok(())) => Ok(Json(after(&admin, resource, token, format).await)),
         Ok(Err(error)) => {
             let is_floor = keeper.floor_of(&resource, format).is_some();
@@ -68,7 +68,7 @@ pub(super) async fn reset(
     let order: ResetOrder = body::read(request).await?;
     check_resource(&order.resource)?;
     let reason = check_reason(&order.reason)?.to_owned();
-    let patience = patience(order.timeout.as_deref())?;
+    let wait_max = wait_max(order.timeout.as_deref())?;
     let resource = order.resource;
     let known = known_format(&admin, &resource).await?;
     let format = chosen(&admin, order.format.map(FormatName::into).or(known))?;
@@ -84,7 +84,7 @@ pub(super) async fn reset(
         reason,
         by: peer.to_string(),
     });
-    match tokio::time::timeout(patience, resetting).await {
+    match tokio::time::timeout(wait_max, resetting).await {
         Ok(Ok(before)) => Ok(Json(Done {
             before: before.map(|token| was.show(token).to_string()),
             after: format.show(token).to_string(),

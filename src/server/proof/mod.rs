@@ -1,7 +1,7 @@
 //! The part of proof that all protocols share. It tells each keeper which resources the listeners can write at which
-//! backend, and `pursuit.rs` has the gates look for old sessions.
+//! backend, and `poller.rs` has the gates look for old sessions.
 
-mod pursuit;
+mod poller;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::pursuit::{Provers, Pursuit};
+use self::poller::{Poller, Provers};
 use super::Failure;
-use super::succession::{One, heirs};
+use super::succession::{One, successors};
 use crate::config::Listener;
 use crate::decide::proof::{Reach, Wait};
 use crate::decide::rules::NamePattern;
@@ -49,7 +49,7 @@ impl Proof {
             changed: Notify::new(),
         };
         proof.prepare(all, false).map_err(not_described)?;
-        current_keeper.get().docket().set_provers(provers_of(all));
+        current_keeper.get().cases().set_provers(provers_of(all));
         Ok(Arc::new(proof))
     }
 
@@ -87,7 +87,7 @@ impl Proof {
             .collect();
         state.provers = Arc::new(provers);
         let keeper = self.current_keeper.get();
-        keeper.docket().set_provers(provers_of(all));
+        keeper.cases().set_provers(provers_of(all));
         drop(state);
         // A raise may wait for a prover that has gone.
         keeper.close_cases();
@@ -129,27 +129,27 @@ impl Proof {
     /// Whether a finding is to come that can end a wait early.
     pub fn is_coming(&self) -> bool {
         let (keeper, now) = (self.current_keeper.get(), Instant::now());
-        let (docket, provers) = (keeper.docket(), keeper.docket().provers());
-        let mut cases = docket.cases().into_iter();
-        cases.any(|case| provers.contains(&case.session.upstream) && case.wait(docket, now) == Wait::Proof)
+        let (registry, provers) = (keeper.cases(), keeper.cases().provers());
+        let mut cases = registry.unresolved().into_iter();
+        cases.any(|case| provers.contains(&case.session.upstream) && case.wait(registry, now) == Wait::Proof)
     }
 
     /// Gives the open cases to the gates, until the task is aborted.
-    pub async fn pursue(self: Arc<Self>) {
-        let mut pursuit = Pursuit::default();
+    pub async fn poll_upstreams(self: Arc<Self>) {
+        let mut poller = Poller::default();
         loop {
             let keeper = self.current_keeper.get();
             // Before the cases are read, so that no new one is missed.
-            let opened = keeper.docket().opened.notified();
+            let opened = keeper.cases().opened.notified();
             let provers = Arc::clone(&self.state.lock().provers);
-            let due = pursuit.begin_looks(&keeper, &provers);
+            let due = poller.begin_looks(&keeper, &provers);
             drop(provers);
             // No branch loses anything if another one wins.
             tokio::select! {
                 biased;
-                () = opened => pursuit.hurry(),
-                () = self.changed.notified() => pursuit.hurry(),
-                () = pursuit.end_look() => {}
+                () = opened => poller.hurry(),
+                () = self.changed.notified() => poller.hurry(),
+                () = poller.end_look() => {}
                 () = tokio::time::sleep_until(due.into()) => {}
             }
         }
@@ -161,12 +161,12 @@ impl State {
     fn patterns_of(&self, all: &[One], forget_old_names: bool) -> Vec<Patterns> {
         let before = self.listeners.iter();
         let before: Vec<_> = before.map(|(listener, rules, _)| (&**listener, *rules)).collect();
-        let patterns = all.iter().zip(heirs(all, &before)).map(|(one, heir)| {
+        let patterns = all.iter().zip(successors(all, &before)).map(|(one, successor)| {
             let own = one
                 .fences
                 .iter()
                 .map(|(_, fence)| NamePattern::of_fence(fence).to_string());
-            let predecessors = heir.predecessors.iter().filter(|_| !forget_old_names);
+            let predecessors = successor.predecessors.iter().filter(|_| !forget_old_names);
             let former = predecessors.flat_map(|at| self.listeners[*at].2.iter().cloned());
             own.chain(former).collect()
         });

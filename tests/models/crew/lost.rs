@@ -96,9 +96,9 @@ impl World {
     }
 
     /// Whether a retired gate whose doubts are over may record a clean stop.
-    pub fn may_absolve(&self, state: &State, gate: usize) -> bool {
+    pub fn may_report_settled(&self, state: &State, gate: usize) -> bool {
         let has_case =
-            self.cases(state, |_, of| of == gate) != 0 && !self.breaks(Mutant::AbsolvesWithAnOpenCase);
+            self.cases(state, |_, of| of == gate) != 0 && !self.breaks(Mutant::ReportsSettledWithAnOpenCase);
         let own = &state.gates[gate];
         self.has_no_user && own.retired_for == Some(super::retiring::WAIT) && !own.has_proof && !has_case
     }

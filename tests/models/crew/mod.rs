@@ -203,7 +203,7 @@ fn a_living_session_that_is_forgotten_is_found() {
     must_find(
         &worlds::long_statement(),
         &[
-            (Mutant::AbsolvesWithAnOpenCase, Rule::Promise),
+            (Mutant::ReportsSettledWithAnOpenCase, Rule::Promise),
             (Mutant::PublishesOnce, Rule::Promise),
             (Mutant::NoTestOfLostSessions, Rule::Promise),
             (Mutant::OnlyASightingHolds, Rule::Promise),

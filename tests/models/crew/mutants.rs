@@ -83,7 +83,7 @@ pub enum Mutant {
 
     // ---- lost sessions; version 0.6.0 made all four
     /// A retired gate records a clean stop when its doubts are over, although a session was never seen to end.
-    AbsolvesWithAnOpenCase,
+    ReportsSettledWithAnOpenCase,
     /// A gate tries only once to tell the others of a lost session.
     PublishesOnce,
     /// A gate writes a mark although it has not heard of a lost session yet.

@@ -86,7 +86,7 @@ impl World {
         }
         edges.sort_unstable();
         let finishes = dead_end(&nodes, &edges, Kind::Progress, |node| node.is_quiet);
-        let tidies = dead_end(&nodes, &edges, Kind::Chore, |node| node.is_tidy);
+        let tidies = dead_end(&nodes, &edges, Kind::Cleanup, |node| node.is_tidy);
         for (rule, dead_end) in [(Rule::Finishes, finishes), (Rule::NothingIsLeft, tidies)] {
             if let Some(node) = dead_end.filter(|_| counts(rule)) {
                 let way = way_to(&nodes, node);
@@ -113,7 +113,7 @@ impl World {
             }
         }
         walk.until(Kind::Progress, State::is_quiet, Rule::Finishes)?;
-        walk.until(Kind::Chore, State::is_tidy, Rule::NothingIsLeft)
+        walk.until(Kind::Cleanup, State::is_tidy, Rule::NothingIsLeft)
     }
 }
 

@@ -51,7 +51,7 @@ pub enum Action {
     EndSession(usize),
     HearOfLost(usize),
     /// A retired gate records that it has stopped cleanly.
-    Absolve(usize),
+    ReportSettled(usize),
     Tick,
 }
 
@@ -61,7 +61,7 @@ pub enum Kind {
     /// It comes soon.
     Progress,
     /// It comes only when a gate is idle, or after a long time.
-    Chore,
+    Cleanup,
     /// It may never come.
     Chance,
 }
@@ -110,7 +110,7 @@ impl World {
     pub fn actions(&self, state: &State) -> Vec<(Action, Kind)> {
         let mut all = Actions {
             list: Vec::new(),
-            has_chores: self.has_early_chores || state.is_quiet(),
+            has_cleanup: self.has_early_cleanup || state.is_quiet(),
         };
         self.actions_of_clients(state, &mut all);
         for gate in 0..self.gates {
@@ -123,7 +123,7 @@ impl World {
             let may_forget = state.faults_left.forgettings > 0 && self.may_forget(resource);
             all.chance(may_forget, Action::Forget(at));
             all.chance(state.faults_left.lifts > 0, Action::PlanLift(at));
-            all.chore(
+            all.cleanup(
                 resource.want.is_some() && !self.breaks(Mutant::OrphansStay),
                 Action::FinishOrphan(at),
             );
@@ -172,10 +172,10 @@ impl World {
             Action::RetireWrongly(gate),
         );
         all.progress(!own.is_up() && is_member, Action::RetireCrashed(gate));
-        all.chance(self.may_absolve(state, gate), Action::Absolve(gate));
+        all.chance(self.may_report_settled(state, gate), Action::ReportSettled(gate));
         all.progress(self.may_look(own), Action::LookForSessions(gate));
         all.progress(own.session == Session::Killed, Action::EndSession(gate));
-        all.chore(
+        all.cleanup(
             self.is_settled(own) && !self.breaks(Mutant::NoClearingUp),
             Action::ClearUp(gate),
         );
@@ -205,7 +205,7 @@ impl World {
         for (at, (place, resource)) in own.places.iter().zip(&state.store.resources).enumerate() {
             let is_unstored = matches!(place.fence.core.step(), Step::Unstored { .. });
             all.progress(is_unstored, Action::Retry(gate, at));
-            all.chore(place.seat.is_here(), Action::LeaveIdle(gate, at));
+            all.cleanup(place.seat.is_here(), Action::LeaveIdle(gate, at));
             if place.seat.is_empty() {
                 continue;
             }
@@ -289,7 +289,7 @@ impl World {
             Action::LookForSessions(gate) => self.look(&mut state.gates[gate]),
             Action::EndSession(gate) => self.end_session(state, gate),
             Action::HearOfLost(gate) => self.hear_of_lost(state, gate),
-            Action::Absolve(gate) => state.gates[gate].has_proof = true,
+            Action::ReportSettled(gate) => state.gates[gate].has_proof = true,
             Action::Tick => self.tick(state),
         }
     }
@@ -314,7 +314,7 @@ impl State {
 
 struct Actions {
     list: Vec<(Action, Kind)>,
-    has_chores: bool,
+    has_cleanup: bool,
 }
 
 impl Actions {
@@ -322,9 +322,9 @@ impl Actions {
         self.list.extend(is_possible.then_some((action, Kind::Progress)));
     }
 
-    fn chore(&mut self, is_possible: bool, action: Action) {
+    fn cleanup(&mut self, is_possible: bool, action: Action) {
         self.list
-            .extend((is_possible && self.has_chores).then_some((action, Kind::Chore)));
+            .extend((is_possible && self.has_cleanup).then_some((action, Kind::Cleanup)));
     }
 
     fn chance(&mut self, is_possible: bool, action: Action) {

@@ -35,7 +35,7 @@ pub struct World {
     /// Other commands of the keeper overtake an announcement.
     pub has_slow_announcements: bool,
     /// Gates leave and tidy up at any time, and not only while nothing waits.
-    pub has_early_chores: bool,
+    pub has_early_cleanup: bool,
     pub mutant: Option<Mutant>,
 }
 

@@ -77,7 +77,7 @@ pub fn first_token() -> World {
     World {
         marks: vec![None],
         users: Vec::new(),
-        has_early_chores: true,
+        has_early_cleanup: true,
         has_slow_answers: true,
         ..pair(requests, faults(|most| most.lost_answers = 1))
     }
@@ -86,7 +86,7 @@ pub fn first_token() -> World {
 /// Transactions get no answer, and land late.
 pub fn late_transactions() -> World {
     World {
-        has_early_chores: true,
+        has_early_cleanup: true,
         ..pair(
             vec![write(0, 1), read(1, 2)],
             faults(|most| most.store_failures = 2),
@@ -161,7 +161,7 @@ pub fn forgetting() -> World {
     World {
         marks: vec![None],
         users: Vec::new(),
-        has_early_chores: true,
+        has_early_cleanup: true,
         ..pair(vec![write(0, 1), read(1, 2)], faults)
     }
 }
@@ -325,7 +325,7 @@ pub fn random(random: &mut Random) -> World {
         is_held: below(8) == 0,
         has_slow_answers: below(3) > 0,
         has_slow_announcements: below(3) == 0,
-        has_early_chores: below(3) > 0,
+        has_early_cleanup: below(3) > 0,
         mutant: None,
     }
 }

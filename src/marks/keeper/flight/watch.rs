@@ -7,56 +7,58 @@ use smallvec::SmallVec;
 
 use super::{Cut, why_cut};
 use crate::marks::keeper::Keeper;
-use crate::marks::keeper::active::{self, SleeperId, Sleeps};
+use crate::marks::keeper::active::{self, WaiterId, WaiterKind};
 use crate::marks::keeper::fence_ref::FenceRef;
 
 /// A flight's registration with its fences; see [`super::Flight::watch`].
 #[derive(Debug)]
 pub struct Watch<'k> {
-    pub(super) posts: SmallVec<[(FenceRef<'k>, Option<SleeperId>); 1]>,
-    pub(super) kind: Sleeps,
+    pub(super) registrations: SmallVec<[(FenceRef<'k>, Option<WaiterId>); 1]>,
+    pub(super) kind: WaiterKind,
     pub(super) keeper: Option<&'k Arc<Keeper>>,
 }
 
 impl<'k> Watch<'k> {
     /// The same registration, which doesn't count as a flight.
     pub(in crate::marks::keeper) fn uncounted(mut self) -> Watch<'k> {
-        self.kind = Sleeps::Session;
+        self.kind = WaiterKind::Session;
         self
     }
 
     /// The same registration for a flight that has committed early, and that the end of a stop can still cut.
     pub(crate) fn of_exposed(mut self) -> Watch<'k> {
-        self.kind = Sleeps::Exposed;
+        self.kind = WaiterKind::Exposed;
         self
     }
 
     /// Why [`Watch::poll_shut`] was ready.
     pub(in crate::marks::keeper) fn cut(&self) -> Cut {
         let at = self.first_shut().unwrap_or(0);
-        let (fence_ref, _) = &self.posts[at];
+        let (fence_ref, _) = &self.registrations[at];
         why_cut(fence_ref, at)
     }
 
     /// The first fence at which the flight could not commit now.
     pub(in crate::marks::keeper) fn first_shut(&self) -> Option<usize> {
-        self.posts.iter().position(|(fence_ref, _)| !fence_ref.is_open())
+        self.registrations
+            .iter()
+            .position(|(fence_ref, _)| !fence_ref.is_open())
     }
 
     /// Ready when one of the fences has shut, or was raised since the admission. A flight that has not committed is
     /// then cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for (fence_ref, sleeper) in &mut self.posts {
+        for (fence_ref, waiter) in &mut self.registrations {
             let fence = &fence_ref.fence;
             // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
             // missed.
             let mut slot = fence.active();
-            let is_late = matches!(self.kind, Sleeps::Uncommitted | Sleeps::Exposed)
+            let is_late = matches!(self.kind, WaiterKind::Uncommitted | WaiterKind::Exposed)
                 && self.keeper.is_some_and(|keeper| keeper.is_sealed());
             if is_late || !fence_ref.is_open() {
                 return Poll::Ready(());
             }
-            active::open(&mut slot, fence).sleep(sleeper, self.kind, cx.waker());
+            active::open(&mut slot, fence).register(waiter, self.kind, cx.waker());
         }
         Poll::Pending
     }
@@ -64,8 +66,8 @@ impl<'k> Watch<'k> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        for (fence_ref, sleeper) in self.posts.drain(..) {
-            if let Some(id) = sleeper {
+        for (fence_ref, waiter) in self.registrations.drain(..) {
+            if let Some(id) = waiter {
                 active::forget(&fence_ref.fence, id);
             }
         }

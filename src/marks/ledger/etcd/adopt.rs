@@ -5,7 +5,7 @@ use tokio::runtime::Runtime;
 
 use super::cluster::{Answer as _, Cluster, keys_read};
 use super::floors::HeldFloors;
-use super::pages::{Unread, audit_trail, next_audit, scan};
+use super::pages::{ReadError, audit_trail, next_audit, scan};
 use super::settings::Settings;
 use super::standby::{Seen, look_once, unchanged};
 use super::values::{self, IdentityValue, MarkerValue, shown_cluster};
@@ -121,11 +121,11 @@ impl Reader {
     }
 }
 
-impl From<Unread> for OpenError {
-    fn from(unread: Unread) -> OpenError {
+impl From<ReadError> for OpenError {
+    fn from(unread: ReadError) -> OpenError {
         match unread {
-            Unread::Failure(failure) => failure.into(),
-            Unread::Fatal(error) => error,
+            ReadError::Failure(failure) => failure.into(),
+            ReadError::Fatal(error) => error,
         }
     }
 }

@@ -50,7 +50,7 @@ pub(super) trait Answer {
     fn origin(&self) -> Result<Origin, Failure> {
         let header = self
             .header()
-            .ok_or_else(|| Failure::Away("an answer without a header".to_owned()))?;
+            .ok_or_else(|| Failure::Unreachable("an answer without a header".to_owned()))?;
         Ok(Origin {
             cluster: header.cluster_id(),
             revision: header.revision(),
@@ -194,9 +194,9 @@ impl Cluster {
                 self.answered(at);
                 return Err(found);
             }
-            // If one member is away, it may have done the write, so that no other failure may hide this one.
+            // If one member is unreachable, it may have done the write, so that no other failure may hide this one.
             failure = Some(match failure {
-                Some(Failure::Away(what)) => Failure::Away(what),
+                Some(Failure::Unreachable(what)) => Failure::Unreachable(what),
                 Some(_) | None => found,
             });
         }
@@ -239,14 +239,14 @@ impl Cluster {
         });
         let answer = answer.await.unwrap_or_else(|_| {
             let what = format!("no answer within {deadline:?}");
-            Err(Failure::Away(what))
+            Err(Failure::Unreachable(what))
         });
         match answer {
             // The next request needs a new connection, because an answer may still come on this one.
-            Err(Failure::Away(what)) => {
+            Err(Failure::Unreachable(what)) => {
                 let member = &self.members[at];
                 member.client.lock().take();
-                Err(Failure::Away(format!("{}: {what}", member.endpoint)))
+                Err(Failure::Unreachable(format!("{}: {what}", member.endpoint)))
             }
             Err(Failure::LoginOver) => {
                 self.members[at].client.lock().take();

@@ -6,12 +6,12 @@ use etcd_client::Error;
 use crate::locks::etcd::errors::{chain, is_login_over};
 use crate::marks::ledger::StoreError;
 
-/// Why a request has no result. Except for [`Failure::Away`] and [`Failure::Foreign`], nothing was written.
+/// Why a request has no result. Except for [`Failure::Unreachable`] and [`Failure::Foreign`], nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Failure {
     /// There was no answer, or an unclear one: a write may have taken effect, or may still do so.
     #[error("etcd gives no answer: {0}")]
-    Away(String),
+    Unreachable(String),
     /// The member that answered has another history than the known one. A write there counts for nothing.
     #[error("etcd has another history: {0}")]
     Foreign(String),
@@ -49,12 +49,12 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Reads an error of the client. If it is not known to be harmless, it becomes [`Failure::Away`].
+    /// Reads an error of the client. If it is not known to be harmless, it becomes [`Failure::Unreachable`].
     pub(super) fn of(error: &Error) -> Failure {
         match error {
             Error::GRpcStatus(status) => of_status(status.code() as i32, status.message()),
             Error::LeaseKeepAliveError(text) if text.contains("lease not found") => Failure::LeaseGone,
-            other => Failure::Away(chain(other)),
+            other => Failure::Unreachable(chain(other)),
         }
     }
 
@@ -68,7 +68,7 @@ impl Failure {
             | Failure::Compacted
             | Failure::LeaseGone
             | Failure::Denied(_) => true,
-            Failure::Away(_) | Failure::Foreign(_) | Failure::Busy | Failure::LoginOver => false,
+            Failure::Unreachable(_) | Failure::Foreign(_) | Failure::Busy | Failure::LoginOver => false,
         }
     }
 
@@ -76,7 +76,7 @@ impl Failure {
     pub(super) fn told(&self) -> StoreError {
         match self {
             Failure::NoSpace => StoreError::Full(self.to_string()),
-            Failure::Away(what) => StoreError::Away(what.clone()),
+            Failure::Unreachable(what) => StoreError::Away(what.clone()),
             other => StoreError::Failed(other.to_string()),
         }
     }
@@ -97,7 +97,7 @@ fn of_status(code: i32, text: &str) -> Failure {
         OUT_OF_RANGE if says("compacted") => Failure::Compacted,
         OUT_OF_RANGE if says("decoded message length too large") => Failure::AnswerTooLarge,
         NOT_FOUND if says("lease not found") => Failure::LeaseGone,
-        _ => Failure::Away(text.to_owned()),
+        _ => Failure::Unreachable(text.to_owned()),
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
             (INVALID_ARGUMENT, "new words"),
             (RESOURCE_EXHAUSTED, "new words"),
         ] {
-            assert_eq!(of_status(code, text), Failure::Away(text.to_owned()));
+            assert_eq!(of_status(code, text), Failure::Unreachable(text.to_owned()));
         }
     }
 }

@@ -10,7 +10,7 @@ use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp};
 
 use super::OpenError;
 use super::cluster::{Cluster, keys_read};
-use super::pages::Unread;
+use super::pages::ReadError;
 use super::values::{self, FORMAT_FLOORS, IdentityValue, Keys};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
@@ -38,7 +38,7 @@ pub(super) struct Step<'s> {
 
 impl HeldFloors {
     /// Reads them at this revision. Zero is the latest one.
-    pub(super) async fn read(cluster: &Cluster, revision: i64) -> Result<HeldFloors, Unread> {
+    pub(super) async fn read(cluster: &Cluster, revision: i64) -> Result<HeldFloors, ReadError> {
         let keys = &cluster.keys;
         let get = |key| TxnOp::get(key, Some(GetOptions::new().with_revision(revision)));
         let reading = Txn::new().and_then([keys.identity(), keys.floors()].map(get));

@@ -32,7 +32,7 @@ pub(super) enum Standing {
     /// An operator has adopted the prefix in the cluster that answered.
     Adopted,
     /// The prefix can't be trusted, for this reason.
-    Doubtful(String),
+    Untrusted(String),
 }
 
 impl History {
@@ -77,27 +77,27 @@ impl History {
     ) -> Standing {
         match (&self.identity, found) {
             (Some(_), None) => {
-                return Standing::Doubtful(
+                return Standing::Untrusted(
                     "the keys of the prefix are gone; if somebody removed them on purpose, start all instances again"
                         .to_owned(),
                 );
             }
             (_, Some(found)) if found.cluster != shown_cluster(answer.cluster) => {
-                return Standing::Doubtful(format!(
+                return Standing::Untrusted(format!(
                     "the prefix belongs to cluster {}, and cluster {} answers: a copy was restored",
                     found.cluster,
                     shown_cluster(answer.cluster)
                 ));
             }
             (Some(known), Some(found)) if known.earlier.contains(&found.adoption) => {
-                return Standing::Doubtful("the prefix is an older copy of the known one".to_owned());
+                return Standing::Untrusted("the prefix is an older copy of the known one".to_owned());
             }
             (Some(known), Some(found)) if known.adoption != found.adoption => return Standing::Adopted,
             (Some(_) | None, Some(_)) | (None, None) => {}
         }
         match allowed {
-            Err(why) => Standing::Doubtful(why),
-            Ok(()) if self.went_back => Standing::Doubtful(
+            Err(why) => Standing::Untrusted(why),
+            Ok(()) if self.went_back => Standing::Untrusted(
                 "it had answered with an older revision than the known one, and only an operator can say that nothing \
                  is missing"
                     .to_owned(),
@@ -107,7 +107,7 @@ impl History {
     }
 
     /// No member answers from the known history; the last answer was this one.
-    pub(super) fn doubt(&mut self, answer: Origin) {
+    pub(super) fn distrust(&mut self, answer: Origin) {
         let back = |known: Origin| known.cluster == answer.cluster && known.revision > answer.revision;
         self.went_back |= self.latest.is_some_and(back);
     }
@@ -155,14 +155,14 @@ mod tests {
         let made = IdentityValue::new(1, 0);
         let mut history = known(at(1, 9), &made);
         // Another cluster for a while says nothing of this one.
-        history.doubt(at(2, 3));
+        history.distrust(at(2, 3));
         assert_eq!(history.standing(Ok(()), at(1, 9), Some(&made)), Standing::Known);
-        history.doubt(at(1, 8));
+        history.distrust(at(1, 8));
         let caught_up = History::allows(history.latest(), at(1, 20));
         assert_eq!(caught_up, Ok(()));
         assert!(matches!(
             history.standing(caught_up, at(1, 20), Some(&made)),
-            Standing::Doubtful(_)
+            Standing::Untrusted(_)
         ));
         history.begin_again(at(1, 21));
         assert_eq!(history.standing(Ok(()), at(1, 22), Some(&made)), Standing::Known);
@@ -183,17 +183,17 @@ mod tests {
         let back = |answer| History::allows(history.latest(), answer);
         let standing = |answer, found: &IdentityValue| history.standing(back(answer), answer, Some(found));
         assert_eq!(standing(at(1, 9), &made), Standing::Known);
-        assert!(matches!(standing(at(1, 5), &made), Standing::Doubtful(_)));
-        assert!(matches!(standing(at(2, 10), &made), Standing::Doubtful(_)));
+        assert!(matches!(standing(at(1, 5), &made), Standing::Untrusted(_)));
+        assert!(matches!(standing(at(2, 10), &made), Standing::Untrusted(_)));
         assert_eq!(standing(at(1, 6), &made.clone().adopted(1, 1)), Standing::Adopted);
         assert_eq!(standing(at(2, 6), &made.clone().adopted(2, 1)), Standing::Adopted);
         assert!(matches!(
             standing(at(2, 6), &made.clone().adopted(1, 1)),
-            Standing::Doubtful(_)
+            Standing::Untrusted(_)
         ));
         assert!(matches!(
             history.standing(Ok(()), at(1, 10), None),
-            Standing::Doubtful(_)
+            Standing::Untrusted(_)
         ));
     }
 
@@ -204,7 +204,7 @@ mod tests {
         let history = known(at(1, 9), &adopted);
         assert!(matches!(
             history.standing(Ok(()), at(1, 10), Some(&made)),
-            Standing::Doubtful(_)
+            Standing::Untrusted(_)
         ));
     }
 
@@ -214,7 +214,7 @@ mod tests {
         let made = IdentityValue::new(1, 0);
         assert!(matches!(
             history.standing(Ok(()), at(2, 10), Some(&made)),
-            Standing::Doubtful(_)
+            Standing::Untrusted(_)
         ));
         assert_eq!(history.standing(Ok(()), at(1, 10), None), Standing::Known);
     }

@@ -33,7 +33,7 @@ impl Leases {
     pub(super) async fn look(&self, cluster: &Cluster, lease: i64, marker: Option<&MarkerValue>) {
         let recorded = marker.and_then(MarkerValue::owner_ttl);
         if self.own.get() == Some(lease) {
-            // The lease could not be given back while etcd was away, and a new leader of etcd has renewed it.
+            // The lease could not be given back while etcd was unreachable, and a new leader of etcd has renewed it.
             // Nobody could write until it runs out.
             revoke(cluster, lease).await;
         } else if recorded.is_none() && self.measured.get() != Some(lease) {

@@ -55,7 +55,7 @@ impl MarkerWriter<'_> {
         // out by itself.
         let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.tenure.lease.id)).await;
         match released {
-            // The stop of a standby doesn't fail because etcd is away.
+            // The stop of a standby doesn't fail because etcd is unreachable.
             _ if self.tenure.is_long_lapsed.load(Ordering::Relaxed) => Ok(()),
             Ok(Err(StoreError::Full(_))) if !clean => Ok(()),
             Ok(result) => result,
@@ -78,7 +78,7 @@ impl MarkerWriter<'_> {
             .when([self.still_owner()])
             .and_then(writes)
             .or_else([TxnOp::get(keys.marker(), None)]);
-        let answer = self.insist(&transaction).await?;
+        let answer = self.transact_until_answered(&transaction).await?;
         if answer.succeeded() || self.write_without_key(marker, &answer).await? || !marker.clean {
             // After an unclean end only the owner's key had to go, and it is gone.
             return Ok(());
@@ -102,11 +102,11 @@ impl MarkerWriter<'_> {
         let unchanged =
             Compare::mod_revision(self.cluster.keys.marker(), CompareOp::Equal, found.mod_revision());
         let transaction = Txn::new().when([unchanged]).and_then([self.put(marker)]);
-        Ok(self.insist(&transaction).await?.succeeded())
+        Ok(self.transact_until_answered(&transaction).await?.succeeded())
     }
 
     /// Sends a transaction until etcd answers.
-    async fn insist(&self, transaction: &Txn) -> Result<TxnResponse, StoreError> {
+    async fn transact_until_answered(&self, transaction: &Txn) -> Result<TxnResponse, StoreError> {
         let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             match self.cluster.transact(transaction).await {

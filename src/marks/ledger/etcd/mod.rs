@@ -15,7 +15,7 @@ mod failure;
 mod floors;
 mod history;
 mod leases;
-mod life;
+mod lifecycle;
 mod marker;
 mod memos;
 mod pages;
@@ -40,13 +40,13 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
-use self::all::{Board, Link};
+use self::all::{CrewState, Link};
 pub(crate) use self::all::{Member, MemberState, Objection, Pending as PendingChange};
 use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
 use self::leases::Leases;
-use self::life::Life;
+use self::lifecycle::Lifecycle;
 use self::sessions::OwnSessions;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
@@ -165,7 +165,7 @@ pub struct Agent {
     cluster: Arc<Cluster>,
     status: Arc<Mutex<Status>>,
     /// Only if all instances are active.
-    board: Option<Arc<Board>>,
+    crew_state: Option<Arc<CrewState>>,
     barred: Arc<Mutex<Option<String>>>,
     memos: Arc<Memos>,
     stop: watch::Sender<bool>,
@@ -195,15 +195,15 @@ impl Agent {
         events: UnboundedSender<Event>,
     ) -> Result<Agent, OpenError> {
         settings.check()?;
-        let (board, barred) = (are_all_active.then(Arc::default), Arc::default());
+        let (crew_state, barred) = (are_all_active.then(Arc::default), Arc::default());
         let cluster = Arc::new(Cluster::new(settings));
         let status = Arc::<Mutex<Status>>::default();
         let (stop, stopped) = watch::channel(false);
-        let life = Life {
+        let lifecycle = Lifecycle {
             cluster: cluster.clone(),
             events,
             status: status.clone(),
-            board: board.clone(),
+            crew_state: crew_state.clone(),
             barred: Arc::clone(&barred),
             on_commit,
             stop: stopped,
@@ -215,12 +215,12 @@ impl Agent {
         let (memos, serve_memos) = memos::open(Arc::clone(&cluster));
         let thread = spawn(|| async move {
             serve_memos();
-            Box::pin(life.run()).await;
+            Box::pin(lifecycle.run()).await;
         })?;
         Ok(Agent {
             cluster,
             status,
-            board,
+            crew_state,
             barred,
             memos: Arc::new(memos),
             stop,
@@ -244,15 +244,18 @@ impl Agent {
 
     /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
     pub(crate) fn members(&self) -> Option<Vec<Member>> {
-        Some(self.board.as_ref()?.members.lock().clone())
+        Some(self.crew_state.as_ref()?.members.lock().clone())
     }
 
     /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`. It
     /// blocks the thread for at most two seconds, and gives none if etcd doesn't answer.
     pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<PendingChange> {
-        let board = self.board.as_ref().filter(|_| self.cluster.trouble().is_none());
-        board
-            .and_then(|board| board.pending(prefix, limit))
+        let crew_state = self
+            .crew_state
+            .as_ref()
+            .filter(|_| self.cluster.trouble().is_none());
+        crew_state
+            .and_then(|crew_state| crew_state.pending(prefix, limit))
             .unwrap_or_default()
     }
 
@@ -267,9 +270,9 @@ impl Agent {
     /// # Errors
     /// Why the rules must not be used.
     pub(crate) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
-        self.board
+        self.crew_state
             .as_ref()
-            .map_or(Ok(()), |board| board.declare(rules, objection))
+            .map_or(Ok(()), |crew_state| crew_state.declare(rules, objection))
     }
 
     /// Ends the agent within some seconds. If this instance still owns the prefix, because [`Ledger::close`]
@@ -322,11 +325,11 @@ pub struct EtcdLedger {
     /// The floors at the beginning of the tenure.
     floors: Floors,
     jobs: UnboundedSender<Job>,
-    tracks: Tracks,
+    recorder: Recorder,
 }
 
 /// What keeps the ledger's [`Footprint`], by `store.active`.
-enum Tracks {
+enum Recorder {
     One(OwnSessions),
     All(Link),
 }
@@ -383,9 +386,9 @@ impl Ledger for EtcdLedger {
     }
 
     fn footprint(&self) -> Footprint<'_> {
-        let (sessions, presence): (&dyn Sessions, _) = match &self.tracks {
-            Tracks::One(sessions) => (sessions, Presence::Unrecorded),
-            Tracks::All(crew) => (crew, Presence::Shared(crew)),
+        let (sessions, presence): (&dyn Sessions, _) = match &self.recorder {
+            Recorder::One(sessions) => (sessions, Presence::Unrecorded),
+            Recorder::All(crew) => (crew, Presence::Shared(crew)),
         };
         let sessions = Some(sessions);
         Footprint { sessions, presence }

@@ -115,7 +115,7 @@ pub(super) struct Stored {
 
 /// Why marks can't be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unread {
+pub(super) enum ReadError {
     #[error(transparent)]
     Failure(#[from] Failure),
     #[error(transparent)]
@@ -195,7 +195,7 @@ pub(super) async fn scan(
     (prefix, after_name): (&str, Option<&str>),
     limit: usize,
     revision: i64,
-) -> Result<NamedMarks, Unread> {
+) -> Result<NamedMarks, ReadError> {
     let start = cluster.keys.mark(prefix).into_bytes();
     let end = after_all_that_start_with(&start);
     let start = match after_name {
@@ -220,7 +220,7 @@ pub(super) async fn audit_trail(
     cluster: &Cluster,
     limit: usize,
     revision: i64,
-) -> Result<Vec<AuditEntry>, Unread> {
+) -> Result<Vec<AuditEntry>, ReadError> {
     // The whole trail is read from its beginning: for the newest entries etcd reads and sorts all of them too.
     let mut pages = Pages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
     let mut found = Vec::new();

@@ -1,6 +1,6 @@
 //! The record of the one owner's sessions at its backends: a key `session:RUN/NUMBER` for each.
 //!
-//! The record is never complete, because holders go on while etcd is away. So it can only make the next owner wait
+//! The record is never complete, because holders go on while etcd is unreachable. So it can only make the next owner wait
 //! longer: for as long as one of these sessions is alive. That owner deletes the keys when its wait is over, and a
 //! clean stop deletes them all, unless one was never seen to end.
 
@@ -23,7 +23,7 @@ use super::pages::all_below;
 use super::pause::Pause;
 use super::tenure::Tenure;
 use super::values::{after_all_that_start_with, read_session, write_session};
-use crate::decide::proof::{Left, Reach, Session};
+use crate::decide::proof::{Leftovers, Reach, Session};
 use crate::marks::ledger::{Done, Sessions, StoreError};
 
 /// The ledger's side of the record.
@@ -54,10 +54,10 @@ impl Sessions for OwnSessions {
         let _refused = self.notes.send(Note::Erase(number));
     }
 
-    fn left(&self) -> Option<Left> {
-        self.left.lock().clone().map(|sessions| Left {
+    fn left(&self) -> Option<Leftovers> {
+        self.left.lock().clone().map(|sessions| Leftovers {
             sessions,
-            ..Left::default()
+            ..Leftovers::default()
         })
     }
 

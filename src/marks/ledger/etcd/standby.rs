@@ -16,7 +16,7 @@ use super::leases::{Leases, revoke};
 use super::pause::Pause;
 use super::settings::DEADLINE;
 use super::tenure::{Lease, Tenure};
-use super::values::{self, Flaw, IdentityValue, Keys, MarkerValue, OwnerValue, random_id};
+use super::values::{self, DecodeError, IdentityValue, Keys, MarkerValue, OwnerValue, random_id};
 use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
 use crate::decide::owner::{Marker, Overlap, Revision, Validity, take_over};
@@ -51,13 +51,13 @@ pub(super) struct AtRevision<T> {
 
 /// Why nothing can be seen.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unseen {
+pub(super) enum LookError {
     /// No member answers.
     #[error("no member of etcd answers")]
-    Away,
+    Unreachable,
     /// Only members with another history answer.
     #[error("{0}")]
-    Doubtful(String),
+    Untrusted(String),
     /// A value can't be read, now or later.
     #[error(transparent)]
     Fatal(#[from] OpenError),
@@ -97,9 +97,9 @@ pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
 
 /// Looks at the prefix. Answers count only if they are of the known history, or of one that an operator has
 /// adopted.
-pub(super) async fn look(cluster: &Cluster) -> Result<Seen, Unseen> {
+pub(super) async fn look(cluster: &Cluster) -> Result<Seen, LookError> {
     let read = reading(&cluster.keys);
-    let (mut away, mut doubtful) = (None, None);
+    let (mut unreachable, mut untrusted) = (None, None);
     for at in cluster.order() {
         let before = cluster.history.lock().latest();
         let answer = cluster
@@ -108,29 +108,29 @@ pub(super) async fn look(cluster: &Cluster) -> Result<Seen, Unseen> {
         let answer = match answer {
             Ok(answer) => answer,
             Err(failure) => {
-                away = Some(failure);
+                unreachable = Some(failure);
                 continue;
             }
         };
-        let origin = answer.origin().map_err(|_| Unseen::Away)?;
+        let origin = answer.origin().map_err(|_| LookError::Unreachable)?;
         match judge(cluster, before, origin, &answer) {
             Ok(seen) => {
                 cluster.answered(at);
                 return Ok(seen);
             }
-            Err(Unseen::Doubtful(why)) => {
+            Err(LookError::Untrusted(why)) => {
                 cluster.is_foreign(at, &why);
-                doubtful = Some((why, origin));
+                untrusted = Some((why, origin));
             }
             Err(unseen) => return Err(unseen),
         }
     }
-    if let Some((why, origin)) = doubtful {
-        cluster.history.lock().doubt(origin);
-        return Err(Unseen::Doubtful(why));
+    if let Some((why, origin)) = untrusted {
+        cluster.history.lock().distrust(origin);
+        return Err(LookError::Untrusted(why));
     }
-    cluster.unanswered(&away.expect("there is an endpoint: Settings::check"));
-    Err(Unseen::Away)
+    cluster.unanswered(&unreachable.expect("there is an endpoint: Settings::check"));
+    Err(LookError::Unreachable)
 }
 
 fn judge(
@@ -138,20 +138,22 @@ fn judge(
     before: Option<Origin>,
     origin: Origin,
     answer: &TxnResponse,
-) -> Result<Seen, Unseen> {
+) -> Result<Seen, LookError> {
     let allowed = History::allows(before, origin);
     let found: Vec<Option<KeyValue>> = keys_read(answer).collect();
-    let [owner, marker, identity] = found.try_into().map_err(|_| Unseen::Away)?;
+    let [owner, marker, identity] = found.try_into().map_err(|_| LookError::Unreachable)?;
     let identity: Option<AtRevision<IdentityValue>> = match value_of(identity, values::read_identity) {
         Err(_) if allowed.is_err() => {
-            return Err(Unseen::Doubtful("the prefix's identity can't be read".to_owned()));
+            return Err(LookError::Untrusted(
+                "the prefix's identity can't be read".to_owned(),
+            ));
         }
         identity => identity?,
     };
     let identity_value = identity.as_ref().map(|identity| &identity.value);
     let mut history = cluster.history.lock();
     match history.standing(allowed, origin, identity_value) {
-        Standing::Doubtful(why) => return Err(Unseen::Doubtful(why)),
+        Standing::Untrusted(why) => return Err(LookError::Untrusted(why)),
         Standing::Adopted => {
             tracing::warn!(
                 cluster = values::shown_cluster(origin.cluster),
@@ -177,7 +179,7 @@ fn judge(
 
 fn value_of<T>(
     kv: Option<KeyValue>,
-    read: fn(&[u8]) -> Result<T, Flaw>,
+    read: fn(&[u8]) -> Result<T, DecodeError>,
 ) -> Result<Option<AtRevision<T>>, OpenError> {
     let value = kv.map(|kv| {
         Ok(AtRevision {

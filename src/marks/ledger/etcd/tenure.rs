@@ -5,7 +5,7 @@
 //! member shows after it that the owner's key is still this tenure's own. A former leader can still answer
 //! both, so a request through etcd's log has to come before that read.
 //!
-//! The tenure outlasts an etcd that is away, however long. A new leader of etcd renews all leases, so after a
+//! The tenure outlasts an etcd that is unreachable, however long. A new leader of etcd renews all leases, so after a
 //! restart of etcd the same owner goes on, and nobody waits.
 
 use std::cell::Cell;
@@ -215,7 +215,7 @@ impl Renewal<'_> {
                 // could admit writes. So after a long lapse, only a member that answers gets renewals.
                 if is_long_lapsed {
                     let answered = self.still_owner(at, DEADLINE).await;
-                    chances -= u8::from(!matches!(answered, Err(Missed::Failure(Failure::Away(_)))));
+                    chances -= u8::from(!matches!(answered, Err(Missed::Failure(Failure::Unreachable(_)))));
                     answered?;
                 }
                 let sent_at = boot_now();
@@ -287,9 +287,11 @@ impl Renewal<'_> {
                 Ok(((keeper, answers), ttl.min(self.tenure.lease.ttl)))
             }
             Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
-            Ok(Ok(None)) => Err(Failure::Away("the stream of renewals has ended".to_owned())),
+            Ok(Ok(None)) => Err(Failure::Unreachable(
+                "the stream of renewals has ended".to_owned(),
+            )),
             Ok(Err(error)) => Err(Failure::of(&error)),
-            Err(_) => Err(Failure::Away("a renewal had no answer in time".to_owned())),
+            Err(_) => Err(Failure::Unreachable("a renewal had no answer in time".to_owned())),
         }
     }
 

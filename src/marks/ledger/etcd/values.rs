@@ -256,7 +256,7 @@ pub fn write_mark(mark: &Mark) -> Vec<u8> {
     })
 }
 
-pub fn read_mark(value: &[u8]) -> Result<Mark, Flaw> {
+pub fn read_mark(value: &[u8]) -> Result<Mark, DecodeError> {
     let value: MarkValue = read(value)?;
     mark_of(&value.token, &value.token_format, value.raised_at_ms)
 }
@@ -274,22 +274,22 @@ pub fn write_floors(floors: &Floors) -> Vec<u8> {
     })
 }
 
-pub fn read_floors(value: &[u8]) -> Result<Floors, Flaw> {
+pub fn read_floors(value: &[u8]) -> Result<Floors, DecodeError> {
     let mut floors = Floors::default();
     for value in read_up_to::<FloorsValue>(FORMAT_FLOORS, value)?.floors {
         let pattern = NamePattern::parse(&value.pattern)
-            .ok_or_else(|| Flaw::Unreadable(format!("{:?} is not a valid pattern", value.pattern)))?;
+            .ok_or_else(|| DecodeError::Unreadable(format!("{:?} is not a valid pattern", value.pattern)))?;
         let mark = mark_of(&value.token, &value.token_format, value.raised_at_ms)?;
         floors.raise(&Floor { pattern, mark });
     }
     Ok(floors)
 }
 
-pub fn read_marker(value: &[u8]) -> Result<MarkerValue, Flaw> {
+pub fn read_marker(value: &[u8]) -> Result<MarkerValue, DecodeError> {
     let marker: MarkerValue = read_up_to(FORMAT_ALL, value)?;
     match marker.format {
         FORMAT | FORMAT_ALL => Ok(marker),
-        other => Err(Flaw::Format(other.into())),
+        other => Err(DecodeError::Format(other.into())),
     }
 }
 
@@ -308,11 +308,11 @@ pub fn write_session(session: &Session) -> Vec<u8> {
     })
 }
 
-pub fn read_session(value: &[u8]) -> Result<Session, Flaw> {
+pub fn read_session(value: &[u8]) -> Result<Session, DecodeError> {
     Ok(read::<SessionValue>(value)?.session)
 }
 
-pub fn read_identity(value: &[u8]) -> Result<IdentityValue, Flaw> {
+pub fn read_identity(value: &[u8]) -> Result<IdentityValue, DecodeError> {
     read_up_to(FORMAT_FLOORS, value)
 }
 
@@ -342,12 +342,12 @@ pub fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
 }
 
 /// An entry of the audit trail; `None` if it records an adoption.
-pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Flaw> {
+pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, DecodeError> {
     let value: AuditValue = read(value)?;
     match value.kind.as_str() {
         "adopt" => return Ok(None),
         "reset" => {}
-        other => return Err(Flaw::Unreadable(format!("the kind {other:?} is unknown"))),
+        other => return Err(DecodeError::Unreadable(format!("the kind {other:?} is unknown"))),
     }
     Ok(Some(AuditEntry {
         sequence,
@@ -361,12 +361,12 @@ pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Fla
     }))
 }
 
-pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Flaw> {
+pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, DecodeError> {
     let format = TokenFormat::named(format)
-        .ok_or_else(|| Flaw::Unreadable(format!("the token format {format:?} is unknown")))?;
-    let token: Token = format
-        .parse(token.as_bytes())
-        .map_err(|_| Flaw::Unreadable(format!("{token:?} is not a valid {} token", format.as_str())))?;
+        .ok_or_else(|| DecodeError::Unreadable(format!("the token format {format:?} is unknown")))?;
+    let token: Token = format.parse(token.as_bytes()).map_err(|_| {
+        DecodeError::Unreadable(format!("{token:?} is not a valid {} token", format.as_str()))
+    })?;
     Ok(Mark {
         token,
         format,
@@ -376,7 +376,7 @@ pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Fla
 
 /// Why a value can't be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Flaw {
+pub enum DecodeError {
     /// The value has another format.
     Format(u64),
     /// fencegate doesn't write such values.
@@ -390,25 +390,28 @@ struct Versioned {
 
 /// Reads a value of this format, or of an older one. The number is read first, because everything else may
 /// look different in a newer format.
-pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
+pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, DecodeError> {
     read_up_to(FORMAT, value)
 }
 
-pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, Flaw> {
-    let unreadable = |error: serde_json::Error| Flaw::Unreadable(error.to_string());
+pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, DecodeError> {
+    let unreadable = |error: serde_json::Error| DecodeError::Unreadable(error.to_string());
     let versioned: Versioned = serde_json::from_slice(value).map_err(unreadable)?;
     if !(1..=u64::from(newest)).contains(&versioned.format) {
-        return Err(Flaw::Format(versioned.format));
+        return Err(DecodeError::Format(versioned.format));
     }
     serde_json::from_slice(value).map_err(unreadable)
 }
 
 /// Reads the value of a key with one of the functions above. The error names the key.
-pub fn read_key<T>(kv: &KeyValue, read: impl FnOnce(&[u8]) -> Result<T, Flaw>) -> Result<T, OpenError> {
+pub fn read_key<T>(
+    kv: &KeyValue,
+    read: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
+) -> Result<T, OpenError> {
     let key = || String::from_utf8_lossy(kv.key()).into_owned();
     read(kv.value()).map_err(|flaw| match flaw {
-        Flaw::Format(found) => OpenError::Version { key: key(), found },
-        Flaw::Unreadable(what) => OpenError::Unreadable { key: key(), what },
+        DecodeError::Format(found) => OpenError::Version { key: key(), found },
+        DecodeError::Unreadable(what) => OpenError::Unreadable { key: key(), what },
     })
 }
 
@@ -438,8 +441,8 @@ mod tests {
     use std::time::Duration;
 
     use super::{
-        Flaw, IdentityValue, Keys, MarkerValue, after_all_that_start_with, read, read_audit, read_mark,
-        write_adoption, write_mark, write_reset,
+        DecodeError, IdentityValue, Keys, MarkerValue, after_all_that_start_with, read, read_audit,
+        read_mark, write_adoption, write_mark, write_reset,
     };
     use crate::base::{Token, TokenFormat};
     use crate::decide::owner::Marker;
@@ -482,7 +485,7 @@ mod tests {
     #[test]
     fn what_this_version_does_not_write_is_not_read() {
         let flaw = |value: &str| read_mark(value.as_bytes()).unwrap_err();
-        assert_eq!(flaw(r#"{"format":2,"mark":"x"}"#), Flaw::Format(2));
+        assert_eq!(flaw(r#"{"format":2,"mark":"x"}"#), DecodeError::Format(2));
         for bad in [
             "",
             "34",
@@ -492,7 +495,7 @@ mod tests {
             r#"{"format":1,"token":"1","token_format":"decimal","raised_at_ms":0}"#,
             r#"{"format":1,"token":1,"token_format":"integer","raised_at_ms":0}"#,
         ] {
-            assert!(matches!(flaw(bad), Flaw::Unreadable(_)), "{bad}");
+            assert!(matches!(flaw(bad), DecodeError::Unreadable(_)), "{bad}");
         }
     }
 

@@ -18,7 +18,7 @@ use super::cluster::{Answer, Cluster, keys_read};
 use super::failure::Failure;
 use super::floors::{HeldFloors, Step};
 use super::marker::MarkerWriter;
-use super::pages::{Unread, all_marks, audit_trail, next_audit, scan};
+use super::pages::{ReadError, all_marks, audit_trail, next_audit, scan};
 use super::pause::Pause;
 use super::tenure::Tenure;
 use super::values::{self, NAME_BYTES_MAX};
@@ -42,7 +42,7 @@ pub(super) enum Job {
 }
 
 /// Why the writing has ended.
-pub(super) enum Written {
+pub(super) enum WriterExit {
     /// The tenure is over, for this reason.
     Over(String),
     /// The ledger was closed, with this result. The caller gets it once everything is done.
@@ -96,8 +96,8 @@ impl Writer {
         self.floors = loop {
             match HeldFloors::read(&self.cluster, 0).await {
                 Ok(floors) => break floors,
-                Err(Unread::Fatal(error)) => return Err(error),
-                Err(Unread::Failure(_)) => tokio::time::sleep(pause.next()).await,
+                Err(ReadError::Fatal(error)) => return Err(error),
+                Err(ReadError::Failure(_)) => tokio::time::sleep(pause.next()).await,
             }
         };
         let mut marks = Vec::with_capacity(stored.len());
@@ -122,7 +122,7 @@ impl Writer {
         &mut self,
         jobs: &mut UnboundedReceiver<Job>,
         marker: &MarkerWriter<'_>,
-    ) -> Written {
+    ) -> WriterExit {
         // The job that came after some changes.
         let mut next = None;
         loop {
@@ -151,7 +151,7 @@ impl Writer {
                 },
                 Some(Job::Close(clean, reply)) => {
                     let result = marker.resign(clean).await;
-                    return Written::Closed(reply, result);
+                    return WriterExit::Closed(reply, result);
                 }
                 Some(Job::Settle(wait, reply)) => {
                     let _gone = reply.send(marker.settle(wait).await);
@@ -160,13 +160,13 @@ impl Writer {
                     drop(read_aside(&self.cluster, read))
                 }
                 // Without a ledger, no gate can let anything through.
-                None => return Written::Over("the ledger was dropped".to_owned()),
+                None => return WriterExit::Over("the ledger was dropped".to_owned()),
             }
         }
     }
 
     /// Commits the queued changes, in several transactions if they don't fit into one.
-    async fn changes(&mut self, mut queue: VecDeque<Pending>) -> Result<(), Written> {
+    async fn changes(&mut self, mut queue: VecDeque<Pending>) -> Result<(), WriterExit> {
         refuse_long_names(&mut queue);
         while !queue.is_empty() {
             let batch = self.bounds.take(&mut queue);
@@ -181,7 +181,7 @@ impl Writer {
         &mut self,
         mut batch: Vec<Pending>,
         queue: &mut VecDeque<Pending>,
-    ) -> Result<(), Written> {
+    ) -> Result<(), WriterExit> {
         let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
         for _ in 0..ROUNDS_MAX {
             let started = Instant::now();
@@ -213,7 +213,7 @@ impl Writer {
     }
 
     /// The transaction has taken effect.
-    fn landed(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<(), Written> {
+    fn landed(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<(), WriterExit> {
         let origin = answer.origin().map_err(over)?;
         for pending in batch {
             let change = &pending.change;
@@ -233,7 +233,7 @@ impl Writer {
 
     /// The transaction was refused, because a key was not as this owner knew it. Judges each change by what
     /// the transaction has read, and gives those that have to be tried again.
-    fn refused(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<Vec<Pending>, Written> {
+    fn refused(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<Vec<Pending>, WriterExit> {
         let mut reads = keys_read(answer);
         let mut read = || reads.next().flatten();
         let owner = read().map(|kv| Revision(kv.create_revision()));
@@ -278,9 +278,9 @@ impl Writer {
                     }
                     again.push(pending);
                 }
-                Verdict::NotOwner => return Err(Written::Over(NOT_THE_OWNER.to_owned())),
+                Verdict::NotOwner => return Err(WriterExit::Over(NOT_THE_OWNER.to_owned())),
                 Verdict::Foreign => {
-                    return Err(Written::Over(format!(
+                    return Err(WriterExit::Over(format!(
                         "somebody else has written the mark of {name:?}"
                     )));
                 }
@@ -296,9 +296,9 @@ impl Writer {
         note: Pending,
         owner: Option<Revision>,
         recorded: Option<KeyValue>,
-    ) -> Result<Option<Pending>, Written> {
+    ) -> Result<Option<Pending>, WriterExit> {
         if owner != Some(self.tenure.revision) {
-            return Err(Written::Over(NOT_THE_OWNER.to_owned()));
+            return Err(WriterExit::Over(NOT_THE_OWNER.to_owned()));
         }
         let Some(recorded) = recorded else {
             return Ok(Some(note));
@@ -313,7 +313,7 @@ impl Writer {
     }
 
     /// Writes the floors and deletes the marks, in as many transactions as that needs. Each has all floors.
-    async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), StoreError>, Written> {
+    async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), StoreError>, WriterExit> {
         let record = change
             .record()
             .map(|(name, mark, audit)| values::write_reset(&name, mark, audit));
@@ -361,7 +361,7 @@ impl Writer {
     }
 
     /// Learns what a refused step has read. True if it is a reset that has taken effect without an answer.
-    fn step_refused(&mut self, step: &Step<'_>, answer: &TxnResponse) -> Result<bool, Written> {
+    fn step_refused(&mut self, step: &Step<'_>, answer: &TxnResponse) -> Result<bool, WriterExit> {
         let mut reads = keys_read(answer);
         let mut read = || reads.next().flatten();
         if read().map(|kv| Revision(kv.create_revision())) != Some(self.tenure.revision) {
@@ -423,17 +423,17 @@ pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
     None
 }
 
-impl Unread {
+impl ReadError {
     pub(super) fn told(&self) -> StoreError {
         match self {
-            Unread::Failure(failure) => failure.told(),
-            Unread::Fatal(error) => StoreError::Failed(error.to_string()),
+            ReadError::Failure(failure) => failure.told(),
+            ReadError::Fatal(error) => StoreError::Failed(error.to_string()),
         }
     }
 }
 
-fn over(why: impl std::fmt::Display) -> Written {
-    Written::Over(why.to_string())
+fn over(why: impl std::fmt::Display) -> WriterExit {
+    WriterExit::Over(why.to_string())
 }
 
 /// Tells the callers that the changes are not known to be durable. The keeper submits a raise again, and then

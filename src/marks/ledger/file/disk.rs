@@ -10,7 +10,7 @@
 //! Our page also has a place for the marker of a run that began without room for a commit: see
 //! [`Disk::mark_unclean`]. Otherwise that place declares the journal: see [`Disk::declare`].
 //!
-//! The title gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
+//! The header gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
 //! whether there is a marker.
 //!
 //! After the first failed system call nothing is written to the file any more. It is not known what a failed
@@ -27,8 +27,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
+use super::error::FileError;
 use super::record::{seal, unseal};
-use super::trouble::Trouble;
 
 /// An open store file. Its clones share the file.
 #[derive(Clone, Debug)]
@@ -38,16 +38,16 @@ pub(super) struct Disk(Arc<Opened>);
 struct Opened {
     file: File,
     /// The first system call that failed.
-    fault: Mutex<Option<Trouble>>,
+    fault: Mutex<Option<FileError>>,
     /// The marker in our page, if it counts.
     marker: Mutex<Option<Marker>>,
-    /// Whether the title has [`VERSION_FLOORS`].
+    /// Whether the header has [`VERSION_FLOORS`].
     has_floors: AtomicBool,
 }
 
 /// What our page says.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Title {
+pub(super) struct Header {
     /// The number of the latest commit that was acknowledged.
     pub(super) witness: u64,
     /// The marker of a run that had no room for a commit.
@@ -78,10 +78,10 @@ impl Marker {
 
 impl Disk {
     /// Makes a new file with our page, and nothing of the embedded store yet.
-    pub(super) fn create(path: &Path) -> Result<Disk, Trouble> {
+    pub(super) fn create(path: &Path) -> Result<Disk, FileError> {
         let disk = Disk::locked(path, OpenOptions::new().create_new(true), "create it")?;
         let mut page = vec![0; PAGE];
-        page[..TITLE].copy_from_slice(&title_bytes(VERSION));
+        page[..TITLE].copy_from_slice(&header_bytes(VERSION));
         for slot in SLOTS {
             page[slot..slot + 16].copy_from_slice(&sealed_numbers(KIND_WITNESS, [0]));
         }
@@ -90,33 +90,33 @@ impl Disk {
     }
 
     /// Opens an existing file.
-    pub(super) fn open(path: &Path) -> Result<Disk, Trouble> {
+    pub(super) fn open(path: &Path) -> Result<Disk, FileError> {
         Disk::locked(path, &mut OpenOptions::new(), "open it")
     }
 
     /// The lock on the file is needed beside that of the folder's lock file, because somebody could remove
     /// the latter.
-    fn locked(path: &Path, options: &mut OpenOptions, call: &str) -> Result<Disk, Trouble> {
+    fn locked(path: &Path, options: &mut OpenOptions, call: &str) -> Result<Disk, FileError> {
         let file = options
             .read(true)
             .write(true)
             .open(path)
-            .map_err(|e| Trouble::from_write(call, &e))?;
+            .map_err(|e| FileError::from_write(call, &e))?;
         lock(&file, File::try_lock)?;
         Ok(Disk::new(file))
     }
 
     /// Opens an existing file for reading. The file may be write-protected.
-    pub(super) fn open_to_look(path: &Path) -> Result<Disk, Trouble> {
-        let file = File::open(path).map_err(|e| Trouble::from_read("open it", &e))?;
+    pub(super) fn open_to_look(path: &Path) -> Result<Disk, FileError> {
+        let file = File::open(path).map_err(|e| FileError::from_read("open it", &e))?;
         lock(&file, File::try_lock_shared)?;
         Ok(Disk::new(file))
     }
 
     /// The same file without the fault, so that it can be read again. It stays locked all the time.
-    pub(super) fn again(&self) -> Result<Disk, Trouble> {
+    pub(super) fn again(&self) -> Result<Disk, FileError> {
         let file = self.0.file.try_clone();
-        let disk = Disk::new(file.map_err(|e| Trouble::from_read("open it again", &e))?);
+        let disk = Disk::new(file.map_err(|e| FileError::from_read("open it again", &e))?);
         disk.0.has_floors.store(self.has_floors(), Ordering::Relaxed);
         Ok(disk)
     }
@@ -131,24 +131,24 @@ impl Disk {
     }
 
     /// Reads our page.
-    pub(super) fn title(&self) -> Result<Title, Trouble> {
+    pub(super) fn header(&self) -> Result<Header, FileError> {
         let len = self
             .metadata()
-            .map_err(|e| Trouble::from_read("read its size", &e))?
+            .map_err(|e| FileError::from_read("read its size", &e))?
             .len();
         // If the file had our page alone, the embedded store would take it for a new, empty store.
         if len <= PAGE as u64 {
-            return Err(Trouble::Damaged(format!("it is only {len} bytes long")));
+            return Err(FileError::Damaged(format!("it is only {len} bytes long")));
         }
         let mut page = vec![0; PAGE];
         self.0
             .file
             .read_exact_at(&mut page, 0)
-            .map_err(|e| Trouble::from_read("read it", &e))?;
-        let title = read_page(&page)?;
-        *self.0.marker.lock() = title.marker;
-        self.0.has_floors.store(title.has_floors, Ordering::Relaxed);
-        Ok(title)
+            .map_err(|e| FileError::from_read("read it", &e))?;
+        let header = read_page(&page)?;
+        *self.0.marker.lock() = header.marker;
+        self.0.has_floors.store(header.has_floors, Ordering::Relaxed);
+        Ok(header)
     }
 
     /// Whether the file has the format with floors.
@@ -157,7 +157,7 @@ impl Disk {
     }
 
     /// Durably gives the file the format that versions without floors refuse.
-    pub(super) fn allow_floors(&self) -> Result<(), Trouble> {
+    pub(super) fn allow_floors(&self) -> Result<(), FileError> {
         if self.has_floors() {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl Disk {
             self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?;
             self.sync()?;
         }
-        self.write_page(0, &title_bytes(VERSION_FLOORS))?;
+        self.write_page(0, &header_bytes(VERSION_FLOORS))?;
         self.0.has_floors.store(true, Ordering::Relaxed);
         self.sync()
     }
@@ -176,7 +176,7 @@ impl Disk {
     }
 
     /// Notes that the commit with this number is durable and will be acknowledged.
-    pub(super) fn witness(&self, sequence: u64) -> Result<(), Trouble> {
+    pub(super) fn witness(&self, sequence: u64) -> Result<(), FileError> {
         let slot = SLOTS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.marker().is_some_and(|marker| !marker.is_declaration()) {
@@ -189,7 +189,7 @@ impl Disk {
     /// Notes durably that a run has begun, where there is no room for a commit: our page needs no new room.
     /// The marker counts until the next commit. Until then the file has another format, so that a version
     /// that doesn't know this place can't take the last run for cleanly ended.
-    pub(super) fn mark_unclean(&self, marker: Marker) -> Result<(), Trouble> {
+    pub(super) fn mark_unclean(&self, marker: Marker) -> Result<(), FileError> {
         self.set_marker(marker)?;
         self.sync()
     }
@@ -200,7 +200,7 @@ impl Disk {
     /// An older version can run without any commit, if its disk is full. It even writes nothing if the head has its
     /// wait already. So the declaration looks like a marker with a longer wait, which every version has to overwrite
     /// or to clear before it lets a write through.
-    pub(super) fn declare(&self, settle_ms: u64) -> Result<(), Trouble> {
+    pub(super) fn declare(&self, settle_ms: u64) -> Result<(), FileError> {
         let marker = Marker {
             sequence: DECLARATION,
             settle_ms: settle_ms.saturating_add(1),
@@ -212,7 +212,7 @@ impl Disk {
     }
 
     /// Takes the declaration back, if there is one. This reaches the disk later.
-    pub(super) fn undeclare(&self) -> Result<(), Trouble> {
+    pub(super) fn undeclare(&self) -> Result<(), FileError> {
         match self.marker().is_some_and(Marker::is_declaration) {
             true => self.clear_marker(),
             false => Ok(()),
@@ -220,24 +220,24 @@ impl Disk {
     }
 
     /// Durably takes back the marker or the declaration in our page.
-    pub(super) fn unmark(&self) -> Result<(), Trouble> {
+    pub(super) fn unmark(&self) -> Result<(), FileError> {
         self.clear_marker()?;
         self.sync()
     }
 
     /// Carries everything written so far to the disk.
-    pub(super) fn sync(&self) -> Result<(), Trouble> {
+    pub(super) fn sync(&self) -> Result<(), FileError> {
         self.usable()?;
         self.noted(self.0.file.sync_data(), "fsync")
     }
 
     /// The first system call that failed, if any.
-    pub(super) fn fault(&self) -> Option<Trouble> {
+    pub(super) fn fault(&self) -> Option<FileError> {
         self.0.fault.lock().clone()
     }
 
     /// Stops all later writes, because it is not known any more what the file holds.
-    pub(super) fn seal(&self, trouble: &Trouble) {
+    pub(super) fn seal(&self, trouble: &FileError) {
         self.0.fault.lock().get_or_insert_with(|| trouble.clone());
     }
 
@@ -245,43 +245,43 @@ impl Disk {
         *self.0.marker.lock()
     }
 
-    fn set_marker(&self, marker: Marker) -> Result<(), Trouble> {
+    fn set_marker(&self, marker: Marker) -> Result<(), FileError> {
         let numbers = [marker.sequence, marker.settle_ms];
         self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
         if !self.has_floors() && self.marker().is_none() {
-            // The marker must be on the disk before the title says that it is there.
+            // The marker must be on the disk before the header says that it is there.
             self.sync()?;
-            self.write_page(0, &title_bytes(VERSION_MARKED))?;
+            self.write_page(0, &header_bytes(VERSION_MARKED))?;
         }
         *self.0.marker.lock() = Some(marker);
         Ok(())
     }
 
-    fn clear_marker(&self) -> Result<(), Trouble> {
+    fn clear_marker(&self) -> Result<(), FileError> {
         match self.has_floors() {
             true => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
-            false => self.write_page(0, &title_bytes(VERSION))?,
+            false => self.write_page(0, &header_bytes(VERSION))?,
         }
         *self.0.marker.lock() = None;
         Ok(())
     }
 
-    fn write_page(&self, at: usize, bytes: &[u8]) -> Result<(), Trouble> {
+    fn write_page(&self, at: usize, bytes: &[u8]) -> Result<(), FileError> {
         self.usable()?;
         self.noted(self.0.file.write_all_at(bytes, at as u64), "write")
     }
 
-    fn usable(&self) -> Result<(), Trouble> {
+    fn usable(&self) -> Result<(), FileError> {
         self.fault().map_or(Ok(()), Err)
     }
 
-    fn noted(&self, result: io::Result<()>, call: &'static str) -> Result<(), Trouble> {
+    fn noted(&self, result: io::Result<()>, call: &'static str) -> Result<(), FileError> {
         result.map_err(|error| {
             let trouble = match call {
                 // Not even a full disk is harmless here: it is not known which of the earlier writes have
                 // reached the disk.
-                "fsync" => Trouble::Broken(format!("fsync: {error}")),
-                _ => Trouble::from_write(call, &error),
+                "fsync" => FileError::Broken(format!("fsync: {error}")),
+                _ => FileError::from_write(call, &error),
             };
             self.seal(&trouble);
             trouble
@@ -298,15 +298,15 @@ pub(super) fn forget_cache(path: &Path) {
 
 /// Locks a file: with [`File::try_lock`] for an instance, with [`File::try_lock_shared`] for a program that
 /// only reads. Waits a moment, because the process that has the lock may just be ending.
-pub(super) fn lock(file: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<(), Trouble> {
+pub(super) fn lock(file: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<(), FileError> {
     for _ in 0..LOCK_TRIES {
         match attempt(file) {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-            Err(TryLockError::Error(error)) => return Err(Trouble::from_read("lock it", &error)),
+            Err(TryLockError::Error(error)) => return Err(FileError::from_read("lock it", &error)),
         }
     }
-    Err(Trouble::InUse)
+    Err(FileError::InUse)
 }
 
 impl StorageBackend for Disk {
@@ -336,8 +336,8 @@ impl StorageBackend for Disk {
     }
 }
 
-impl From<Trouble> for io::Error {
-    fn from(trouble: Trouble) -> io::Error {
+impl From<FileError> for io::Error {
+    fn from(trouble: FileError) -> io::Error {
         io::Error::other(trouble)
     }
 }
@@ -349,23 +349,23 @@ fn place(offset: u64) -> io::Result<u64> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "an offset is out of range"))
 }
 
-fn read_page(page: &[u8]) -> Result<Title, Trouble> {
+fn read_page(page: &[u8]) -> Result<Header, FileError> {
     if !page.starts_with(MAGIC) {
-        return Err(Trouble::damaged("it does not begin like a store of fencegate"));
+        return Err(FileError::damaged("it does not begin like a store of fencegate"));
     }
-    let (title, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
-        .map_err(|_| Trouble::damaged("its title's checksum does not match"))?;
-    let version = title.last_chunk().expect("the title ends with the version");
+    let (header, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
+        .map_err(|_| FileError::damaged("its title's checksum does not match"))?;
+    let version = header.last_chunk().expect("the title ends with the version");
     let version = u32::from_le_bytes(*version);
     let marker = match version {
         VERSION => None,
         VERSION_FLOORS if read_numbers(KIND_NO_MARKER, &page[MARKER..]) == Some([0]) => None,
         VERSION_MARKED | VERSION_FLOORS => {
             let [sequence, settle_ms] = read_numbers(KIND_MARKER, &page[MARKER..])
-                .ok_or_else(|| Trouble::damaged("its marker's checksum does not match"))?;
+                .ok_or_else(|| FileError::damaged("its marker's checksum does not match"))?;
             Some(Marker { sequence, settle_ms })
         }
-        other => return Err(Trouble::Version(other)),
+        other => return Err(FileError::Version(other)),
     };
     // One copy may be half written. Commits write them in turn, so the other copy is that of the commit
     // before.
@@ -374,15 +374,15 @@ fn read_page(page: &[u8]) -> Result<Title, Trouble> {
         .filter_map(|slot| read_numbers(KIND_WITNESS, &page[*slot..]))
         .map(|[sequence]| sequence)
         .max()
-        .ok_or_else(|| Trouble::damaged("neither copy of its witness can be read"))?;
-    Ok(Title {
+        .ok_or_else(|| FileError::damaged("neither copy of its witness can be read"))?;
+    Ok(Header {
         witness,
         marker,
         has_floors: version == VERSION_FLOORS,
     })
 }
 
-fn title_bytes(version: u32) -> Vec<u8> {
+fn header_bytes(version: u32) -> Vec<u8> {
     seal(KIND_TITLE, b"", [MAGIC, &version.to_le_bytes()].concat()).bytes
 }
 
@@ -407,7 +407,7 @@ pub const VERSION: u32 = 1;
 const VERSION_MARKED: u32 = 2;
 /// The format of a file that may have floors. A version that ignored them would admit stale tokens.
 pub(super) const VERSION_FLOORS: u32 = 3;
-/// The length of the title: magic, version, checksum.
+/// The length of the header: magic, version, checksum.
 const TITLE: usize = MAGIC.len() + 4 + 8;
 /// The two copies of the witness, each in a sector of its own.
 const SLOTS: [usize; 2] = [512, 1024];

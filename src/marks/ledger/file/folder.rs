@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::disk::{self, Disk};
-use super::trouble::{OpenError, Trouble};
+use super::error::{FileError, OpenError};
 
 /// A locked folder. The lock ends when this value is dropped, or with the process.
 pub(super) struct Folder {
@@ -24,7 +24,7 @@ impl Folder {
     /// Locks the folder, and makes it if it doesn't exist. A lock file that an earlier run has left behind
     /// does no harm.
     pub(super) fn claim(path: &Path) -> Result<Folder, OpenError> {
-        let io = |e: io::Error| Trouble::from_write("prepare the folder", &e).at(path);
+        let io = |e: io::Error| FileError::from_write("prepare the folder", &e).at(path);
         make_durably(path).map_err(io)?;
         warn_if_remote(path);
         let file = path.join(LOCK);
@@ -34,7 +34,7 @@ impl Folder {
             .create(true)
             .truncate(false)
             .open(&file)
-            .map_err(|e| Trouble::from_write("open it", &e).at(&file))?;
+            .map_err(|e| FileError::from_write("open it", &e).at(&file))?;
         let used_before = lock_sign(&lock, File::try_lock).map_err(|trouble| trouble.at(&file))?;
         let folder = Folder {
             path: fixed(path),
@@ -57,7 +57,7 @@ impl Folder {
                 (Some(lock), used_before)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => (None, false),
-            Err(error) => return Err(Trouble::from_read("open it", &error).at(&file)),
+            Err(error) => return Err(FileError::from_read("open it", &error).at(&file)),
         };
         let marks = path.join(MARKS);
         if holds_marks(&marks, used_before)? {
@@ -101,14 +101,14 @@ impl Folder {
     /// Checks that the next start would find the open lock file and the open marks. If somebody removes or
     /// renames the folder of a running instance, nobody will find what that instance writes, and a second
     /// instance could start there with an empty store.
-    pub(super) fn stands(&self, marks: &Disk) -> Result<(), Trouble> {
+    pub(super) fn stands(&self, marks: &Disk) -> Result<(), FileError> {
         stands(&self.path.join(LOCK), self.lock.metadata())?;
         stands(&self.marks(), marks.metadata())
     }
 
     /// Notes durably that the folder was used. This happens after the marks have their final name, and before
     /// anything relies on them.
-    pub(super) fn sign(&mut self) -> Result<(), Trouble> {
+    pub(super) fn sign(&mut self) -> Result<(), FileError> {
         if self.used_before {
             return Ok(());
         }
@@ -117,7 +117,7 @@ impl Folder {
             .write_all(SIGN)
             .and_then(|()| self.lock.sync_all())
             .and_then(|()| self.sync());
-        signed.map_err(|e| Trouble::from_write("write to the lock file", &e))?;
+        signed.map_err(|e| FileError::from_write("write to the lock file", &e))?;
         self.used_before = true;
         Ok(())
     }
@@ -148,12 +148,12 @@ impl Folder {
 }
 
 /// Locks the lock file. True if it holds the sign of earlier use; a half-written sign counts too.
-fn lock_sign(lock: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<bool, Trouble> {
+fn lock_sign(lock: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<bool, FileError> {
     disk::lock(lock, attempt)?;
     let metadata = lock.metadata();
     metadata
         .map(|metadata| metadata.len() > 0)
-        .map_err(|e| Trouble::from_read("read it", &e))
+        .map_err(|e| FileError::from_read("read it", &e))
 }
 
 fn is_longer_than_sign(lock: &File) -> io::Result<bool> {
@@ -167,7 +167,7 @@ fn holds_marks(file: &Path, used_before: bool) -> Result<bool, OpenError> {
         Ok(metadata) if metadata.len() > 0 => return Ok(true),
         Ok(_) => "empty",
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Err(Trouble::from_read("read its metadata", &error).at(file));
+            return Err(FileError::from_read("read its metadata", &error).at(file));
         }
         Err(_) if used_before => "missing",
         Err(_) => return Ok(false),
@@ -188,7 +188,7 @@ fn fixed(path: &Path) -> PathBuf {
 }
 
 /// Checks that the open file is the one at the path. A file that can't be looked at is taken for another one.
-fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), Trouble> {
+fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), FileError> {
     let what = match (open, fs::metadata(path)) {
         (Err(error), _) => format!("the metadata of the open file can't be read: {error}"),
         (Ok(open), _) if open.nlink() == 0 => "the open file was removed".into(),
@@ -197,7 +197,7 @@ fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), Trouble> {
         (Ok(_), Err(error)) => format!("the open file is not found there any more: {error}"),
     };
     let folder = path.parent().unwrap_or(path);
-    Err(Trouble::Displaced(format!(
+    Err(FileError::Displaced(format!(
         "{}: {what}; the folder {} or the file in it was removed, renamed or replaced while this instance was running",
         path.display(),
         folder.display()

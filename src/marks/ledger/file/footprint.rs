@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 
 use super::FileLedger;
-use super::book::Note;
 use super::inbox::Cover;
+use super::journal_state::Note;
 use super::writer::Job;
-use crate::decide::proof::{Left, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session};
 use crate::marks::ledger::{Done, Sessions, StoreError, Uses};
 
 impl FileLedger {
@@ -70,7 +70,7 @@ impl Sessions for FileLedger {
         self.post(Note::Erase(number), None);
     }
 
-    fn left(&self) -> Option<Left> {
+    fn left(&self) -> Option<Leftovers> {
         self.left.lock().clone()
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 
-use super::book::Note;
+use super::journal_state::Note;
 use crate::marks::ledger::Done;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The table that tells the next run what this one may leave behind: see [`Left`]. All its entries count together.
+//! The table that tells the next run what this one may leave behind: see [`Leftovers`]. All its entries count together.
 //! A commit adds one entry, or replaces all of them by one.
 //!
 //! The head has a checksum over the entries. Older versions ignore the table, and their heads have no such
@@ -9,9 +9,9 @@ use std::collections::HashSet;
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
+use super::error::FileError;
 use super::record::{Head, seal, unseal};
-use super::trouble::Trouble;
-use crate::decide::proof::{Left, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session};
 
 /// What a commit does to the journal.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Entry {
 }
 
 /// Edits the table, and updates the checksum in `next`.
-pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Result<(), Trouble> {
+pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Result<(), FileError> {
     if let Edit::Replace(_) | Edit::Delete = edit {
         txn.delete_table(JOURNAL)?;
         next.journal = None;
@@ -61,7 +61,7 @@ pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Res
 }
 
 /// Copies the table as it is.
-pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), Trouble> {
+pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), FileError> {
     let Ok(entries) = from.open_table(JOURNAL) else {
         return Ok(());
     };
@@ -74,11 +74,11 @@ pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), 
 }
 
 /// Reads all entries. Unless the journal `is_declared` and whole, it only tells of sessions that may be alive.
-pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Result<Left, Trouble> {
-    let mut left = Left {
+pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Result<Leftovers, FileError> {
+    let mut left = Leftovers {
         used: Some(HashSet::new()),
         is_complete: true,
-        ..Left::default()
+        ..Leftovers::default()
     };
     let (mut sum, mut is_whole) = (None, true);
     for entry in txn.open_table(JOURNAL)?.iter()? {
@@ -92,14 +92,14 @@ pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Res
     if is_declared && is_whole && sum.is_some() && sum == head.journal {
         return Ok(left);
     }
-    Ok(Left {
+    Ok(Leftovers {
         sessions: left.sessions,
-        ..Left::default()
+        ..Leftovers::default()
     })
 }
 
 /// `None` if the entry can't be read.
-fn add(left: &mut Left, body: &[u8]) -> Option<()> {
+fn add(left: &mut Leftovers, body: &[u8]) -> Option<()> {
     let end = body.iter().position(|byte| *byte == 0)?;
     let facts: Facts<Reach, Session> = serde_json::from_slice(&body[..end]).ok()?;
     let (ids, []) = body[end + 1..].as_chunks() else {

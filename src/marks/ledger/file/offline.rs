@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::disk::{Disk, VERSION, VERSION_FLOORS};
+use super::error::{FileError, OpenError};
 use super::folder::Folder;
 use super::journal::Edit;
 use super::make_if_never_made;
 use super::record::Head;
 use super::store::Store;
-use super::trouble::{OpenError, Trouble};
 use crate::marks::ledger::{Change, Contents, FloorChange, Floors, Found, Mark, Whole};
 use crate::observe::Progress;
 
@@ -114,8 +114,8 @@ impl Offline {
 
 /// Reads all of the store that `open` opens.
 fn contents(
-    open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble>,
-) -> Result<(Whole, Store, Head), Trouble> {
+    open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), FileError>,
+) -> Result<(Whole, Store, Head), FileError> {
     let progress = Progress::start("checking and reading the marks", None);
     let mut marks = BTreeMap::new();
     let (store, head) = open(&mut |name, mark| {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use redb::StorageBackend;
 
 use super::disk::Disk;
-use super::trouble::Trouble;
+use super::error::FileError;
 
 /// A file with changes that are in memory only.
 #[derive(Debug)]
@@ -30,8 +30,10 @@ struct Changes {
 type Page = Box<[u8; PAGE]>;
 
 impl Overlay {
-    pub(super) fn over(disk: Disk) -> Result<Overlay, Trouble> {
-        let len = disk.len().map_err(|e| Trouble::from_read("read its size", &e))?;
+    pub(super) fn over(disk: Disk) -> Result<Overlay, FileError> {
+        let len = disk
+            .len()
+            .map_err(|e| FileError::from_read("read its size", &e))?;
         let changes = Mutex::new(Changes {
             len,
             kept: len,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use super::trouble::Trouble;
+use super::error::FileError;
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Found, Mark, ms_up};
@@ -77,7 +77,7 @@ pub(super) fn seal_mark(name: &[u8], mark: &Mark) -> Sealed {
     seal(KIND_MARK, name, mark_body(mark))
 }
 
-pub(super) fn open_mark(name: &[u8], value: &[u8]) -> Result<(Mark, u128), Trouble> {
+pub(super) fn open_mark(name: &[u8], value: &[u8]) -> Result<(Mark, u128), FileError> {
     let (mut body, hash) = unseal(KIND_MARK, name, value)?;
     Ok((take_mark(&mut body)?, hash))
 }
@@ -90,7 +90,7 @@ pub(super) fn seal_audit(sequence: u64, name: &str, mark: &Mark, audit: &Audit) 
     seal(KIND_AUDIT, &sequence.to_be_bytes(), body)
 }
 
-pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u128), Trouble> {
+pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u128), FileError> {
     let (mut body, hash) = unseal(KIND_AUDIT, &sequence.to_be_bytes(), value)?;
     let body = &mut body;
     let entry = AuditEntry {
@@ -115,13 +115,13 @@ pub(super) fn seal_floors(floors: &Floors) -> Sealed {
     seal(KIND_FLOORS, b"", body)
 }
 
-pub(super) fn open_floors(value: &[u8]) -> Result<(Floors, u128), Trouble> {
+pub(super) fn open_floors(value: &[u8]) -> Result<(Floors, u128), FileError> {
     let (mut body, hash) = unseal(KIND_FLOORS, b"", value)?;
     let mut floors = Floors::default();
     while !body.is_empty() {
         let mark = take_mark(&mut body)?;
         let pattern = NamePattern::parse(&take_text(&mut body)?);
-        let pattern = pattern.ok_or_else(|| Trouble::damaged("a floor has no valid pattern"))?;
+        let pattern = pattern.ok_or_else(|| FileError::damaged("a floor has no valid pattern"))?;
         floors.raise(&Floor { pattern, mark });
     }
     Ok((floors, hash))
@@ -141,7 +141,7 @@ pub(super) fn seal_head(head: &Head) -> Vec<u8> {
     seal(KIND_HEAD, b"", body).bytes
 }
 
-pub(super) fn open_head(value: &[u8]) -> Result<Head, Trouble> {
+pub(super) fn open_head(value: &[u8]) -> Result<Head, FileError> {
     let (mut body, _) = unseal(KIND_HEAD, b"", value)?;
     let body = &mut body;
     Ok(Head {
@@ -164,13 +164,13 @@ pub(super) fn seal(kind: u8, key: &[u8], mut body: Vec<u8>) -> Sealed {
 }
 
 /// Verifies the checksum, and gives the body and its hash.
-pub(super) fn unseal<'v>(kind: u8, key: &[u8], value: &'v [u8]) -> Result<(&'v [u8], u128), Trouble> {
+pub(super) fn unseal<'v>(kind: u8, key: &[u8], value: &'v [u8]) -> Result<(&'v [u8], u128), FileError> {
     let (body, sum) = value
         .split_last_chunk()
-        .ok_or_else(|| Trouble::damaged("a record is too short"))?;
+        .ok_or_else(|| FileError::damaged("a record is too short"))?;
     let hash = hash(kind, key, body);
     if checksum(hash) != *sum {
-        return Err(Trouble::damaged("a record's checksum does not match"));
+        return Err(FileError::damaged("a record's checksum does not match"));
     }
     Ok((body, hash))
 }
@@ -185,7 +185,7 @@ fn mark_body(mark: &Mark) -> Vec<u8> {
     [&token[..], &[format], &raised_at_ms].concat()
 }
 
-fn take_mark(body: &mut &[u8]) -> Result<Mark, Trouble> {
+fn take_mark(body: &mut &[u8]) -> Result<Mark, FileError> {
     Ok(Mark {
         token: Token(u128::from_le_bytes(take(body)?)),
         format: match take(body)? {
@@ -194,7 +194,7 @@ fn take_mark(body: &mut &[u8]) -> Result<Mark, Trouble> {
             [2] => TokenFormat::Pair,
             [other] => {
                 let what = format!("a mark has the unknown token format {other}");
-                return Err(Trouble::Damaged(what));
+                return Err(FileError::Damaged(what));
             }
         },
         raised_at_ms: take_number(body)?,
@@ -206,30 +206,30 @@ fn put_text(body: &mut Vec<u8>, text: &str) {
     body.extend_from_slice(text.as_bytes());
 }
 
-fn take_text(body: &mut &[u8]) -> Result<String, Trouble> {
+fn take_text(body: &mut &[u8]) -> Result<String, FileError> {
     let len = usize::try_from(take_number(body)?).ok();
     let (text, rest) = len
         .and_then(|len| body.split_at_checked(len))
-        .ok_or_else(|| Trouble::damaged("a text is cut short"))?;
+        .ok_or_else(|| FileError::damaged("a text is cut short"))?;
     *body = rest;
-    String::from_utf8(text.to_vec()).map_err(|_| Trouble::damaged("a text is not UTF-8"))
+    String::from_utf8(text.to_vec()).map_err(|_| FileError::damaged("a text is not UTF-8"))
 }
 
-fn take_digest(body: &mut &[u8]) -> Result<Digest, Trouble> {
+fn take_digest(body: &mut &[u8]) -> Result<Digest, FileError> {
     Ok(Digest {
         count: take_number(body)?,
         sum: u128::from_le_bytes(take(body)?),
     })
 }
 
-fn take_number(body: &mut &[u8]) -> Result<u64, Trouble> {
+fn take_number(body: &mut &[u8]) -> Result<u64, FileError> {
     take(body).map(u64::from_le_bytes)
 }
 
-fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], Trouble> {
+fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], FileError> {
     let (first, rest) = body
         .split_first_chunk()
-        .ok_or_else(|| Trouble::damaged("a record is cut short"))?;
+        .ok_or_else(|| FileError::damaged("a record is cut short"))?;
     *body = rest;
     Ok(*first)
 }

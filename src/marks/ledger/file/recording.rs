@@ -7,9 +7,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::book::{DELAY_MIN, Note};
 use super::inbox::Cover;
 use super::journal::Edit;
+use super::journal_state::{DELAY_MIN, Note};
 use super::writer::Writer;
 use crate::decide::proof::NameId;
 use crate::marks::ledger::{Change, Done, StoreError};
@@ -31,7 +31,7 @@ impl Writer {
 
     /// When the journal needs a look although nobody waits.
     pub(super) fn journal_due(&self) -> Option<Instant> {
-        self.notes_due.into_iter().chain(self.book.due()).min()
+        self.notes_due.into_iter().chain(self.journal_state.due()).min()
     }
 
     /// Takes the notes that nobody waits for. True if a commit is due.
@@ -41,36 +41,37 @@ impl Writer {
             let notes = std::mem::take(&mut self.shared.inbox.pending.lock().notes);
             for note in notes {
                 // They have waited long enough.
-                self.book.take(note, due.checked_sub(DELAY_MIN).unwrap_or(due));
+                self.journal_state
+                    .take(note, due.checked_sub(DELAY_MIN).unwrap_or(due));
             }
-            // A store that has just failed is left alone until the book is due.
+            // A store that has just failed is left alone until the journal state is due.
             if !self.shared.failing.load(Ordering::Relaxed) {
                 return true;
             }
         }
-        self.book.due().is_some_and(|due| due <= now)
+        self.journal_state.due().is_some_and(|due| due <= now)
     }
 
     /// Takes all notes, and the uses of these changes, for a commit.
     pub(super) fn begin_turn(&mut self, batch: &[(Change, Done)]) -> Turn {
-        let (now, did_overflow) = (Instant::now(), self.book.overflows());
+        let (now, did_overflow) = (Instant::now(), self.journal_state.overflows());
         self.notes_due = None;
         let mut pending = self.shared.inbox.pending.lock();
         let is_request = |note: &Note| matches!(note, Note::Join(_) | Note::Record(..));
         let has_requests = !pending.waiting.is_empty() && pending.notes.iter().any(is_request);
         for note in std::mem::take(&mut pending.notes) {
-            self.book.take(note, now);
+            self.journal_state.take(note, now);
         }
-        if self.book.has_begun() {
+        if self.journal_state.has_begun() {
             for (change, _) in batch.iter().filter(|(change, _)| !change.is_note()) {
-                self.book.add_use(NameId::of(change.name()));
+                self.journal_state.add_use(NameId::of(change.name()));
             }
         }
-        let edit = self.book.edit(now);
+        let edit = self.journal_state.edit(now);
         pending.cover = pending.cover.min(self.cover_of_journal());
         let waiting = std::mem::take(&mut pending.waiting);
         drop(pending);
-        match (did_overflow, self.book.overflows()) {
+        match (did_overflow, self.journal_state.overflows()) {
             (false, true) => tracing::info!("very many resources are in use: after a crash, all would wait"),
             (true, false) => tracing::info!("the resources in use are recorded one by one again"),
             _ => {}
@@ -85,10 +86,10 @@ impl Writer {
     /// Answers the callers of a turn whose commit had this result.
     pub(super) fn end_turn(&mut self, waiting: Vec<Done>, result: &Result<(), StoreError>) {
         let cover = if result.is_ok() {
-            self.book.is_stored();
+            self.journal_state.is_stored();
             self.cover_of_journal()
         } else {
-            self.book.has_failed(Instant::now());
+            self.journal_state.has_failed(Instant::now());
             self.is_revoked = self.is_revoked || !waiting.is_empty() && self.revoke();
             if self.is_revoked {
                 Cover::Everything
@@ -116,7 +117,7 @@ impl Writer {
     }
 
     fn cover_of_journal(&self) -> Cover {
-        if self.book.overflows() {
+        if self.journal_state.overflows() {
             Cover::Uses
         } else {
             Cover::Nothing

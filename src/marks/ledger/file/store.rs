@@ -12,13 +12,13 @@ use redb::{Database, ReadTransaction, ReadableDatabase as _, ReadableTable, Stor
 use redb::{Table, TableDefinition, WriteTransaction};
 
 use super::disk::Disk;
+use super::error::FileError;
 use super::journal::{self, Edit};
 use super::overlay::Overlay;
 use super::record::{Digest, Head, open_audit, open_floors, open_head, open_mark};
 use super::record::{seal_audit, seal_floors, seal_head, seal_mark};
-use super::trouble::Trouble;
 use crate::decide::owner::take_over;
-use crate::decide::proof::Left;
+use crate::decide::proof::Leftovers;
 use crate::marks::ledger::{
     Audit, AuditEntry, Change, FloorChange, Floors, Found, Mark, NamedMarks, scan_start,
 };
@@ -32,14 +32,14 @@ pub(super) struct Store {
 
 /// A commit that failed.
 pub(super) struct Unfinished {
-    pub(super) trouble: Trouble,
+    pub(super) trouble: FileError,
     /// The store's head, if the commit has taken effect all the same.
     pub(super) attempted: Option<Box<Head>>,
 }
 
 impl Unfinished {
     /// The result of a commit that is durable, after its last step had this result.
-    pub(super) fn after(head: Head, last_step: Result<(), Trouble>) -> Result<Head, Unfinished> {
+    pub(super) fn after(head: Head, last_step: Result<(), FileError>) -> Result<Head, Unfinished> {
         last_step.map(|()| head).map_err(|trouble| Unfinished {
             trouble,
             attempted: Some(Box::new(head)),
@@ -49,25 +49,25 @@ impl Unfinished {
 
 impl Store {
     /// Makes an empty store in a new file. Everything but the file's name is durable.
-    pub(super) fn create(path: &Path, head: &Head) -> Result<Store, Trouble> {
+    pub(super) fn create(path: &Path, head: &Head) -> Result<Store, FileError> {
         Store::filled(path, head, &Floors::default(), |_| Ok(()))
     }
 
     /// Opens the store in the file `path`, as [`Store::read`] does.
-    pub(super) fn open(path: &Path, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble> {
+    pub(super) fn open(path: &Path, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), FileError> {
         Store::read(Disk::open(path)?, on_mark)
     }
 
     /// Opens a store and verifies every record. `on_mark` gets each mark before the whole store is verified;
     /// after an error none of them counts.
-    pub(super) fn read(disk: Disk, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble> {
+    pub(super) fn read(disk: Disk, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), FileError> {
         let backend = disk.clone();
         Store::verified(disk, backend, on_mark)
     }
 
     /// Like [`Store::read`], but never writes to the file: the embedded store does its repairs after a crash
     /// in memory.
-    pub(super) fn look(disk: Disk, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), Trouble> {
+    pub(super) fn look(disk: Disk, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), FileError> {
         let backend = Overlay::over(disk.clone())?;
         Store::verified(disk, backend, on_mark)
     }
@@ -76,8 +76,8 @@ impl Store {
         disk: Disk,
         backend: impl StorageBackend,
         on_mark: &mut dyn FnMut(&str, Mark),
-    ) -> Result<(Store, Head), Trouble> {
-        let witness = disk.title()?.witness;
+    ) -> Result<(Store, Head), FileError> {
+        let witness = disk.header()?.witness;
         let database = attach(&disk, backend)?;
         let store = Store { database, disk };
         match entered(&store.disk, || trusted(&store.database, witness, on_mark)) {
@@ -91,10 +91,10 @@ impl Store {
 
     /// How the last run has ended. The `head` says so, unless that run had no room for a commit and left its
     /// marker in our page.
-    pub(super) fn left(&self, head: &Head) -> Result<Found, Trouble> {
+    pub(super) fn left(&self, head: &Head) -> Result<Found, FileError> {
         let marker = self
             .disk
-            .title()?
+            .header()?
             .marker
             .filter(|marker| !marker.is_declaration());
         let Some(marker) = marker.filter(|marker| marker.sequence >= head.sequence) else {
@@ -105,9 +105,9 @@ impl Store {
     }
 
     /// What the journal says of the runs before. If it can't be read, that is nothing.
-    pub(super) fn journal(&self, head: &Head, is_vouched_for: bool) -> Left {
+    pub(super) fn journal(&self, head: &Head, is_vouched_for: bool) -> Leftovers {
         let read = || {
-            let marker = self.disk.title()?.marker;
+            let marker = self.disk.header()?.marker;
             let is_declared = is_vouched_for && marker.is_some_and(|marker| marker.declares(head.settle_ms));
             journal::read(&self.database.begin_read()?, head, is_declared)
         };
@@ -153,12 +153,12 @@ impl Store {
     }
 
     /// The floors. `head` is that of the latest commit.
-    pub(super) fn floors(&self, head: &Head) -> Result<Floors, Trouble> {
+    pub(super) fn floors(&self, head: &Head) -> Result<Floors, FileError> {
         entered(&self.disk, || floors(&self.database.begin_read()?, head))
     }
 
     /// Copies all records, one by one, to a new file. Everything but the file's name is durable.
-    pub(super) fn copy_to(&self, path: &Path, head: &Head) -> Result<Store, Trouble> {
+    pub(super) fn copy_to(&self, path: &Path, head: &Head) -> Result<Store, FileError> {
         Store::filled(path, head, &self.floors(head)?, |txn| {
             let (mut marks, mut audits) = (txn.open_table(MARKS)?, txn.open_table(AUDITS)?);
             let copy_mark = |name: &[u8], value: &[u8], _| {
@@ -176,14 +176,14 @@ impl Store {
     }
 
     /// Closes the embedded store properly, so that the next start has nothing to repair.
-    pub(super) fn close(self) -> Result<(), Trouble> {
+    pub(super) fn close(self) -> Result<(), FileError> {
         let Store { database, disk } = self;
         entered(&disk, || Ok(database.close()?))?;
         disk.sync()
     }
 
     /// Closes the store without another write to the file.
-    pub(super) fn abandon(self, why: &Trouble) {
+    pub(super) fn abandon(self, why: &FileError) {
         self.disk.seal(why);
         let Store { database, disk } = self;
         let _ = entered(&disk, || {
@@ -197,7 +197,7 @@ impl Store {
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<NamedMarks, Trouble> {
+    ) -> Result<NamedMarks, FileError> {
         entered(&self.disk, || {
             let table = self.database.begin_read()?.open_table(MARKS)?;
             let start = scan_start(prefix, after).map(str::as_bytes);
@@ -214,7 +214,7 @@ impl Store {
         })
     }
 
-    pub(super) fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, Trouble> {
+    pub(super) fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, FileError> {
         entered(&self.disk, || {
             let table = self.database.begin_read()?.open_table(AUDITS)?;
             let latest = table.iter()?.rev().take(limit);
@@ -232,8 +232,8 @@ impl Store {
         path: &Path,
         head: &Head,
         floors: &Floors,
-        fill: impl FnOnce(&WriteTransaction) -> Result<(), Trouble>,
-    ) -> Result<Store, Trouble> {
+        fill: impl FnOnce(&WriteTransaction) -> Result<(), FileError>,
+    ) -> Result<Store, FileError> {
         let disk = Disk::create(path)?;
         let database = attach(&disk, disk.clone())?;
         let store = Store { database, disk };
@@ -259,7 +259,7 @@ fn apply<'c>(
     txn: &WriteTransaction,
     next: &mut Head,
     changes: impl Iterator<Item = &'c Change>,
-) -> Result<(), Trouble> {
+) -> Result<(), FileError> {
     let mut marks = txn.open_table(MARKS)?;
     let mut audits = txn.open_table(AUDITS)?;
     for change in changes {
@@ -290,7 +290,7 @@ fn apply_floors(
     next: &mut Head,
     held: &Floors,
     change: &FloorChange,
-) -> Result<(), Trouble> {
+) -> Result<(), FileError> {
     next.floors = Some(put_floors(txn, &held.after(change))?);
     let mut marks = txn.open_table(MARKS)?;
     for (name, token) in &change.marks {
@@ -311,7 +311,7 @@ fn put_audit(
     audits: &mut Table<u64, &[u8]>,
     next: &mut Head,
     (name, mark, audit): (&str, &Mark, &Audit),
-) -> Result<(), Trouble> {
+) -> Result<(), FileError> {
     // Audit entries are never removed, so their count is the next one's number.
     let at = next.audits.count;
     let sealed = seal_audit(at, name, mark, audit);
@@ -321,14 +321,14 @@ fn put_audit(
 }
 
 /// Returns the hash for the head.
-fn put_floors(txn: &WriteTransaction, floors: &Floors) -> Result<u128, Trouble> {
+fn put_floors(txn: &WriteTransaction, floors: &Floors) -> Result<u128, FileError> {
     let sealed = seal_floors(floors);
     txn.open_table(FLOORS)?.insert((), sealed.bytes.as_slice())?;
     Ok(sealed.hash)
 }
 
 /// Reads the floors, and checks that they are those of the head.
-fn floors(txn: &ReadTransaction, head: &Head) -> Result<Floors, Trouble> {
+fn floors(txn: &ReadTransaction, head: &Head) -> Result<Floors, FileError> {
     let Some(noted) = head.floors else {
         return Ok(Floors::default());
     };
@@ -338,21 +338,25 @@ fn floors(txn: &ReadTransaction, head: &Head) -> Result<Floors, Trouble> {
         .map(|value| open_floors(value.value()));
     match found.transpose()? {
         Some((floors, hash)) if hash == noted => Ok(floors),
-        Some(_) | None => Err(Trouble::damaged("its floors are gone or replaced")),
+        Some(_) | None => Err(FileError::damaged("its floors are gone or replaced")),
     }
 }
 
-fn put_head(txn: &WriteTransaction, head: &Head) -> Result<(), Trouble> {
+fn put_head(txn: &WriteTransaction, head: &Head) -> Result<(), FileError> {
     txn.open_table(HEAD)?.insert((), seal_head(head).as_slice())?;
     Ok(())
 }
 
 /// Verifies the whole store. An error means that a change that was acknowledged may be missing.
-fn trusted(database: &Database, witness: u64, on_mark: &mut dyn FnMut(&str, Mark)) -> Result<Head, Trouble> {
+fn trusted(
+    database: &Database,
+    witness: u64,
+    on_mark: &mut dyn FnMut(&str, Mark),
+) -> Result<Head, FileError> {
     let txn = database.begin_read()?;
     let head = match txn.open_table(HEAD)?.get(())? {
         Some(value) => open_head(value.value())?,
-        None => return Err(Trouble::damaged("its head record is gone")),
+        None => return Err(FileError::damaged("its head record is gone")),
     };
     let on_mark = |name: &[u8], _: &[u8], mark| {
         on_mark(text(name)?, mark);
@@ -361,7 +365,7 @@ fn trusted(database: &Database, witness: u64, on_mark: &mut dyn FnMut(&str, Mark
     read_all(&txn, &head, on_mark, |_, _| Ok(()))?;
     floors(&txn, &head)?;
     if head.sequence < witness {
-        return Err(Trouble::Damaged(format!(
+        return Err(FileError::Damaged(format!(
             "commit {witness} was acknowledged, but the latest that can be read is {}",
             head.sequence
         )));
@@ -373,9 +377,9 @@ fn trusted(database: &Database, witness: u64, on_mark: &mut dyn FnMut(&str, Mark
 fn read_all(
     txn: &ReadTransaction,
     head: &Head,
-    mut on_mark: impl FnMut(&[u8], &[u8], Mark) -> Result<(), Trouble>,
-    mut on_audit: impl FnMut(u64, &[u8]) -> Result<(), Trouble>,
-) -> Result<(), Trouble> {
+    mut on_mark: impl FnMut(&[u8], &[u8], Mark) -> Result<(), FileError>,
+    mut on_audit: impl FnMut(u64, &[u8]) -> Result<(), FileError>,
+) -> Result<(), FileError> {
     let (mut marks, mut audits) = (Digest::default(), Digest::default());
     for entry in txn.open_table(MARKS)?.iter()? {
         let (name, value) = entry?;
@@ -392,13 +396,13 @@ fn read_all(
     if (head.marks, head.audits) == (marks, audits) {
         return Ok(());
     }
-    Err(Trouble::Damaged(format!(
+    Err(FileError::Damaged(format!(
         "its records don't add up: {} marks and {} resets found, {} and {} noted",
         marks.count, audits.count, head.marks.count, head.audits.count
     )))
 }
 
-fn attach(disk: &Disk, backend: impl StorageBackend) -> Result<Database, Trouble> {
+fn attach(disk: &Disk, backend: impl StorageBackend) -> Result<Database, FileError> {
     entered(disk, || {
         let mut builder = Database::builder();
         builder
@@ -410,11 +414,11 @@ fn attach(disk: &Disk, backend: impl StorageBackend) -> Result<Database, Trouble
 
 /// Calls the embedded store. If it panics, the store is taken for damaged. If a system call has failed, the
 /// error is the one that the disk has noted, because the embedded store reports it in other words.
-fn entered<T>(disk: &Disk, work: impl FnOnce() -> Result<T, Trouble>) -> Result<T, Trouble> {
+fn entered<T>(disk: &Disk, work: impl FnOnce() -> Result<T, FileError>) -> Result<T, FileError> {
     let result = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let words = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
         let words = words.or_else(|| panic.downcast_ref::<String>().cloned());
-        Err(Trouble::Damaged(format!(
+        Err(FileError::Damaged(format!(
             "reading it failed ({})",
             words.unwrap_or_default()
         )))
@@ -422,20 +426,20 @@ fn entered<T>(disk: &Disk, work: impl FnOnce() -> Result<T, Trouble>) -> Result<
     result.map_err(|trouble| disk.fault().unwrap_or(trouble))
 }
 
-impl<E: Into<redb::Error>> From<E> for Trouble {
-    fn from(error: E) -> Trouble {
+impl<E: Into<redb::Error>> From<E> for FileError {
+    fn from(error: E) -> FileError {
         match error.into() {
             // No system call has failed: the file is too short, or begins with something else.
-            redb::Error::Io(error) if error.raw_os_error().is_none() => Trouble::Damaged(error.to_string()),
-            redb::Error::Io(error) => Trouble::from_read("read it", &error),
-            redb::Error::DatabaseAlreadyOpen => Trouble::InUse,
-            other => Trouble::Damaged(other.to_string()),
+            redb::Error::Io(error) if error.raw_os_error().is_none() => FileError::Damaged(error.to_string()),
+            redb::Error::Io(error) => FileError::from_read("read it", &error),
+            redb::Error::DatabaseAlreadyOpen => FileError::InUse,
+            other => FileError::Damaged(other.to_string()),
         }
     }
 }
 
-fn text(name: &[u8]) -> Result<&str, Trouble> {
-    std::str::from_utf8(name).map_err(|_| Trouble::damaged("a name is not text"))
+fn text(name: &[u8]) -> Result<&str, FileError> {
+    std::str::from_utf8(name).map_err(|_| FileError::damaged("a name is not text"))
 }
 
 const MARKS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("marks");

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use super::book::{Book, JOIN_BURST, Note, USED_MAX};
 use super::disk::{Disk, Marker};
 use super::journal::{Edit, Entry, Facts};
+use super::journal_state::{JOIN_BURST, JournalState, Note, USED_MAX};
 use super::record::Head;
 use super::store::Store;
 use super::{FileLedger, Offline};
 use crate::base::{Token, TokenFormat};
-use crate::decide::proof::{Left, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session};
 use crate::marks::ledger::{Change, Done, Found, Ledger, Mark, Sessions, StoreError, Uses};
 
 const SETTLE: Duration = Duration::from_secs(7);
@@ -26,7 +26,7 @@ fn open(folder: &Path) -> (FileLedger, Arc<AtomicUsize>) {
     (ledger, commits)
 }
 
-fn left_in(folder: &Path) -> Option<Left> {
+fn left_in(folder: &Path) -> Option<Leftovers> {
     open(folder).0.left()
 }
 
@@ -65,8 +65,8 @@ fn session(number: u64) -> Session {
     }
 }
 
-fn complete(used: &[&str], sessions: &[u64]) -> Left {
-    Left {
+fn complete(used: &[&str], sessions: &[u64]) -> Leftovers {
+    Leftovers {
         used: Some(used.iter().copied().map(NameId::of).collect()),
         reaches: vec![reach()],
         sessions: sessions.iter().copied().map(session).collect(),
@@ -87,7 +87,7 @@ fn until_commit(ledger: &FileLedger, call: impl FnOnce()) {
     let witness = || {
         ledger
             .shared
-            .read(|store| Ok(store.disk().title()?.witness))
+            .read(|store| Ok(store.disk().header()?.witness))
             .unwrap()
     };
     let (before, end) = (witness(), Instant::now() + Duration::from_secs(60));
@@ -166,7 +166,7 @@ fn the_reaches_of_one_run_say_nothing_of_a_run_without_any() {
     finish(|done| ledger.join(NameId::of("a"), done));
     drop(ledger);
     crash(folder.path(), "b", 1);
-    let left = Left {
+    let left = Leftovers {
         is_complete: false,
         ..complete(&["a", "b"], &[1])
     };
@@ -244,7 +244,7 @@ fn a_missing_journal_means_that_all_wait() {
     crash(folder.path(), "a", 1);
     let (store, head) = Store::open(&folder.path().join("marks"), &mut |_, _| ()).unwrap();
     assert!(store.commit(&head, [].iter(), None, &Edit::Delete).is_ok());
-    assert_eq!(store.journal(&head, true), Left::default());
+    assert_eq!(store.journal(&head, true), Leftovers::default());
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn with_too_many_resources_joins_need_no_commit_and_sessions_are_still_recorded(
     finish(|done| ledger.record(1, session(1), done));
     assert_eq!(commits.load(Ordering::Relaxed), 1);
     drop(ledger);
-    let left = Left {
+    let left = Leftovers {
         used: None,
         ..complete(&[], &[1])
     };
@@ -270,17 +270,17 @@ fn with_too_many_resources_joins_need_no_commit_and_sessions_are_still_recorded(
 #[test]
 fn the_record_is_exact_below_the_rate_and_again_after_the_load() {
     let mut now = Instant::now();
-    let mut book = Book::new(None, now);
+    let mut journal_state = JournalState::new(None, now);
     let mut join_each = |pause_ms: u64, count: u32| {
         for n in 0..count {
             now += Duration::from_millis(pause_ms);
             let id = NameId::of(&n.to_string());
-            book.take(Note::Join(id), now);
-            let edit = book.edit(now);
-            assert!(book.overflows() || !matches!(edit, Edit::Keep));
-            book.take(Note::Leave(id), now);
+            journal_state.take(Note::Join(id), now);
+            let edit = journal_state.edit(now);
+            assert!(journal_state.overflows() || !matches!(edit, Edit::Keep));
+            journal_state.take(Note::Leave(id), now);
         }
-        book.overflows()
+        journal_state.overflows()
     };
     assert!(!join_each(40, 4 * JOIN_BURST));
     assert!(!join_each(0, JOIN_BURST - 1));

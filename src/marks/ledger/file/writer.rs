@@ -16,20 +16,20 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 
-use super::book::Book;
 use super::disk::{Disk, forget_cache};
+use super::error::{FileError, WAY_OUT};
 use super::folder::Folder;
 use super::inbox::Inbox;
 use super::journal::Edit;
+use super::journal_state::JournalState;
 use super::record::Head;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
-use super::trouble::{Trouble, WAY_OUT};
 use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError};
 
 /// What the ledger's thread shares with the threads that use the ledger.
 pub(super) struct Shared {
-    /// The open store, or why it is away.
+    /// The open store, or why it is down.
     pub(super) store: RwLock<Result<Store, StoreError>>,
     /// Whether the next start would notice a crash of this run. Until then nothing that is fenced may be
     /// sent.
@@ -43,7 +43,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Reads from the store if it is open. The store stays open until the read is over.
-    pub(super) fn read<T>(&self, work: impl FnOnce(&Store) -> Result<T, Trouble>) -> Result<T, StoreError> {
+    pub(super) fn read<T>(&self, work: impl FnOnce(&Store) -> Result<T, FileError>) -> Result<T, StoreError> {
         match &*self.store.read() {
             Ok(store) => work(store).map_err(|trouble| trouble.told()),
             Err(error) => Err(error.clone()),
@@ -70,7 +70,7 @@ pub(super) enum Job {
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) folder: Folder,
-    /// The file that must be at the store's path. It stays open and locked while the store is away.
+    /// The file that must be at the store's path. It stays open and locked while the store is down.
     pub(super) disk: Disk,
     /// The latest head that was acknowledged. The store must hold exactly this one, or that of the one commit
     /// that was attempted after it.
@@ -82,7 +82,7 @@ pub(super) struct Writer {
     /// Whether the latest commit's witness is written and not yet synced.
     pub(super) witness_pending: bool,
     pub(super) slack: Slack,
-    pub(super) book: Book,
+    pub(super) journal_state: JournalState,
     /// When the notes are taken that nobody waits for.
     pub(super) notes_due: Option<Instant>,
     /// Whether it is durable that the journal is not declared.
@@ -90,7 +90,7 @@ pub(super) struct Writer {
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
-/// The store is away and may come back.
+/// The store is down and may come back.
 pub(super) struct Down {
     /// The heads that the store may hold.
     known: Vec<Head>,
@@ -211,10 +211,10 @@ impl Writer {
             Ok(made) => {
                 let old = std::mem::replace(&mut *self.shared.store.write(), Ok(made));
                 if let Ok(old) = old {
-                    old.abandon(&Trouble::Broken("replaced by a new file".into()));
+                    old.abandon(&FileError::Broken("replaced by a new file".into()));
                 }
                 // That commit declares the journal in the new file.
-                self.book.rewrite_soon(Instant::now());
+                self.journal_state.rewrite_soon(Instant::now());
             }
             Err((trouble, true)) => {
                 tracing::warn!(%trouble, "the store's file could not be made smaller, and stays as it is");
@@ -222,7 +222,7 @@ impl Writer {
             }
             Err((trouble, false)) => {
                 // The name of the new file may not be durable.
-                let trouble = Trouble::Broken(trouble.to_string());
+                let trouble = FileError::Broken(trouble.to_string());
                 let attempted = None;
                 self.go_down(Unfinished { trouble, attempted });
             }
@@ -308,7 +308,8 @@ impl Writer {
             // commit.
             let stands = self.folder.stands(&self.disk);
             self.is_revoked &= stands.is_err();
-            let declared = stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, &self.book));
+            let declared =
+                stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, &self.journal_state));
             Unfinished::after(next, declared)
         });
         self.head = result.map_err(|unfinished| self.go_down(unfinished))?;
@@ -334,7 +335,7 @@ impl Writer {
     pub(super) fn go_down(&mut self, unfinished: Unfinished) -> StoreError {
         let Unfinished { trouble, attempted } = unfinished;
         let error = trouble.told();
-        let displaced = matches!(trouble, Trouble::Displaced(_));
+        let displaced = matches!(trouble, FileError::Displaced(_));
         if displaced {
             say_displaced(&trouble);
         } else if !self.shared.failing.swap(true, Ordering::Relaxed) {
@@ -348,7 +349,7 @@ impl Writer {
                 .into_iter()
                 .chain(attempted.map(|head| *head))
                 .collect(),
-            remake: leaves_doubt(&trouble),
+            remake: taints_file(&trouble),
             displaced,
             retry_at: Instant::now(),
             pause: PAUSE_MIN,
@@ -356,7 +357,7 @@ impl Writer {
         error
     }
 
-    /// Whether the store is away, and has to go on in a new file.
+    /// Whether the store is down, and has to go on in a new file.
     pub(super) fn needs_new_file(&self) -> bool {
         self.down.as_ref().is_some_and(|down| down.remake)
     }
@@ -364,14 +365,14 @@ impl Writer {
     /// Makes sure that the store is open. If it needs a new file, the attempts have growing pauses between
     /// them; `now` means to try at once.
     fn come_back(&mut self, now: bool) -> Result<(), StoreError> {
-        let Err(away) = self.shared.read(|_| Ok(())) else {
+        let Err(unavailable) = self.shared.read(|_| Ok(())) else {
             return Ok(());
         };
         let Some(down) = &mut self.down else {
-            return Err(away);
+            return Err(unavailable);
         };
         if down.remake && !now && Instant::now() < down.retry_at {
-            return Err(away);
+            return Err(unavailable);
         }
         let remake = down.remake.then_some(self.marker);
         let error = match reopen(&self.folder, &mut self.disk, &down.known, remake) {
@@ -381,7 +382,7 @@ impl Writer {
                 *self.shared.store.write() = Ok(store);
                 return Ok(());
             }
-            Err(trouble @ (Trouble::Damaged(_) | Trouble::Version(_))) => {
+            Err(trouble @ (FileError::Damaged(_) | FileError::Version(_))) => {
                 tracing::error!(
                     file = %self.folder.marks().display(),
                     %trouble,
@@ -392,12 +393,12 @@ impl Writer {
                 trouble.told()
             }
             Err(trouble) => {
-                let displaced = matches!(trouble, Trouble::Displaced(_));
+                let displaced = matches!(trouble, FileError::Displaced(_));
                 if displaced && !down.displaced {
                     say_displaced(&trouble);
                 }
                 down.displaced = displaced;
-                down.remake |= leaves_doubt(&trouble);
+                down.remake |= taints_file(&trouble);
                 down.retry_at = Instant::now() + down.pause;
                 down.pause = (down.pause * 2).min(PAUSE_MAX);
                 trouble.told()
@@ -418,11 +419,11 @@ pub(super) fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), 
 }
 
 /// Whether the file can't be trusted after this failure, because it is not known what has reached the disk.
-fn leaves_doubt(trouble: &Trouble) -> bool {
-    !matches!(trouble, Trouble::Full(_) | Trouble::Displaced(_))
+fn taints_file(trouble: &FileError) -> bool {
+    !matches!(trouble, FileError::Full(_) | FileError::Displaced(_))
 }
 
-fn say_displaced(trouble: &Trouble) {
+fn say_displaced(trouble: &FileError) {
     tracing::error!(
         %trouble,
         "the store's files are not where they were, so raises are refused until the same files are there again. Put them \
@@ -437,7 +438,7 @@ fn reopen(
     disk: &mut Disk,
     known: &[Head],
     remake: Option<Found>,
-) -> Result<(Store, Head), Trouble> {
+) -> Result<(Store, Head), FileError> {
     folder.stands(disk)?;
     if remake.is_some() {
         forget_cache(&folder.marks());
@@ -445,7 +446,7 @@ fn reopen(
     *disk = disk.again()?;
     let (store, found) = Store::read(disk.clone(), &mut |_, _| ())?;
     if !known.contains(&found) {
-        return Err(Trouble::Damaged(format!(
+        return Err(FileError::Damaged(format!(
             "it holds commit {}, which is not the one that was acknowledged",
             found.sequence
         )));
@@ -456,12 +457,12 @@ fn reopen(
     // The new head has the marker of this run, because the one in the old file's page is not copied.
     let head = found.marked(marker);
     let made = remade(folder, disk, &store, &head);
-    store.abandon(&Trouble::Broken("replaced by a new file".into()));
+    store.abandon(&FileError::Broken("replaced by a new file".into()));
     made.map(|made| (made, head))
 }
 
-fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Result<Store, Trouble> {
-    let failed = |e: std::io::Error| Trouble::from_write("put a new file in its place", &e);
+fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Result<Store, FileError> {
+    let failed = |e: std::io::Error| FileError::from_write("put a new file in its place", &e);
     folder.discard_unfinished().map_err(failed)?;
     let made = store.copy_to(&folder.unfinished(), head)?;
     // Checked again, because the copy took some time: a store must never appear at a path where the old one
@@ -475,8 +476,13 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
 }
 
 /// Brings our page and the folder in line with a commit that is durable.
-pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, book: &Book) -> Result<(), Trouble> {
-    let counts = book.has_begun() && head.journal.is_some() && !head.clean;
+pub(super) fn declare(
+    folder: &mut Folder,
+    disk: &Disk,
+    head: &Head,
+    journal_state: &JournalState,
+) -> Result<(), FileError> {
+    let counts = journal_state.has_begun() && head.journal.is_some() && !head.clean;
     folder.vouch(counts);
     match counts {
         true => disk.declare(head.settle_ms),

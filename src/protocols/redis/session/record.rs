@@ -38,7 +38,7 @@ pub(super) struct Record {
     is_prefixed: bool,
     /// There has been a chance to ask.
     has_tried: bool,
-    /// The docket's count when the client's login has last brought a look.
+    /// The registry's count when the client's login has last brought a look.
     demanded_at: u64,
     learned: Learned,
     recorded: Option<Box<(proof::Session, Recorded)>>,
@@ -293,9 +293,9 @@ impl Session<'_> {
 
     /// The client comes to a fence. Its login may see old sessions that the gate has not seen.
     pub(super) fn demand_look(&mut self) {
-        let docket = self.keeper.docket();
-        if std::mem::replace(&mut self.record.demanded_at, docket.count()) != docket.count() {
-            docket.demand(&self.gate.listener.upstream.to_string());
+        let registry = self.keeper.cases();
+        if std::mem::replace(&mut self.record.demanded_at, registry.count()) != registry.count() {
+            registry.demand(&self.gate.listener.upstream.to_string());
         }
     }
 
@@ -303,9 +303,9 @@ impl Session<'_> {
     pub(super) fn lend_login(&self) -> Option<Arc<Loan>> {
         let (url, login) = (&self.gate.listener.upstream.url, &self.server.state.login);
         let loan = self.lends_logins().then(|| Loan::new(url, login.clone()))?;
-        let docket = self.keeper.docket();
-        if !docket.cases().is_empty() {
-            docket.opened.notify_waiters();
+        let registry = self.keeper.cases();
+        if !registry.unresolved().is_empty() {
+            registry.opened.notify_waiters();
         }
         Some(loan)
     }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Identity, Line, Witness, is_final, look};
 use crate::config::Cover;
-use crate::decide::proof::{Case, Finding, Looker};
+use crate::decide::proof::{Case, Checker, Finding};
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::asks_of;
 use crate::marks::keeper::{Flight, Keeper};
@@ -28,7 +28,7 @@ use crate::protocols::sql::link::End;
 pub(crate) struct Sight {
     /// Who the session is, or why that is unknown. `None` if the gate has not asked.
     own: Option<Result<Box<Identity>, Arc<str>>>,
-    /// The docket's count of cases at the session's last look.
+    /// The registry's count of cases at the session's last look.
     seen: u64,
 }
 
@@ -54,7 +54,7 @@ impl Sight {
     /// Whether a case has opened since the session's last look.
     #[inline]
     pub fn has_news<D: Dialect>(holder: &Holder<'_, D>) -> bool {
-        holder.sight.seen != holder.standing().1.docket().count()
+        holder.sight.seen != holder.standing().1.cases().count()
     }
 }
 
@@ -129,12 +129,12 @@ async fn admit_looking<'k, D: Witness>(
     let (mut lookout, looks) = (Lookout::new(holder), holder.has_token());
     if looks {
         if Sight::has_news(holder) {
-            lookout.keeper.docket().demand(&lookout.upstream);
-            lookout.keeper.docket().opened.notify_waiters();
+            lookout.keeper.cases().demand(&lookout.upstream);
+            lookout.keeper.cases().opened.notify_waiters();
         }
         lookout.first_look::<D>(line).await?;
         holder.sight.seen = lookout.seen;
-        lookout.keeper.docket().lookers.add(&lookout.looker);
+        lookout.keeper.cases().checkers.add(&lookout.checker);
     }
     let admitted = {
         let mut admitting = pin!(holder.admit(client));
@@ -149,7 +149,7 @@ async fn admit_looking<'k, D: Witness>(
             }
         }
     };
-    if looks && admitted.is_ok() && lookout.seen != lookout.keeper.docket().count() {
+    if looks && admitted.is_ok() && lookout.seen != lookout.keeper.cases().count() {
         // Another gate has raised the mark, and this one has only heard of the session with its join.
         lookout.first_look::<D>(line).await?;
     }
@@ -164,7 +164,7 @@ async fn admit_looking<'k, D: Witness>(
 struct Lookout {
     keeper: Arc<Keeper>,
     upstream: String,
-    looker: Arc<Looker>,
+    checker: Arc<Checker>,
     own: Result<Identity, Arc<str>>,
     cover: Cover,
     resources: Vec<String>,
@@ -181,7 +181,7 @@ impl Lookout {
         Lookout {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
-            looker: Looker::at(gate.listener.upstream.to_string()),
+            checker: Checker::at(gate.listener.upstream.to_string()),
             own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
             cover: holder.cover(),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
@@ -194,7 +194,7 @@ impl Lookout {
 
     /// A session that was ended just now gets a moment to go, because this line may not be free again.
     async fn first_look<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
-        let mut cases = self.cases();
+        let mut cases = self.unresolved();
         let mut fresh = cases.clone();
         fresh.retain(|case| case.finding().is_none());
         for _ in 0..LINGERS {
@@ -210,13 +210,13 @@ impl Lookout {
     }
 
     async fn look_again<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
-        if self.seen != self.keeper.docket().count() {
+        if self.seen != self.keeper.cases().count() {
             self.pause = Duration::ZERO;
         }
         if self.looked_at.elapsed() < self.pause {
             return Ok(());
         }
-        let cases = self.cases();
+        let cases = self.unresolved();
         let is_held = |name: &String| self.keeper.why_waiting(name).is_some();
         let has_last_word = !cases.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
         self.look::<D>(line, cases, has_last_word).await?;
@@ -255,15 +255,15 @@ impl Lookout {
             .collect();
         self.tell(&found);
         self.keeper.report(found);
-        if self.looker.has_seen(&cases) {
+        if self.checker.has_seen(&cases) {
             self.release();
         }
         Ok(())
     }
 
-    /// Lets the raises go on that have waited for this session's look. None has before the docket knows of it.
+    /// Lets the raises go on that have waited for this session's look. None has before the registry knows of it.
     fn release(&self) {
-        if Arc::weak_count(&self.looker) > 0 {
+        if Arc::weak_count(&self.checker) > 0 {
             self.keeper.close_cases();
         }
     }
@@ -302,9 +302,9 @@ impl Lookout {
     }
 
     /// The open cases of the session's upstream. `upstream.username` has the first look.
-    fn cases(&mut self) -> Vec<Arc<Case>> {
-        self.seen = self.keeper.docket().count();
-        let (mut cases, has_prover) = (self.keeper.docket().cases(), self.has_prover());
+    fn unresolved(&mut self) -> Vec<Arc<Case>> {
+        self.seen = self.keeper.cases().count();
+        let (mut cases, has_prover) = (self.keeper.cases().unresolved(), self.has_prover());
         cases.retain(|case| {
             case.session.upstream == self.upstream && (!has_prover || case.finding().is_some())
         });
@@ -312,15 +312,15 @@ impl Lookout {
     }
 
     fn has_prover(&self) -> bool {
-        self.keeper.docket().provers().contains(&self.upstream)
+        self.keeper.cases().provers().contains(&self.upstream)
     }
 }
 
 impl Drop for Lookout {
     fn drop(&mut self) {
-        let mut owed = self.keeper.docket().cases();
-        owed.retain(|case| self.looker.owes(case));
-        if self.looker.has_seen(&owed) {
+        let mut owed = self.keeper.cases().unresolved();
+        owed.retain(|case| self.checker.owes(case));
+        if self.checker.has_seen(&owed) {
             self.release();
         }
     }

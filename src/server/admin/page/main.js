@@ -72,7 +72,7 @@ async function refresh() {
 async function load(shown) {
   const [status, config] = await Promise.all([get("status"), get("config")]);
   setClock(status.now);
-  // The alerts matter most when a screen can't be loaded, for example while the store is away.
+  // The alerts matter most when a screen can't be loaded, for example while the store is unreachable.
   const content = await shown.load({ status, config }).catch((error) => notice("warn", error.message));
   return { status, config, content };
 }

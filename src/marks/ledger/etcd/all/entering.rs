@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, PutOptions, Txn, TxnOp};
 
-use super::link::{Board, Declared};
+use super::link::{CrewState, Declared};
 use super::roster::Roster;
 use super::values::{
     self, ABOUT, ALIVE, AboutValue, EMPTY, GATE, GateValue, SESSION, State, TURN, USE, WATCHED, delete_below,
@@ -23,7 +23,7 @@ use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read, ranges_rea
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
 use crate::marks::ledger::etcd::leases::{Leases, revoke};
-use crate::marks::ledger::etcd::pages::{Unread, all_below};
+use crate::marks::ledger::etcd::pages::{ReadError, all_below};
 use crate::marks::ledger::etcd::standby::{Seen, unchanged};
 use crate::marks::ledger::etcd::tenure::{Lease, Tenure};
 use crate::marks::ledger::etcd::values::{FORMAT_ALL, IdentityValue, Keys, MarkerValue, json, random_number};
@@ -41,7 +41,7 @@ pub(in crate::marks::ledger::etcd) struct Entered {
 
 /// Why this gate is no member, or no owner.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::marks::ledger::etcd) enum Unentered {
+pub(in crate::marks::ledger::etcd) enum EnterError {
     /// Another try may succeed.
     #[error("the prefix has changed meanwhile")]
     Late,
@@ -54,17 +54,17 @@ pub(in crate::marks::ledger::etcd) enum Unentered {
     Fatal(#[from] OpenError),
 }
 
-impl From<Unread> for Unentered {
-    fn from(unread: Unread) -> Unentered {
+impl From<ReadError> for EnterError {
+    fn from(unread: ReadError) -> EnterError {
         match unread {
-            Unread::Failure(failure) => failure.into(),
-            Unread::Fatal(error) => error.into(),
+            ReadError::Failure(failure) => failure.into(),
+            ReadError::Fatal(error) => error.into(),
         }
     }
 }
 
 /// The gates and whether they are alive, at one revision.
-async fn gates(cluster: &Cluster) -> Result<Roster, Unread> {
+async fn gates(cluster: &Cluster) -> Result<Roster, ReadError> {
     let get = |folder| TxnOp::get(cluster.keys.at(folder), Some(GetOptions::new().with_prefix()));
     let answer = cluster
         .transact(&Txn::new().and_then([GATE, ALIVE].map(get)))
@@ -80,7 +80,7 @@ pub(super) async fn compare_rules(
     cluster: &Cluster,
     own: &Declared,
     me: Option<GateId>,
-) -> Result<i64, Unentered> {
+) -> Result<i64, EnterError> {
     let (roster, keys) = (gates(cluster).await?, &cluster.keys);
     for kv in all_below(cluster, &keys.at(ABOUT)).await? {
         let id = keys
@@ -94,7 +94,7 @@ pub(super) async fn compare_rules(
         let may_write =
             gate.value.state == State::Active && (roster.alive.contains(id) || !roster.running().is_empty());
         if may_write && let Some(why) = (own.objection)(&values::read::<AboutValue>(&kv)?.rules) {
-            return Err(Unentered::Barred(format!(
+            return Err(EnterError::Barred(format!(
                 "gate {id} ({}) has other rules: {why}",
                 gate.value.who
             )));
@@ -106,11 +106,11 @@ pub(super) async fn compare_rules(
 /// Tries to enter the crew of a prefix that has no owner. If the prefix is of the other mode, that changes it.
 pub(in crate::marks::ledger::etcd) async fn enter(
     cluster: &Cluster,
-    board: &Board,
+    crew_state: &CrewState,
     seen: &Seen,
     leases: &Leases,
-) -> Result<Entered, Unentered> {
-    let declared = board.declared.lock().0.clone().ok_or(Unentered::Late)?;
+) -> Result<Entered, EnterError> {
+    let declared = crew_state.declared.lock().0.clone().ok_or(EnterError::Late)?;
     let (keys, settings) = (&cluster.keys, &cluster.settings);
     let compared_at = compare_rules(cluster, &declared, None).await?;
     if seen.marker.is_none() {
@@ -168,7 +168,7 @@ pub(in crate::marks::ledger::etcd) async fn enter(
         Some(Some(turn)) => turn.mod_revision(),
         Some(None) => {
             revoke(cluster, lease.id).await;
-            return Err(Unentered::Late);
+            return Err(EnterError::Late);
         }
     };
     cluster.history.lock().belongs_to(&identity);
@@ -208,7 +208,7 @@ pub(super) async fn grant(cluster: &Cluster) -> Result<Lease, Failure> {
 }
 
 /// Marks without a marker are the rest of something else.
-async fn refuse_stray_marks(cluster: &Cluster) -> Result<(), Unentered> {
+async fn refuse_stray_marks(cluster: &Cluster) -> Result<(), EnterError> {
     let keys = &cluster.keys;
     let first = GetOptions::new().with_prefix().with_limit(1).with_keys_only();
     let reading = Txn::new().when([revision_is(keys.marker(), 0)]);
@@ -217,7 +217,7 @@ async fn refuse_stray_marks(cluster: &Cluster) -> Result<(), Unentered> {
         .await?;
     match keys_read(&answer).next().flatten() {
         None => Ok(()),
-        Some(kv) => Err(Unentered::Fatal(OpenError::Incomplete {
+        Some(kv) => Err(EnterError::Fatal(OpenError::Incomplete {
             key: keys.marker(),
             beside: String::from_utf8_lossy(kv.key()).into_owned(),
         })),
@@ -250,7 +250,7 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
         };
         TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
     };
-    let legacy = found.map_or_else(
+    let earlier_run = found.map_or_else(
         || {
             let has_no_sessions = Txn::new().when([none_below(keys.at(SESSION))]);
             TxnOp::txn(has_no_sessions.or_else([record(State::Ended, Duration::ZERO, Duration::ZERO)]))
@@ -267,13 +267,13 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
             record(State::Retired, overlap, settle_after)
         },
     );
-    vec![TxnOp::put(keys.marker(), json(&marker), None), legacy]
+    vec![TxnOp::put(keys.marker(), json(&marker), None), earlier_run]
 }
 
 /// The gates that run, in words, and what an instance of the other mode would find.
 pub(in crate::marks::ledger::etcd) async fn others_running(
     cluster: &Cluster,
-) -> Result<(Option<String>, Marker), Unread> {
+) -> Result<(Option<String>, Marker), ReadError> {
     let roster = gates(cluster).await?;
     Ok((who_runs(&roster), marker_after(&roster).0))
 }
@@ -315,10 +315,10 @@ pub(in crate::marks::ledger::etcd) fn leftovers(keys: &Keys) -> [TxnOp; 4] {
 pub(in crate::marks::ledger::etcd) async fn turn_back(
     cluster: &Cluster,
     seen: &Seen,
-) -> Result<(), Unentered> {
+) -> Result<(), EnterError> {
     let (roster, keys) = (gates(cluster).await?, &cluster.keys);
     if let Some(who) = who_runs(&roster) {
-        return Err(Unentered::Barred(format!(
+        return Err(EnterError::Barred(format!(
             "instances with store.active: all serve this prefix ({who}); set it here too, or stop them all"
         )));
     }

@@ -19,14 +19,14 @@ use crate::marks::ledger::Floor;
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
-use crate::marks::ledger::etcd::pages::{Unread, all_below};
+use crate::marks::ledger::etcd::pages::{ReadError, all_below};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::after_all_that_start_with;
-use crate::marks::ledger::etcd::writer::Written;
+use crate::marks::ledger::etcd::writer::WriterExit;
 use crate::observe::paced;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> Written {
+pub(super) async fn run(member: &Membership) -> WriterExit {
     let mut idle = Idle::default();
     loop {
         let rules = Arc::clone(&member.forgetting.borrow());
@@ -68,7 +68,7 @@ impl Idle {
         !self.rules.is_empty() && *member.forgetting.borrow() == self.rules && member.rank() == Some(0)
     }
 
-    async fn follow(&mut self, member: &Membership) -> Result<(), Unread> {
+    async fn follow(&mut self, member: &Membership) -> Result<(), ReadError> {
         let (cluster, keys) = (&member.cluster, &member.cluster.keys);
         if self.known_at == 0 {
             let revision = cluster.get(keys.marker(), None).await?.origin()?.revision;
@@ -166,7 +166,7 @@ impl Idle {
     }
 
     /// Deletes some marks whose time is over. False if there are none.
-    async fn forget(&mut self, member: &Membership) -> Result<bool, Unread> {
+    async fn forget(&mut self, member: &Membership) -> Result<bool, ReadError> {
         let (cluster, keys, now) = (&member.cluster, &member.cluster.keys, Instant::now());
         let mut bytes = 0;
         let due = self.agenda.iter().take_while(|(due, id)| {
@@ -174,7 +174,7 @@ impl Idle {
             *due <= now && bytes < BATCH_BYTES_MAX
         });
         let due: Vec<NameId> = due.take(BATCH_MAX).map(|(_, id)| *id).collect();
-        if due.is_empty() || member.is_held(None, Wait::Unlooked) {
+        if due.is_empty() || member.is_held(None, Wait::Unchecked) {
             return Ok(false);
         }
         // A mark that is in use must not lift the floor. So the same tests run twice, first without a write.
@@ -230,7 +230,7 @@ impl Idle {
             .filter_map(|id| Some(self.remove(id)?.name))
             .collect();
         due.into_iter().for_each(|id| self.begin_again(id));
-        member.resident().inspect(|resident| resident.forgotten(&names));
+        member.keeper().inspect(|keeper| keeper.forgotten(&names));
         Ok(true)
     }
 }

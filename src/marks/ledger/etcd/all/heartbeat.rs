@@ -21,7 +21,7 @@ use crate::base::clock::boot_now;
 use crate::decide::owner::{Turn, Validity};
 use crate::marks::ledger::etcd::cluster::{Answer, ranges_read};
 use crate::marks::ledger::etcd::failure::Failure;
-use crate::marks::ledger::etcd::standby::{Unseen, look};
+use crate::marks::ledger::etcd::standby::{LookError, look};
 use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
 
 /// Runs until the membership is over, and gives the reason.
@@ -31,7 +31,7 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
         validity,
         tell,
     };
-    let mut heart = Heart {
+    let mut heartbeat = Heartbeat {
         member,
         lease: member.tenure.lease,
         order: member.cluster.order().collect(),
@@ -40,7 +40,7 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
         next_beat: Instant::now(),
     };
     loop {
-        match watch.while_looking(heart.step()).await {
+        match watch.while_looking(heartbeat.step()).await {
             Ok(Some(sent_at)) => watch.renewed(sent_at, member.cluster.settings.owner_ttl),
             Ok(None) => {}
             Err(Missed::Over(reason)) => return reason,
@@ -53,7 +53,7 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
                 if boot_now() > watch.validity.until() {
                     member.cluster.unanswered(&failure);
                 }
-                if let Some(reason) = watch.while_looking(heart.recover(&failure)).await {
+                if let Some(reason) = watch.while_looking(heartbeat.recover(&failure)).await {
                     return reason;
                 }
             }
@@ -61,7 +61,7 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
     }
 }
 
-struct Heart<'m> {
+struct Heartbeat<'m> {
     member: &'m Membership,
     lease: Lease,
     /// The first member of etcd is the one in use.
@@ -71,14 +71,14 @@ struct Heart<'m> {
     next_beat: Instant,
 }
 
-impl Heart<'_> {
+impl Heartbeat<'_> {
     /// Does what is due next. After a listing, it gives the moment before that was sent.
     async fn step(&mut self) -> Result<Option<Moment>, Missed> {
         if self.next_listing <= Instant::now() {
             return self.list().await.map(Some);
         }
         if !self.member.roster.borrow().alive.contains(&self.member.id) {
-            self.revive().await.map_err(Missed::Failure)?;
+            self.replace_lease().await.map_err(Missed::Failure)?;
             return Ok(None);
         }
         let Some((news, ..)) = &mut self.streams else {
@@ -91,7 +91,7 @@ impl Heart<'_> {
             () = sleep_until(self.next_listing) => {}
             news = news.message() => match news {
                 Ok(Some(news)) if !news.canceled() => self.hear(&news)?,
-                Ok(_) => return Err(Missed::Failure(Failure::Away("the watch has ended".to_owned()))),
+                Ok(_) => return Err(Missed::Failure(Failure::Unreachable("the watch has ended".to_owned()))),
                 Err(error) => return Err(Missed::Failure(Failure::of(&error))),
             },
         }
@@ -132,7 +132,7 @@ impl Heart<'_> {
         member
             .has_to_reconsider
             .set(member.has_to_reconsider.get() || is_first);
-        member.bell.notify_one();
+        member.wake_writer.notify_one();
         self.next_listing = Instant::now() + (cluster.settings.owner_ttl / 3).min(LISTING_PAUSE_MAX);
         Ok(sent_at)
     }
@@ -170,7 +170,9 @@ impl Heart<'_> {
             Ok(Ok(Some(answer))) if answer.ttl() > 0 => Ok(()),
             Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
             Ok(Err(error)) => Err(Failure::of(&error)),
-            Ok(Ok(None)) | Err(_) => Err(Failure::Away("a sign of life had no answer in time".to_owned())),
+            Ok(Ok(None)) | Err(_) => Err(Failure::Unreachable(
+                "a sign of life had no answer in time".to_owned(),
+            )),
         }
     }
 
@@ -191,7 +193,7 @@ impl Heart<'_> {
                 EventType::Delete => roster.delete(keys, kv.key()),
             }
         }
-        member.bell.notify_one();
+        member.wake_writer.notify_one();
         if roster.has_ended(member.id) || !roster.gates.contains_key(&member.id) {
             self.next_listing = Instant::now();
         }
@@ -199,7 +201,7 @@ impl Heart<'_> {
     }
 
     /// The lease has ended. Takes a new one, unless the others have retired this gate already.
-    async fn revive(&mut self) -> Result<(), Failure> {
+    async fn replace_lease(&mut self) -> Result<(), Failure> {
         let (cluster, keys, me) = (&self.member.cluster, &self.member.cluster.keys, self.member.id);
         self.lease = grant(cluster).await?;
         let leased = PutOptions::new().with_lease(self.lease.id);
@@ -219,7 +221,8 @@ impl Heart<'_> {
         self.order.rotate_left(1);
         (self.streams, self.next_listing) = (None, Instant::now());
         if matches!(failure, Failure::Foreign(_))
-            && let Err(unseen @ (Unseen::Doubtful(_) | Unseen::Fatal(_))) = look(&self.member.cluster).await
+            && let Err(unseen @ (LookError::Untrusted(_) | LookError::Fatal(_))) =
+                look(&self.member.cluster).await
         {
             return Some(unseen.to_string());
         }

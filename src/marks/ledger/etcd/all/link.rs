@@ -13,7 +13,7 @@ use crate::decide::crew::{GateId, Level, Offer, Own, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::batch::Caller;
-use crate::marks::ledger::{Audit, Crew, Done, Lift, Resident, Sessions, StoreError, Told};
+use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, Sessions, StoreError};
 
 /// One gate of the crew, for people.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ pub(super) struct Declared {
 
 /// What outlasts the memberships.
 #[derive(Default)]
-pub(in crate::marks::ledger::etcd) struct Board {
+pub(in crate::marks::ledger::etcd) struct CrewState {
     pub(in crate::marks::ledger::etcd) members: Mutex<Vec<Member>>,
     /// The rules, and the way to the present membership. A membership begins only with the latest rules.
     pub(super) declared: Mutex<(Option<Declared>, Option<WeakUnboundedSender<Order>>)>,
@@ -71,7 +71,7 @@ pub(in crate::marks::ledger::etcd) struct Board {
     pub(super) waits: Mutex<HashMap<Arc<str>, String>>,
 }
 
-impl Board {
+impl CrewState {
     /// See [`crate::marks::ledger::etcd::Agent::pending`].
     pub(in crate::marks::ledger::etcd) fn pending(&self, prefix: &str, limit: usize) -> Option<Vec<Pending>> {
         let orders = self.declared.lock().1.as_ref()?.upgrade()?;
@@ -103,13 +103,13 @@ impl Board {
     }
 }
 
-/// A request to the desk.
+/// A request to the writer.
 pub(super) enum Order {
-    Attach(Weak<dyn Resident>),
-    Join(Arc<str>, Option<Offer>, Teller),
+    Attach(Weak<dyn KeeperHandle>),
+    Join(Arc<str>, Option<Offer>, JoinWaiter),
     Leave(NameId),
     Announce(Arc<str>, Level),
-    Conclude(Arc<str>, Option<Own>, Option<Audit>, Teller),
+    Conclude(Arc<str>, Option<Own>, Option<Audit>, JoinWaiter),
     Lift(Arc<str>, Lift),
     Reconsider,
     Forget(Arc<Forgetting>),
@@ -122,29 +122,29 @@ pub(super) enum Order {
 }
 
 /// A fence that waits for its standing. If this is dropped, the fence hears that the membership is over.
-pub(super) struct Teller(pub Option<Told>);
+pub(super) struct JoinWaiter(pub Option<OnReply>);
 
-impl Drop for Teller {
+impl Drop for JoinWaiter {
     fn drop(&mut self) {
-        if let Some(told) = self.0.take() {
-            told(Err(StoreError::NotOwner));
+        if let Some(on_reply) = self.0.take() {
+            on_reply(Err(StoreError::NotOwner));
         }
     }
 }
 
 /// The way from a keeper to its membership.
 pub(in crate::marks::ledger::etcd) struct Link {
-    board: Arc<Board>,
+    crew_state: Arc<CrewState>,
     orders: UnboundedSender<Order>,
     /// Whether the keeper may have got a resource.
     has_joined: AtomicBool,
 }
 
 impl Link {
-    pub(super) fn new(board: &Arc<Board>, orders: UnboundedSender<Order>) -> Link {
-        board.declared.lock().1 = Some(orders.downgrade());
+    pub(super) fn new(crew_state: &Arc<CrewState>, orders: UnboundedSender<Order>) -> Link {
+        crew_state.declared.lock().1 = Some(orders.downgrade());
         Link {
-            board: Arc::clone(board),
+            crew_state: Arc::clone(crew_state),
             orders,
             has_joined: AtomicBool::new(false),
         }
@@ -157,13 +157,13 @@ impl Link {
 }
 
 impl Crew for Link {
-    fn attach(&self, resident: Weak<dyn Resident>) {
-        self.send(Order::Attach(resident));
+    fn attach(&self, keeper: Weak<dyn KeeperHandle>) {
+        self.send(Order::Attach(keeper));
     }
 
-    fn join(&self, name: Arc<str>, offer: Option<Offer>, told: Told) {
+    fn join(&self, name: Arc<str>, offer: Option<Offer>, on_reply: OnReply) {
         self.has_joined.store(true, Ordering::SeqCst);
-        self.send(Order::Join(name, offer, Teller(Some(told))));
+        self.send(Order::Join(name, offer, JoinWaiter(Some(on_reply))));
     }
 
     fn leave(&self, id: NameId) {
@@ -174,8 +174,8 @@ impl Crew for Link {
         self.send(Order::Announce(name, level));
     }
 
-    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, told: Told) {
-        self.send(Order::Conclude(name, own, audit, Teller(Some(told))));
+    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, on_reply: OnReply) {
+        self.send(Order::Conclude(name, own, audit, JoinWaiter(Some(on_reply))));
     }
 
     fn lift(&self, name: Arc<str>, lift: Lift) {
@@ -195,13 +195,13 @@ impl Crew for Link {
     }
 
     fn waits_for(&self, name: &str) -> Option<String> {
-        self.board.waits.lock().get(name).cloned()
+        self.crew_state.waits.lock().get(name).cloned()
     }
 }
 
 impl Sessions for Link {
     fn describe(&self, reaches: &[Reach]) -> Result<(), StoreError> {
-        // The desk stores a description with the next join at the latest. So only a gate that has joined must wait.
+        // The writer stores a description with the next join at the latest. So only a gate that has joined must wait.
         self.send(Order::Describe(reaches.to_vec(), None));
         if !self.has_joined.load(Ordering::SeqCst) {
             return Ok(());
@@ -216,7 +216,7 @@ impl Sessions for Link {
     }
 
     fn keep(&self) {
-        self.board.keeps_sessions.store(true, Ordering::SeqCst);
+        self.crew_state.keeps_sessions.store(true, Ordering::SeqCst);
     }
 
     fn erase(&self, number: u64) {

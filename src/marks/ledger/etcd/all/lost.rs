@@ -17,7 +17,7 @@ use crate::decide::proof::{Case, Finding, LOST_RESOURCES_MAX, NameId, Session, W
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
 use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys, json};
-use crate::marks::ledger::etcd::writer::Written;
+use crate::marks::ledger::etcd::writer::WriterExit;
 
 impl LostValue {
     pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {
@@ -71,13 +71,13 @@ pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)
 
 fn wait_of(member: &Membership, id: (GateId, u64), value: &LostValue) -> Wait {
     let cases = member.lost_cases.borrow();
-    match (value.sighting, cases.get(&id).zip(member.resident())) {
+    match (value.sighting, cases.get(&id).zip(member.keeper())) {
         (Some(Sighting::Gone), _) => Wait::Over,
         (_, Some((case, _))) if case.finding() == Some(Finding::Gone) => Wait::Over,
         (Some(Sighting::Alive), _) => Wait::Proof,
-        (_, Some((case, resident))) => case.wait(resident.docket(), Instant::now()),
+        (_, Some((case, keeper))) => case.wait(keeper.cases(), Instant::now()),
         // The keeper has the case, and holds its own changes back.
-        (_, None) if id.0 == member.id => Wait::Unlooked,
+        (_, None) if id.0 == member.id => Wait::Unchecked,
         (_, None) => Wait::Proof,
     }
 }
@@ -112,15 +112,15 @@ fn open_cases(member: &Membership) {
     if cases.extract_if(|id, _| !roster.lost.contains_key(id)).count() > 0 {
         member.reconsider();
     }
-    let Some(resident) = member.resident() else { return };
+    let Some(keeper) = member.keeper() else { return };
     for (id, (value, _)) in roster.lost.iter().filter(|((gate, _), _)| *gate != member.id) {
         cases.entry(*id).or_insert_with(|| {
             // The session's own gate waits for the time, and keeps its uses for so long.
             let settle_after = member.cluster.settings.settle_after.get();
-            let case = resident
-                .docket()
+            let case = keeper
+                .cases()
                 .open(value.session.clone(), Instant::now(), settle_after);
-            resident.docket().opened.notify_waiters();
+            keeper.cases().opened.notify_waiters();
             member.reconsider();
             case
         });
@@ -128,7 +128,7 @@ fn open_cases(member: &Membership) {
 }
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> Written {
+pub(super) async fn run(member: &Membership) -> WriterExit {
     // For the sessions of other gates, the sighting that this gate has passed on.
     let mut passed: HashMap<(GateId, u64), Sighting> = HashMap::new();
     // For this gate's own sessions, the revision whose sighting the keeper has got.
@@ -139,18 +139,17 @@ pub(super) async fn run(member: &Membership) -> Written {
         open_cases(member);
         passed.retain(|id, _| lost.contains_key(id));
         taken.retain(|number, _| lost.contains_key(&(member.id, *number)));
-        let Some(resident) = member.resident() else {
+        let Some(keeper) = member.keeper() else {
             continue;
         };
-        let is_timed =
-            |case: &Arc<Case>| matches!(case.wait(resident.docket(), Instant::now()), Wait::Until(_));
+        let is_timed = |case: &Arc<Case>| matches!(case.wait(keeper.cases(), Instant::now()), Wait::Until(_));
         for ((gate, number), (value, revision)) in lost {
             if gate == member.id {
                 if let Some(sighting) = value
                     .sighting
                     .filter(|_| taken.insert(number, revision) != Some(revision))
                 {
-                    Arc::clone(&resident).found(number, finding_of(sighting));
+                    Arc::clone(&keeper).found(number, finding_of(sighting));
                 }
                 continue;
             }

@@ -7,23 +7,23 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, Semaphore};
 
-use super::link::Board;
+use super::link::CrewState;
 use super::roster::{Gate, Roster};
 use super::values::{LostValue, State};
 use crate::decide::crew::GateId;
 use crate::decide::proof::{Case, Wait};
 use crate::decide::rules::Forgetting;
-use crate::marks::ledger::Resident;
+use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::cluster::Cluster;
 use crate::marks::ledger::etcd::tenure::Tenure;
 
 pub(super) struct Membership {
     pub cluster: Arc<Cluster>,
-    pub board: Arc<Board>,
+    pub crew_state: Arc<CrewState>,
     pub id: GateId,
     pub tenure: Arc<Tenure>,
     pub roster: RefCell<Roster>,
-    pub resident: RefCell<Option<Weak<dyn Resident>>>,
+    pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
     /// This gate's cases for the lost sessions of others.
     pub lost_cases: RefCell<HashMap<(GateId, u64), Arc<Case>>>,
     /// This gate's lost sessions that the others are to look for, by their numbers.
@@ -33,43 +33,43 @@ pub(super) struct Membership {
     pub floors_listed: Cell<i64>,
     /// A wait for another gate may have ended.
     pub has_to_reconsider: Cell<bool>,
-    /// Wakes the desk.
-    pub bell: Notify,
-    /// Limits the transactions beside the desk's.
+    /// Wakes the writer.
+    pub wake_writer: Notify,
+    /// Limits the transactions beside the writer's.
     pub room: Semaphore,
 }
 
 impl Membership {
     pub(super) fn new(
         cluster: &Arc<Cluster>,
-        board: &Arc<Board>,
+        crew_state: &Arc<CrewState>,
         id: GateId,
         tenure: &Arc<Tenure>,
     ) -> Membership {
         Membership {
             cluster: Arc::clone(cluster),
-            board: Arc::clone(board),
+            crew_state: Arc::clone(crew_state),
             id,
             tenure: Arc::clone(tenure),
             roster: RefCell::default(),
-            resident: RefCell::default(),
+            keeper: RefCell::default(),
             lost_cases: RefCell::default(),
             own_lost: RefCell::default(),
             forgetting: RefCell::default(),
             floors_listed: Cell::new(0),
             has_to_reconsider: Cell::new(false),
-            bell: Notify::new(),
+            wake_writer: Notify::new(),
             room: Semaphore::new(16),
         }
     }
 
-    pub(super) fn resident(&self) -> Option<Arc<dyn Resident>> {
-        self.resident.borrow().as_ref()?.upgrade()
+    pub(super) fn keeper(&self) -> Option<Arc<dyn KeeperHandle>> {
+        self.keeper.borrow().as_ref()?.upgrade()
     }
 
     pub(super) fn reconsider(&self) {
         self.has_to_reconsider.set(true);
-        self.bell.notify_one();
+        self.wake_writer.notify_one();
     }
 
     /// How many running gates are older than this one. The oldest does the work that one gate is enough for.
@@ -83,14 +83,14 @@ impl Membership {
 
     /// How long a change of a resource has to wait for a gate that has ended. `None` while it runs.
     pub(super) fn wait_for(&self, gate: &Gate, name: Option<&str>) -> Option<Wait> {
-        match (gate.value.state, gate.legacy.as_ref().zip(self.resident())) {
+        match (gate.value.state, gate.unclean_run.as_ref().zip(self.keeper())) {
             (State::Active, _) => None,
             #[cfg(fence_mistakes)]
             (State::Retired, _) if crate::mistakes::makes("no-wait-after-retiring") => Some(Wait::Over),
             (State::Stopped, _) => Some(Wait::Over),
             (State::Ended | State::Retired, None) => Some(Wait::Proof),
-            (State::Ended | State::Retired, Some((legacy, resident))) => {
-                Some(legacy.wait(name, resident.docket(), Instant::now()))
+            (State::Ended | State::Retired, Some((unclean_run, keeper))) => {
+                Some(unclean_run.wait(name, keeper.cases(), Instant::now()))
             }
         }
     }

@@ -1,12 +1,11 @@
 //! The ledger in etcd if all instances are active. [`crate::decide::crew`] has the protocol.
 //!
 //! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
-//! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `desk.rs` carries out
+//! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
 //! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
 //! `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
-mod desk;
 mod entering;
 mod forgetting;
 mod heartbeat;
@@ -23,6 +22,7 @@ mod seats;
 mod turn;
 mod unpublished;
 mod values;
+mod writer;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,38 +30,38 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use self::desk::Desk;
-pub(super) use self::entering::{Entered, Unentered, enter, leftovers, others_running, turn_back};
-pub(super) use self::link::{Board, Link};
+pub(super) use self::entering::{EnterError, Entered, enter, leftovers, others_running, turn_back};
+pub(super) use self::link::{CrewState, Link};
 pub(crate) use self::link::{Member, MemberState, Objection, Pending};
 use self::membership::Membership;
+use self::writer::TransactionWriter;
 use super::cluster::Cluster;
 use super::tenure::Tenure;
-use super::writer::{Job, Written};
+use super::writer::{Job, WriterExit};
 use crate::decide::owner::Turn;
 
 /// One membership that is ready to serve.
 pub(super) struct Service {
     member: Rc<Membership>,
-    desk: Desk,
+    writer: TransactionWriter,
     entered: Entered,
 }
 
 impl Service {
     pub(super) fn new(
         cluster: &Arc<Cluster>,
-        board: &Arc<Board>,
+        crew_state: &Arc<CrewState>,
         entered: Entered,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     ) -> (Service, Link) {
-        let member = Rc::new(Membership::new(cluster, board, entered.id, &entered.tenure));
+        let member = Rc::new(Membership::new(cluster, crew_state, entered.id, &entered.tenure));
         let (orders, queue) = unbounded_channel();
-        let link = Link::new(board, orders);
-        let desk = Desk::new(Rc::clone(&member), &entered, queue, on_commit);
+        let link = Link::new(crew_state, orders);
+        let writer = TransactionWriter::new(Rc::clone(&member), &entered, queue, on_commit);
         (
             Service {
                 member,
-                desk,
+                writer,
                 entered,
             },
             link,
@@ -73,11 +73,11 @@ impl Service {
     }
 
     /// Serves until the membership is over or the ledger is closed.
-    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> Written {
+    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> WriterExit {
         let renewing = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell));
         tokio::select! {
-            reason = self.member.tenure.lost_by(renewing) => Written::Over(reason),
-            written = Box::pin(self.desk.run(jobs)) => written,
+            reason = self.member.tenure.lost_by(renewing) => WriterExit::Over(reason),
+            written = Box::pin(self.writer.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
             never = Box::pin(lost::run(&self.member)) => never,
             never = Box::pin(news::run(&self.member)) => never,
@@ -86,15 +86,15 @@ impl Service {
     }
 
     /// For a membership that is over while the process goes on: spares the others their wait, once it can.
-    pub(super) fn absolve(&self) {
-        if let Some(resident) = self.member.resident() {
-            tokio::task::spawn_local(outside::absolve(Rc::clone(&self.member), resident));
+    pub(super) fn report_settled(&self) {
+        if let Some(keeper) = self.member.keeper() {
+            tokio::task::spawn_local(outside::report_settled(Rc::clone(&self.member), keeper));
         }
     }
 
     /// False if a reload has come while this gate entered.
     pub(super) fn has_latest_rules(&self) -> bool {
-        let declared = self.member.board.declared.lock();
+        let declared = self.member.crew_state.declared.lock();
         declared
             .0
             .as_ref()
@@ -103,6 +103,6 @@ impl Service {
 
     /// Tells the others that this gate sends nothing any more. Unless `clean`, writes may be in doubt.
     pub(super) async fn resign(&mut self, clean: bool) {
-        let _known = self.desk.resign(clean).await;
+        let _known = self.writer.resign(clean).await;
     }
 }

@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 use super::membership::Membership;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::settings::DEADLINE;
-use crate::marks::ledger::etcd::writer::Written;
+use crate::marks::ledger::etcd::writer::WriterExit;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> Written {
+pub(super) async fn run(member: &Membership) -> WriterExit {
     loop {
         if is_needed(member)
             && let Err(failure) = follow(member).await
@@ -24,7 +24,7 @@ pub(super) async fn run(member: &Membership) -> Written {
 }
 
 fn is_needed(member: &Membership) -> bool {
-    member.resident().is_some_and(|resident| resident.follows_marks())
+    member.keeper().is_some_and(|keeper| keeper.follows_marks())
 }
 
 async fn follow(member: &Membership) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ async fn follow(member: &Membership) -> Result<(), Failure> {
             continue;
         };
         let heard = heard.map_err(|error| Failure::of(&error));
-        let (Ok(Some(heard)), Some(resident)) = (&heard, member.resident()) else {
+        let (Ok(Some(heard)), Some(keeper)) = (&heard, member.keeper()) else {
             return heard.map(drop);
         };
         if heard.canceled() {
@@ -46,7 +46,7 @@ async fn follow(member: &Membership) -> Result<(), Failure> {
         }
         for event in heard.events() {
             if let Some(name) = event.kv().and_then(|kv| keys.inside("mark/", kv.key())) {
-                resident.hear_of_mark(name, event.event_type() == EventType::Put);
+                keeper.hear_of_mark(name, event.event_type() == EventType::Put);
             }
         }
     }

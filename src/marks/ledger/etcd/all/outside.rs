@@ -17,25 +17,25 @@ use crate::decide::proof::Wait;
 use crate::marks::ledger::etcd::cluster::{Answer, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
-use crate::marks::ledger::etcd::pages::{Unread, next_audit};
+use crate::marks::ledger::etcd::pages::{ReadError, next_audit};
 use crate::marks::ledger::etcd::values;
-use crate::marks::ledger::{FloorChange, Lift, Resident, StoreError};
+use crate::marks::ledger::{FloorChange, KeeperHandle, Lift, StoreError};
 
 /// [`lift`], until it succeeds or the membership is over.
-pub(super) async fn insist(member: Rc<Membership>, name: Arc<str>, how: Lift) {
+pub(super) async fn lift_until_done(member: Rc<Membership>, name: Arc<str>, how: Lift) {
     let _room = member.room.acquire().await;
     while member.tenure.over().is_none() {
         match lift(&member, &name, &*how).await {
             Ok(lifted) => {
-                if let Some(((before, level), resident)) = lifted.zip(member.resident()) {
-                    resident.lifted(&name, before.token, level);
+                if let Some(((before, level), keeper)) = lifted.zip(member.keeper()) {
+                    keeper.lifted(&name, before.token, level);
                 }
                 return;
             }
-            Err(Unread::Fatal(error)) => {
+            Err(ReadError::Fatal(error)) => {
                 return tracing::error!(%error, "a holder that is gone can't be shut out");
             }
-            Err(Unread::Failure(_)) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(ReadError::Failure(_)) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }
@@ -46,7 +46,7 @@ pub(super) async fn lift(
     member: &Membership,
     name: &str,
     how: &dyn Fn(Level) -> Option<Level>,
-) -> Result<Option<(Level, Level)>, Unread> {
+) -> Result<Option<(Level, Level)>, ReadError> {
     let mut subject = Subject::from_outside(&member.cluster.keys, name);
     let (mut acts, mut lifted) = (Vec::new(), None);
     for _ in 0..ROUNDS_MAX {
@@ -91,10 +91,10 @@ pub(super) async fn lift(
 
 /// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. Time doesn't
 /// settle a session that the others could still find. It gives up when their wait is over anyway.
-pub(super) async fn absolve(member: Rc<Membership>, resident: Arc<dyn Resident>) {
+pub(super) async fn report_settled(member: Rc<Membership>, keeper: Arc<dyn KeeperHandle>) {
     let (cluster, settings) = (&member.cluster, &member.cluster.settings);
     let key = cluster.keys.of_gate(GATE, member.id);
-    let record = async || -> Result<bool, Unread> {
+    let record = async || -> Result<bool, ReadError> {
         let found = cluster.get(key.clone(), None).await?;
         let Some(kv) = found.kvs().first() else {
             return Ok(true);
@@ -109,7 +109,7 @@ pub(super) async fn absolve(member: Rc<Membership>, resident: Arc<dyn Resident>)
         Ok(cluster.transact(&change).await?.succeeded())
     };
     let trying = async {
-        while !(resident.is_settled() && record().await.unwrap_or(false)) {
+        while !(keeper.is_settled() && record().await.unwrap_or(false)) {
             tokio::time::sleep(RETRY_PAUSE / 5).await;
         }
     };

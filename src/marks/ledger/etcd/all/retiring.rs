@@ -19,14 +19,14 @@ use super::values::{
     revision_is,
 };
 use crate::decide::crew::{GateId, Want};
-use crate::decide::proof::{Left, Legacy, Wait};
-use crate::marks::ledger::etcd::pages::{Unread, all_below};
+use crate::decide::proof::{Leftovers, UncleanRun, Wait};
+use crate::marks::ledger::etcd::pages::{ReadError, all_below};
 use crate::marks::ledger::etcd::values::{json, read_session};
-use crate::marks::ledger::etcd::writer::Written;
+use crate::marks::ledger::etcd::writer::WriterExit;
 use crate::observe::paced;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> Written {
+pub(super) async fn run(member: &Membership) -> WriterExit {
     let watching = async {
         let mut silent_since = HashMap::new();
         loop {
@@ -75,7 +75,7 @@ fn lasting(
         .collect()
 }
 
-async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), Unread> {
+async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), ReadError> {
     let (cluster, keys) = (&member.cluster, &member.cluster.keys);
     // etcd can end all leases at once by mistake. So a gate first mends its own, and leaves the others time for that.
     let alive = member.roster.borrow().alive.clone();
@@ -98,10 +98,11 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
         cluster.transact(&retirement).await?;
         silent_since.remove(&id);
     }
-    let is_unread =
-        |_, gate: &Gate| matches!(gate.value.state, State::Ended | State::Retired) && gate.legacy.is_none();
+    let is_unread = |_, gate: &Gate| {
+        matches!(gate.value.state, State::Ended | State::Retired) && gate.unclean_run.is_none()
+    };
     for (id, gate, revision) in lasting(member, &mut HashMap::new(), Duration::ZERO, is_unread) {
-        let Some(resident) = member.resident() else { break };
+        let Some(keeper) = member.keeper() else { break };
         let left = left_by(member, id, &gate, revision).await?;
         if let Some(known) = member.roster.borrow_mut().gates.get_mut(&id) {
             let wait = gate.overlap() + gate.settle_after();
@@ -111,7 +112,7 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
                 ?wait,
                 "another gate has not stopped cleanly: new holders of the resources that it used wait, unless there is proof"
             );
-            known.legacy = Some(Legacy::new(
+            known.unclean_run = Some(UncleanRun::new(
                 left,
                 known.seen_at + wait,
                 // A clean stop records no time, but a session that is seen alive can get out of sight again.
@@ -119,7 +120,7 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
                     Duration::ZERO => cluster.settings.settle_after.get(),
                     recorded => recorded,
                 },
-                resident.docket(),
+                keeper.cases(),
             ));
         }
         member.reconsider();
@@ -133,7 +134,7 @@ async fn sessions_of(
     id: GateId,
     gate: &GateValue,
     revision: i64,
-) -> Result<Vec<KeyValue>, Unread> {
+) -> Result<Vec<KeyValue>, ReadError> {
     let (cluster, keys) = (&member.cluster, &member.cluster.keys);
     if !gate.uses_all {
         return Ok(all_below(cluster, &keys.sessions_of(id)).await?);
@@ -144,7 +145,12 @@ async fn sessions_of(
 }
 
 /// Reads what an ended gate has recorded. Another gate may be deleting that, but only when all has settled.
-async fn left_by(member: &Membership, id: GateId, gate: &GateValue, revision: i64) -> Result<Left, Unread> {
+async fn left_by(
+    member: &Membership,
+    id: GateId,
+    gate: &GateValue,
+    revision: i64,
+) -> Result<Leftovers, ReadError> {
     // The news of its end may have come from a watch, and a stale read could lack its last sessions.
     member.cluster.catch_up().await?;
     let stored = sessions_of(member, id, gate, revision).await?;
@@ -160,7 +166,7 @@ async fn left_by(member: &Membership, id: GateId, gate: &GateValue, revision: i6
         .kvs()
         .first()
         .and_then(|kv| values::read::<AboutValue>(kv).ok());
-    Ok(Left {
+    Ok(Leftovers {
         used: None,
         is_complete: about.is_some() && sessions.len() == stored.len(),
         reaches: about.map(|about| about.reaches).unwrap_or_default(),
@@ -169,7 +175,10 @@ async fn left_by(member: &Membership, id: GateId, gate: &GateValue, revision: i6
 }
 
 /// Deletes the keys of the gates that nothing waits for. The record goes last, because it explains the others.
-async fn clear_up(member: &Membership, settled_since: &mut HashMap<GateId, Instant>) -> Result<(), Unread> {
+async fn clear_up(
+    member: &Membership,
+    settled_since: &mut HashMap<GateId, Instant>,
+) -> Result<(), ReadError> {
     let (cluster, keys) = (&member.cluster, &member.cluster.keys);
     let Some(rank) = member.rank() else { return Ok(()) };
     let patience = OTHERS_FIRST * u32::try_from(rank).unwrap_or(u32::MAX).min(30);
@@ -206,7 +215,7 @@ async fn clear_up(member: &Membership, settled_since: &mut HashMap<GateId, Insta
 }
 
 /// Finishes raises that no gate attends to any more.
-async fn finish_orphans(member: &Membership) -> Result<(), Unread> {
+async fn finish_orphans(member: &Membership) -> Result<(), ReadError> {
     let mut names = Vec::new();
     for wanted in member.roster.borrow_mut().wants.values_mut() {
         if wanted.seen_at.elapsed() > ORPHAN_AFTER && names.len() < DELETIONS_MAX {
@@ -220,10 +229,14 @@ async fn finish_orphans(member: &Membership) -> Result<(), Unread> {
     Ok(())
 }
 
-/// Shows the gates to the other threads, and tells the desk when a wait has changed.
+/// Shows the gates to the other threads, and tells the writer when a wait has changed.
 fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
-    let (roster, resident, now) = (member.roster.borrow(), member.resident(), Instant::now());
-    let is_timely = |gate: &Gate| gate.legacy.as_ref().map(|legacy| now < legacy.until());
+    let (roster, keeper, now) = (member.roster.borrow(), member.keeper(), Instant::now());
+    let is_timely = |gate: &Gate| {
+        gate.unclean_run
+            .as_ref()
+            .map(|unclean_run| now < unclean_run.until())
+    };
     let ended = roster.gates.iter().filter(|(id, _)| roster.has_ended(**id));
     let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect();
     if std::mem::replace(waits, present) != *waits {
@@ -231,17 +244,17 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
     }
     let shown = |(id, gate): (&GateId, &Gate)| {
         let until = gate.seen_at + gate.value.overlap() + gate.value.settle_after();
-        let legacy = gate.legacy.as_ref().zip(resident.as_ref());
+        let unclean_run = gate.unclean_run.as_ref().zip(keeper.as_ref());
         let state = match (gate.value.state, member.wait_for(gate, None)) {
             (State::Active, _) => MemberState::Active,
             (State::Stopped, _) => MemberState::Stopped,
             (State::Ended | State::Retired, wait) => MemberState::Retired {
                 wait_left: match wait {
-                    None | Some(Wait::Over | Wait::Unlooked) => Duration::ZERO,
+                    None | Some(Wait::Over | Wait::Unchecked) => Duration::ZERO,
                     Some(Wait::Until(until)) => until.saturating_duration_since(now),
                     Some(Wait::Proof) => until.saturating_duration_since(now),
                 },
-                why: legacy.and_then(|(legacy, resident)| legacy.why(None, resident.docket(), now)),
+                why: unclean_run.and_then(|(unclean_run, keeper)| unclean_run.why(None, keeper.cases(), now)),
             },
         };
         Member {
@@ -253,7 +266,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
             state,
         }
     };
-    *member.board.members.lock() = roster.gates.iter().map(shown).collect();
+    *member.crew_state.members.lock() = roster.gates.iter().map(shown).collect();
 }
 
 const TICK: Duration = Duration::from_millis(100);

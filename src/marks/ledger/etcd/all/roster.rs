@@ -9,7 +9,7 @@ use etcd_client::KeyValue;
 use super::values::{self, ALIVE, GATE, GateValue, LostValue, State, WANT};
 use crate::decide::crew::{GateId, Want};
 use crate::decide::owner::Revision;
-use crate::decide::proof::{Legacy, NameId};
+use crate::decide::proof::{NameId, UncleanRun};
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::values::Keys;
 
@@ -22,7 +22,7 @@ pub(super) struct Roster {
     pub lost: HashMap<(GateId, u64), (LostValue, i64)>,
     /// The revision up to which `lost` lacks nothing.
     pub lost_at: i64,
-    /// The resources whose want has changed since the desk has last looked.
+    /// The resources whose want has changed since the writer has last looked.
     pub news: Vec<NameId>,
     /// The revision of the latest listing.
     pub listed_at: i64,
@@ -35,7 +35,7 @@ pub(super) struct Gate {
     /// When this gate has first seen the record in its present state.
     pub seen_at: Instant,
     /// What an ended gate has left, once that is read.
-    pub legacy: Option<Legacy>,
+    pub unclean_run: Option<UncleanRun>,
 }
 
 #[derive(Debug)]
@@ -93,14 +93,14 @@ impl Roster {
         } else if let Some(id) = inside(GATE).and_then(GateId::parse)
             && self.gates.get(&id).is_none_or(|known| known.revision != revision)
         {
-            let (value, legacy) = (values::read(kv)?, None);
+            let (value, unclean_run) = (values::read(kv)?, None);
             self.gates.insert(
                 id,
                 Gate {
                     value,
                     revision,
                     seen_at,
-                    legacy,
+                    unclean_run,
                 },
             );
         } else if let Some(id) = inside(WANT).and_then(NameId::parse)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::link::Teller;
+use super::link::JoinWaiter;
 use super::lost;
 use super::membership::Membership;
 use super::values::State;
@@ -14,7 +14,7 @@ use crate::base::TokenFormat;
 use crate::decide::crew::{Act, Around, GateId, Level, Offer, Own, Plan, Seat, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
-use crate::marks::ledger::{Audit, Floors, StoreError, Tidings};
+use crate::marks::ledger::{Audit, CrewReply, Floors, StoreError};
 
 pub(super) struct Seats {
     member: Rc<Membership>,
@@ -33,7 +33,7 @@ pub(super) struct Place {
     /// The format of this gate's own token, for its floor.
     format: TokenFormat,
     offer: Option<Offer>,
-    teller: Option<Teller>,
+    waiter: Option<JoinWaiter>,
     due: Option<Instant>,
     /// How long the seat waits before it reads its view again.
     pause: Duration,
@@ -61,8 +61,8 @@ impl Seats {
         &self.places[&id]
     }
 
-    pub(super) fn join(&mut self, name: Arc<str>, offer: Option<Offer>, teller: Teller) {
-        let (id, place) = self.ask(name, offer.map(|offer| offer.level), teller);
+    pub(super) fn join(&mut self, name: Arc<str>, offer: Option<Offer>, waiter: JoinWaiter) {
+        let (id, place) = self.ask(name, offer.map(|offer| offer.level), waiter);
         place.offer = offer;
         place.seat.join(offer);
         self.schedule(id, Duration::ZERO);
@@ -73,16 +73,16 @@ impl Seats {
         name: Arc<str>,
         own: Option<Own>,
         audit: Option<Audit>,
-        teller: Teller,
+        waiter: JoinWaiter,
     ) {
         let level = own.map(|(Own::Raise(level) | Own::Reset(level))| level);
-        let (id, place) = self.ask(name, level, teller);
+        let (id, place) = self.ask(name, level, waiter);
         place.audit = audit.or(place.audit.take());
         place.seat.conclude(own);
         self.schedule(id, Duration::ZERO);
     }
 
-    fn ask(&mut self, name: Arc<str>, level: Option<Level>, teller: Teller) -> (NameId, &mut Place) {
+    fn ask(&mut self, name: Arc<str>, level: Option<Level>, waiter: JoinWaiter) -> (NameId, &mut Place) {
         let id = NameId::of(&name);
         self.leaving.remove(&id);
         let place = self.places.entry(id).or_insert_with(|| Place {
@@ -91,12 +91,12 @@ impl Seats {
             seat: Seat::default(),
             format: TokenFormat::Integer,
             offer: None,
-            teller: None,
+            waiter: None,
             due: None,
             pause: PAUSE_MIN,
         });
         place.format = level.map_or(place.format, |level| level.format);
-        (place.teller, place.offer, place.pause) = (Some(teller), None, PAUSE_MIN);
+        (place.waiter, place.offer, place.pause) = (Some(waiter), None, PAUSE_MIN);
         (id, place)
     }
 
@@ -154,9 +154,9 @@ impl Seats {
             .map(|wanted| (wanted.want, wanted.revision));
         let is_news = heard.is_some_and(|(want, revision)| place.seat.hear(want, revision));
         if let Some((want, _)) = place.seat.view().want.filter(|_| is_news || place.seat.is_here())
-            && let Some(resident) = self.member.resident()
+            && let Some(keeper) = self.member.keeper()
         {
-            resident.wanted(&place.name, want);
+            keeper.wanted(&place.name, want);
         }
     }
 
@@ -218,12 +218,12 @@ impl Seats {
         let standing = self.with(id, |seat, around| seat.see(view, around));
         if let Some(standing) = standing {
             let offer = self.places.get_mut(&id).and_then(|place| place.offer.take());
-            let tidings = Tidings {
+            let reply = CrewReply {
                 standing,
                 has_raised: has_written && offer.is_some(),
                 before: before.map(|level| level.token),
             };
-            self.tell(id, Ok(tidings));
+            self.tell(id, Ok(reply));
         }
         self.hear(id);
         match self.with(id, |seat, around| seat.plan(around)) {
@@ -252,7 +252,7 @@ impl Seats {
         if self
             .places
             .get(&id)
-            .is_some_and(|place| place.teller.is_none() && !place.seat.is_here())
+            .is_some_and(|place| place.waiter.is_none() && !place.seat.is_here())
         {
             // It has left.
             self.places.remove(&id);
@@ -261,15 +261,15 @@ impl Seats {
         }
     }
 
-    fn tell(&mut self, id: NameId, answer: Result<Tidings, StoreError>) {
+    fn tell(&mut self, id: NameId, answer: Result<CrewReply, StoreError>) {
         let Some(place) = self.places.get_mut(&id) else {
             return;
         };
         if self.waiting.remove(&id) {
-            self.member.board.waits.lock().remove(&place.name);
+            self.member.crew_state.waits.lock().remove(&place.name);
         }
-        if let Some(told) = place.teller.take().and_then(|mut teller| teller.0.take()) {
-            told(answer);
+        if let Some(on_reply) = place.waiter.take().and_then(|mut waiter| waiter.0.take()) {
+            on_reply(answer);
         }
     }
 
@@ -286,7 +286,7 @@ impl Seats {
         place.pause = (2 * pause).min(PAUSE_MAX);
         let why = why_waiting(&self.member, &place.name, place.seat.view());
         self.member
-            .board
+            .crew_state
             .waits
             .lock()
             .insert(Arc::clone(&place.name), why);
@@ -311,12 +311,8 @@ impl Seats {
         );
         let (name, has_own) = (&*place.name, place.seat.has_own() || place.offer.is_some());
         // The new holder's login looks for old sessions. A gate that only waits with it must not be faster.
-        let bearable = || match has_own
-            || member
-                .resident()
-                .is_some_and(|resident| resident.has_waiters(name))
-        {
-            true => Wait::Unlooked,
+        let bearable = || match has_own || member.keeper().is_some_and(|keeper| keeper.has_waiters(name)) {
+            true => Wait::Unchecked,
             false => Wait::Over,
         };
         let is_settled = |id: GateId| {
@@ -363,9 +359,9 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
         let Some(gate) = roster.gates.get(id) else {
             return format!("gate {id}");
         };
-        let legacy = gate.legacy.as_ref().zip(member.resident());
-        let why =
-            legacy.and_then(|(legacy, resident)| legacy.why(Some(name), resident.docket(), Instant::now()));
+        let unclean_run = gate.unclean_run.as_ref().zip(member.keeper());
+        let why = unclean_run
+            .and_then(|(unclean_run, keeper)| unclean_run.why(Some(name), keeper.cases(), Instant::now()));
         let state = match gate.value.state {
             State::Active if Some(*id) == resetter => "resets the resource".to_owned(),
             State::Active | State::Stopped => "has not finished its older writes".to_owned(),

@@ -12,7 +12,7 @@ use crate::base::clock::wall_ms;
 use crate::decide::crew::{GateId, Level, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::marks::ledger::etcd::OpenError;
-use crate::marks::ledger::etcd::values::{self, FORMAT_ALL, Flaw, Keys};
+use crate::marks::ledger::etcd::values::{self, DecodeError, FORMAT_ALL, Keys};
 use crate::marks::ledger::{Mark, ms_up};
 
 // The colon keeps these folders apart from other stores whose prefixes begin with this one.
@@ -225,7 +225,11 @@ pub(super) fn read_want(kv: &KeyValue) -> Result<(Want, String), OpenError> {
         let want = match value.reset_by.as_deref().map(GateId::parse) {
             None => Want::Raise(level),
             Some(Some(gate)) => Want::Reset(level, gate),
-            Some(None) => return Err(Flaw::Unreadable("reset_by is not the id of a gate".to_owned())),
+            Some(None) => {
+                return Err(DecodeError::Unreadable(
+                    "reset_by is not the id of a gate".to_owned(),
+                ));
+            }
         };
         Ok((want, value.resource))
     })

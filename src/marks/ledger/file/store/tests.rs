@@ -4,7 +4,7 @@ use std::path::Path;
 
 use redb::ReadableTable as _;
 
-use super::{Edit, HEAD, Head, MARKS, Store, Trouble, put_head, seal_mark};
+use super::{Edit, FileError, HEAD, Head, MARKS, Store, put_head, seal_mark};
 use crate::base::{Token, TokenFormat};
 use crate::marks::ledger::{Change, Mark};
 
@@ -44,7 +44,7 @@ fn refused_after(change: impl FnOnce(&redb::WriteTransaction, Head)) -> bool {
             assert_eq!(found, head);
             false
         }
-        Err(Trouble::Damaged(_)) => true,
+        Err(FileError::Damaged(_)) => true,
         Err(other) => panic!("{other}"),
     }
 }

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Case, Docket, NameId, Reach, Session, Wait};
+use super::{Case, CaseRegistry, NameId, Reach, Session, Wait};
 use crate::decide::rules::NamePattern;
 
 /// What the store knows of such a run. The default knows nothing, so that every raise waits.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Left {
+pub(crate) struct Leftovers {
     /// The resources that were in use. `None` means all.
     pub(crate) used: Option<HashSet<NameId>>,
     pub(crate) reaches: Vec<Reach>,
@@ -21,7 +21,7 @@ pub(crate) struct Left {
 
 /// The wait for one run.
 #[derive(Debug)]
-pub(crate) struct Legacy {
+pub(crate) struct UncleanRun {
     used: Option<HashSet<NameId>>,
     /// Each with its patterns. `None` is one that can't be read, and fits every name.
     reaches: Vec<(Reach, Vec<Option<NamePattern>>)>,
@@ -30,9 +30,14 @@ pub(crate) struct Legacy {
     until: Instant,
 }
 
-impl Legacy {
+impl UncleanRun {
     /// Opens a case for each session. Without proof, the run's writes count as settled at `until`.
-    pub(crate) fn new(left: Left, until: Instant, settle_after: Duration, docket: &Docket) -> Legacy {
+    pub(crate) fn new(
+        left: Leftovers,
+        until: Instant,
+        settle_after: Duration,
+        registry: &CaseRegistry,
+    ) -> UncleanRun {
         let with_patterns = |reach: Reach| {
             let patterns = reach
                 .patterns
@@ -41,16 +46,16 @@ impl Legacy {
                 .collect();
             (reach, patterns)
         };
-        let open = |session| docket.open(session, until, settle_after);
-        let legacy = Legacy {
+        let open = |session| registry.open(session, until, settle_after);
+        let unclean_run = UncleanRun {
             used: left.used,
             reaches: left.reaches.into_iter().map(with_patterns).collect(),
             cases: left.sessions.into_iter().map(open).collect(),
             is_complete: left.is_complete,
             until,
         };
-        docket.opened.notify_waiters();
-        legacy
+        registry.opened.notify_waiters();
+        unclean_run
     }
 
     /// The end of the wait without proof.
@@ -59,7 +64,7 @@ impl Legacy {
     }
 
     /// How long a raise of this resource has to wait. Without a name, the longest wait of all.
-    pub(crate) fn wait(&self, name: Option<&str>, docket: &Docket, now: Instant) -> Wait {
+    pub(crate) fn wait(&self, name: Option<&str>, registry: &CaseRegistry, now: Instant) -> Wait {
         let is_used =
             |used: &HashSet<NameId>| name.map_or(!used.is_empty(), |name| used.contains(&NameId::of(name)));
         if !self.used.as_ref().is_none_or(is_used) {
@@ -73,15 +78,15 @@ impl Legacy {
             false => Wait::timed(self.until, now),
         };
         self.cases_of(name)
-            .map(|case| case.wait(docket, now))
+            .map(|case| case.wait(registry, now))
             .fold(least, Wait::max)
     }
 
     /// What the sessions add to the reason for a wait, for people.
-    pub(crate) fn why(&self, name: Option<&str>, docket: &Docket, now: Instant) -> Option<String> {
-        let worst = self.cases_of(name).map(|case| (case.wait(docket, now), case));
+    pub(crate) fn why(&self, name: Option<&str>, registry: &CaseRegistry, now: Instant) -> Option<String> {
+        let worst = self.cases_of(name).map(|case| (case.wait(registry, now), case));
         let (wait, case) = worst.max_by_key(|(wait, _)| *wait)?;
-        (wait > Wait::Unlooked).then(|| case.why())
+        (wait > Wait::Unchecked).then(|| case.why())
     }
 
     fn reaches_of(&self, name: Option<&str>) -> impl Iterator<Item = &Reach> {
@@ -114,18 +119,18 @@ impl Legacy {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Docket, Left, Legacy, NameId, Reach, Session, Wait};
+    use super::{CaseRegistry, Leftovers, NameId, Reach, Session, UncleanRun, Wait};
     use crate::decide::proof::Finding;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn left() -> Left {
+    fn left() -> Leftovers {
         let reach = |upstream: &str, pattern: &str, records_sessions| Reach {
             upstream: upstream.into(),
             patterns: vec![pattern.to_owned(), "both".to_owned()],
             records_sessions,
         };
-        Left {
+        Leftovers {
             used: Some(["db/1", "files/1", "both"].map(NameId::of).into()),
             reaches: vec![reach("db", "db/*", true), reach("files", "files/*", false)],
             sessions: vec![Session {
@@ -138,32 +143,33 @@ mod tests {
 
     #[test]
     fn proof_ends_the_wait_only_where_every_upstream_has_given_it() {
-        let (docket, now) = (Docket::default(), Instant::now());
-        let legacy = Legacy::new(left(), now + MINUTE, MINUTE, &docket);
-        let waits = || ["db/1", "db/2", "files/1", "both"].map(|name| legacy.wait(Some(name), &docket, now));
+        let (registry, now) = (CaseRegistry::default(), Instant::now());
+        let unclean_run = UncleanRun::new(left(), now + MINUTE, MINUTE, &registry);
+        let waits =
+            || ["db/1", "db/2", "files/1", "both"].map(|name| unclean_run.wait(Some(name), &registry, now));
         let timed = Wait::Until(now + MINUTE);
         assert_eq!(waits(), [timed, Wait::Over, timed, timed]);
-        docket.cases()[0].note(Finding::Alive, now);
+        registry.unresolved()[0].note(Finding::Alive, now);
         assert_eq!(waits(), [Wait::Proof, Wait::Over, timed, Wait::Proof]);
-        docket.cases()[0].note(Finding::Gone, now);
+        registry.unresolved()[0].note(Finding::Gone, now);
         assert_eq!(waits(), [Wait::Over, Wait::Over, timed, timed]);
     }
 
     #[test]
     fn an_incomplete_record_makes_a_wait_longer_but_never_shorter() {
-        let (docket, now) = (Docket::default(), Instant::now());
-        let left = Left {
+        let (registry, now) = (CaseRegistry::default(), Instant::now());
+        let left = Leftovers {
             is_complete: false,
             ..left()
         };
-        let legacy = Legacy::new(left, now + MINUTE, MINUTE, &docket);
-        let after = |minutes| legacy.wait(Some("db/1"), &docket, now + minutes * MINUTE);
-        assert_eq!(after(2), Wait::Unlooked);
-        docket.cases()[0].note(Finding::Alive, now);
+        let unclean_run = UncleanRun::new(left, now + MINUTE, MINUTE, &registry);
+        let after = |minutes| unclean_run.wait(Some("db/1"), &registry, now + minutes * MINUTE);
+        assert_eq!(after(2), Wait::Unchecked);
+        registry.unresolved()[0].note(Finding::Alive, now);
         assert_eq!(after(2), Wait::Proof);
-        docket.cases()[0].note(Finding::Unprovable("no answer".into()), now + 2 * MINUTE);
+        registry.unresolved()[0].note(Finding::Unprovable("no answer".into()), now + 2 * MINUTE);
         assert_eq!(after(2), Wait::Until(now + 3 * MINUTE));
-        docket.cases()[0].note(Finding::Gone, now);
+        registry.unresolved()[0].note(Finding::Gone, now);
         assert_eq!([after(0), after(1)], [Wait::Until(now + MINUTE), Wait::Over]);
     }
 }

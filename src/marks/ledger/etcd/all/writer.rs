@@ -14,8 +14,8 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::acts::{self, Subject};
-use super::entering::{Entered, Unentered, compare_rules};
-use super::link::{Declared, Order, Teller};
+use super::entering::{EnterError, Entered, compare_rules};
+use super::link::{Declared, JoinWaiter, Order};
 use super::membership::Membership;
 use super::record::Record;
 use super::seats::Seats;
@@ -34,9 +34,9 @@ use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::pages::next_audit;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
-use crate::marks::ledger::etcd::writer::{Job, Written, read_aside};
+use crate::marks::ledger::etcd::writer::{Job, WriterExit, read_aside};
 
-pub(super) struct Desk {
+pub(super) struct TransactionWriter {
     member: Rc<Membership>,
     orders: UnboundedReceiver<Order>,
     turn: Turn,
@@ -72,14 +72,14 @@ impl Batch {
     }
 }
 
-impl Desk {
+impl TransactionWriter {
     pub(super) fn new(
         member: Rc<Membership>,
         entered: &Entered,
         orders: UnboundedReceiver<Order>,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-    ) -> Desk {
-        Desk {
+    ) -> TransactionWriter {
+        TransactionWriter {
             turn: Turn::new(
                 member.cluster.keys.of_gate(TURN, member.id),
                 entered.tenure.revision.0,
@@ -99,7 +99,7 @@ impl Desk {
     }
 
     /// Works until the membership is over or the ledger is closed.
-    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>) -> Written {
+    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>) -> WriterExit {
         loop {
             let due = self.due();
             tokio::select! {
@@ -109,7 +109,7 @@ impl Desk {
                 },
                 Some(order) = self.orders.recv() => self.take(order).await,
                 () = std::future::ready(()), if due.is_some_and(|due| due <= Instant::now()) => {}
-                () = self.member.bell.notified() => {}
+                () = self.member.wake_writer.notified() => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
             }
             for _ in 0..self.orders.len() {
@@ -122,7 +122,7 @@ impl Desk {
             if self.due().is_some_and(|due| due <= Instant::now())
                 && let Err(reason) = self.transact().await
             {
-                return Written::Over(reason);
+                return WriterExit::Over(reason);
             }
         }
     }
@@ -140,11 +140,11 @@ impl Desk {
         dues.into_iter().flatten().min()
     }
 
-    async fn do_job(&mut self, job: Option<Job>) -> Result<(), Written> {
+    async fn do_job(&mut self, job: Option<Job>) -> Result<(), WriterExit> {
         match job.map(|job| read_aside(&self.member.cluster, job)) {
-            None => return Err(Written::Over("the ledger was dropped".to_owned())),
+            None => return Err(WriterExit::Over("the ledger was dropped".to_owned())),
             Some(Some(Job::Close(clean, reply))) => {
-                return Err(Written::Closed(reply, self.resign(clean).await));
+                return Err(WriterExit::Closed(reply, self.resign(clean).await));
             }
             Some(Some(Job::Settle(settle_after, reply))) => {
                 self.record.cover(settle_after);
@@ -162,19 +162,21 @@ impl Desk {
 
     async fn take(&mut self, order: Order) {
         match order {
-            Order::Attach(resident) => *self.member.resident.borrow_mut() = Some(resident),
-            Order::Join(name, _, teller) | Order::Conclude(name, _, _, teller)
+            Order::Attach(keeper) => *self.member.keeper.borrow_mut() = Some(keeper),
+            Order::Join(name, _, waiter) | Order::Conclude(name, _, _, waiter)
                 if name.len() > NAME_BYTES_MAX =>
             {
-                refuse_long(&name, teller);
+                refuse_long(&name, waiter);
             }
-            Order::Join(name, offer, teller) => self.seats.join(name, offer, teller),
+            Order::Join(name, offer, waiter) => self.seats.join(name, offer, waiter),
             Order::Leave(id) => self.seats.leave(id),
             Order::Announce(name, level) => self.seats.announce(&name, level),
-            Order::Conclude(name, own, audit, teller) => self.seats.conclude(name, own, audit, teller),
-            Order::Lift(name, lift) => {
-                drop(spawn_local(outside::insist(Rc::clone(&self.member), name, lift)))
-            }
+            Order::Conclude(name, own, audit, waiter) => self.seats.conclude(name, own, audit, waiter),
+            Order::Lift(name, lift) => drop(spawn_local(outside::lift_until_done(
+                Rc::clone(&self.member),
+                name,
+                lift,
+            ))),
             Order::Reconsider => self.member.has_to_reconsider.set(true),
             Order::Forget(rules) => *self.member.forgetting.borrow_mut() = rules,
             Order::Record(number, session, caller) => drop(self.sessions.insert(number, (session, caller))),
@@ -321,8 +323,8 @@ impl Desk {
             self.seats.floors =
                 values::read_key(&kv, values::read_floors).map_err(|error| error.to_string())?;
             self.floors_revision = Revision(kv.mod_revision());
-            if let Some(resident) = self.member.resident() {
-                resident.set_floors(self.seats.floors.clone());
+            if let Some(keeper) = self.member.keeper() {
+                keeper.set_floors(self.seats.floors.clone());
             }
         }
         let last = answers.rfind(|answer| matches!(answer, TxnOpResponse::Txn(_)));
@@ -386,7 +388,7 @@ impl Desk {
             let revision = match compare_rules(cluster, &declared, Some(member.id)).await {
                 Ok(revision) => revision,
                 Err(why) => {
-                    outcome = Err(Unentered::to_string(&why));
+                    outcome = Err(EnterError::to_string(&why));
                     break;
                 }
             };
@@ -406,7 +408,7 @@ impl Desk {
             }
         }
         match outcome {
-            Ok(()) => member.board.declared.lock().0 = Some(declared),
+            Ok(()) => member.crew_state.declared.lock().0 = Some(declared),
             // The new rules may stand in etcd.
             Err(_) => self.record.store_again(),
         }
@@ -418,12 +420,12 @@ impl Desk {
         let member = Rc::clone(&self.member);
         // This comes first, because the others rely on it as soon as the transaction takes effect.
         member.tenure.end("the ledger was closed");
-        member.board.declared.lock().1 = None;
-        member.board.waits.lock().clear();
-        member.board.members.lock().clear();
+        member.crew_state.declared.lock().1 = None;
+        member.crew_state.waits.lock().clear();
+        member.crew_state.members.lock().clear();
         let (keys, me) = (&member.cluster.keys, member.id);
         self.record.cover(member.cluster.settings.settle_after.get());
-        let is_over = clean && !member.board.keeps_sessions.load(Ordering::SeqCst);
+        let is_over = clean && !member.crew_state.keeps_sessions.load(Ordering::SeqCst);
         let mut last = self
             .record
             .gate()
@@ -437,7 +439,7 @@ impl Desk {
             TxnOp::delete(keys.of_gate(ALIVE, me), None),
         ];
         operations.extend(is_over.then(|| delete_below(keys.sessions_of(me))));
-        let insist = async {
+        let lift_until_done = async {
             loop {
                 match self.turn.end(&member.cluster, operations.clone()).await {
                     Ok(_) | Err(Missed::Retired) => return Ok(()),
@@ -452,17 +454,19 @@ impl Desk {
             }
         };
         let late = || StoreError::Away("the stop could not be recorded in time".to_owned());
-        timeout(RESIGN_MAX, insist).await.unwrap_or_else(|_| Err(late()))
+        timeout(RESIGN_MAX, lift_until_done)
+            .await
+            .unwrap_or_else(|_| Err(late()))
     }
 }
 
-fn refuse_long(name: &str, mut teller: Teller) {
+fn refuse_long(name: &str, mut waiter: JoinWaiter) {
     let what = format!(
         "the resource's name has {} bytes, and etcd takes {NAME_BYTES_MAX} at most",
         name.len()
     );
-    if let Some(told) = teller.0.take() {
-        told(Err(StoreError::Failed(what)));
+    if let Some(on_reply) = waiter.0.take() {
+        on_reply(Err(StoreError::Failed(what)));
     }
 }
 

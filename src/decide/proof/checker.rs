@@ -12,16 +12,16 @@ use super::Case;
 
 /// One such client. It counts until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Looker {
+pub(crate) struct Checker {
     upstream: String,
     /// The numbers of the cases that it has looked at.
     seen: Mutex<HashSet<u64>>,
 }
 
-impl Looker {
-    pub(crate) fn at(upstream: String) -> Arc<Looker> {
+impl Checker {
+    pub(crate) fn at(upstream: String) -> Arc<Checker> {
         let seen = Mutex::default();
-        Arc::new(Looker { upstream, seen })
+        Arc::new(Checker { upstream, seen })
     }
 
     /// Whether the case is one of its upstream that it has not looked at.
@@ -40,21 +40,21 @@ impl Looker {
 
 /// Those of one keeper.
 #[derive(Debug, Default)]
-pub(crate) struct Lookers(Mutex<Vec<Weak<Looker>>>);
+pub(crate) struct Checkers(Mutex<Vec<Weak<Checker>>>);
 
-impl Lookers {
-    pub(crate) fn add(&self, looker: &Arc<Looker>) {
+impl Checkers {
+    pub(crate) fn add(&self, checker: &Arc<Checker>) {
         let mut all = self.0.lock();
         if all.len() == all.capacity() {
-            all.retain(|looker| looker.strong_count() > 0);
+            all.retain(|checker| checker.strong_count() > 0);
         }
-        all.push(Arc::downgrade(looker));
+        all.push(Arc::downgrade(checker));
     }
 
     pub(super) fn owe(&self, case: &Case) -> bool {
         let all = self.0.lock();
         all.iter()
             .filter_map(Weak::upgrade)
-            .any(|looker| looker.owes(case))
+            .any(|checker| checker.owes(case))
     }
 }

@@ -12,14 +12,14 @@ use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::crew::{Level, Own, Standing};
 use crate::decide::fence::{Effects, Key, Persist, Step};
-use crate::marks::ledger::{Audit, Change, Mark, Presence, StoreError, Tidings};
+use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, StoreError};
 use crate::observe::events::{Actor, Happening, Text};
 use crate::observe::recent::Cause;
 use crate::observe::{events, record};
 
 /// What a transition asked for. It is collected under the fence's lock and done without it.
 #[derive(Default)]
-pub(super) struct Chores {
+pub(super) struct Deferred {
     /// With the change, unless that is another gate's.
     persist: Option<(Persist, Arc<str>, Option<Change>)>,
     /// A higher token that can't go to the ledger yet.
@@ -33,7 +33,7 @@ pub(super) struct Chores {
 }
 
 impl ActiveFence {
-    pub(super) fn chores(&mut self, effects: Effects) -> Chores {
+    pub(super) fn defer(&mut self, effects: Effects) -> Deferred {
         if effects.persist.is_some() {
             self.storing_for.clone_from(&self.raised_by);
         }
@@ -41,7 +41,7 @@ impl ActiveFence {
             matches!(self.core.step(), Step::Draining | Step::Committing(_)) && effects.persist.is_none();
         let is_own_raise = effects.wake && self.raised_by.is_some() && !self.core.is_resetting();
         let announced = self.core.highest().filter(|_| waits && is_own_raise);
-        Chores {
+        Deferred {
             raised: None,
             occupied: None,
             persist: effects
@@ -101,7 +101,7 @@ impl Keeper {
         let effects = match answer {
             Ok(standing) => {
                 let mark = standing.mark.map(|mark| mark.token);
-                active.stands(&fence.door, standing);
+                active.note_standing(&fence.door, standing);
                 active
                     .core
                     .conclude(&fence.door, mark, standing.is_joined, now, hold)
@@ -128,7 +128,7 @@ impl Keeper {
         let reset = (persist.reset && answer.is_ok())
             .then(|| active.reset_is_durable())
             .flatten();
-        let chores = active.chores(effects);
+        let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);
         if was_away && answer.is_ok() {
@@ -145,7 +145,7 @@ impl Keeper {
             self.tell_reset(&name, persist.token, format, &audit);
         }
         self.note_store(&name, was_unstored, answer);
-        self.carry_out(fence, chores);
+        self.carry_out(fence, deferred);
     }
 
     /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
@@ -191,20 +191,20 @@ impl Keeper {
     }
 
     /// Does what a transition asked for. The caller holds no lock.
-    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, chores: Chores) {
-        for waker in chores.wake {
+    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, deferred: Deferred) {
+        for waker in deferred.wake {
             waker.wake();
         }
         // Only a finding ends a wait without a time.
-        if let Some(at) = chores.timer.filter(|at| at.0 < u64::MAX) {
+        if let Some(at) = deferred.timer.filter(|at| at.0 < u64::MAX) {
             self.timer.at(at, fence.key());
         }
-        if let Some((name, token, format)) = chores.announce
+        if let Some((name, token, format)) = deferred.announce
             && let Presence::Shared(crew) = self.ledger.footprint().presence
         {
             crew.announce(name, level(fence, token, format));
         }
-        if let Some((persist, name, change)) = chores.persist {
+        if let Some((persist, name, change)) = deferred.persist {
             self.persist(fence, persist, name, change);
         }
     }
@@ -225,9 +225,9 @@ impl Keeper {
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
             let audit = change.as_ref().and_then(Change::audit).cloned();
             let own = own.map(if persist.reset { Own::Reset } else { Own::Raise });
-            let told = move |answer: Result<Tidings, _>| done(answer.map(|tidings| tidings.standing));
+            let on_reply = move |answer: Result<CrewReply, _>| done(answer.map(|reply| reply.standing));
             self.share_sessions_of(key);
-            return crew.conclude(name, own, audit, Box::new(told));
+            return crew.conclude(name, own, audit, Box::new(on_reply));
         }
         let standing = Standing {
             is_joined: true,

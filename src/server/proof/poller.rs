@@ -16,7 +16,7 @@ pub(super) type Provers = HashMap<String, Vec<Arc<dyn AnyGate>>>;
 
 /// Dropping it ends the looks.
 #[derive(Default)]
-pub(super) struct Pursuit {
+pub(super) struct Poller {
     rounds: HashMap<String, Round>,
     looks: JoinSet<Vec<Finding>>,
 }
@@ -40,13 +40,13 @@ struct Look {
     is_of_all: bool,
 }
 
-impl Pursuit {
+impl Poller {
     /// Begins the looks that are due. Returns when the next one is.
     pub(super) fn begin_looks(&mut self, keeper: &Arc<Keeper>, provers: &Provers) -> Instant {
-        let (docket, now) = (keeper.docket(), Instant::now());
+        let (registry, now) = (keeper.cases(), Instant::now());
         let mut open: HashMap<String, Vec<Arc<Case>>> = HashMap::new();
-        for case in docket.cases() {
-            if case.wait(docket, now) != Wait::Over {
+        for case in registry.unresolved() {
+            if case.wait(registry, now) != Wait::Over {
                 open.entry(case.session.upstream.clone()).or_default().push(case);
             }
         }

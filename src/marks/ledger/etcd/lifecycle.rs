@@ -9,26 +9,26 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
-use super::all::{self, Board, Entered, Service, Unentered};
+use super::all::{self, CrewState, EnterError, Entered, Service};
 use super::cluster::Cluster;
 use super::leases::Leases;
 use super::marker::MarkerWriter;
 use super::pages::all_marks;
 use super::pause::Pause;
-use super::standby::{Seen, Unseen, Won, look, stand};
+use super::standby::{LookError, Seen, Won, look, stand};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
-use super::writer::{Job, Writer, Written};
-use super::{EtcdLedger, Event, OpenError, Role, Status, Tracks, sessions, version};
+use super::writer::{Job, Writer, WriterExit};
+use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, sessions, version};
 use crate::decide::owner::Turn;
 use crate::marks::ledger::{Found, NamedMarks};
 
-pub(super) struct Life {
+pub(super) struct Lifecycle {
     pub(super) cluster: Arc<Cluster>,
     pub(super) events: UnboundedSender<Event>,
     pub(super) status: Arc<Mutex<Status>>,
     /// Only if all instances are active.
-    pub(super) board: Option<Arc<Board>>,
+    pub(super) crew_state: Option<Arc<CrewState>>,
     /// Why other instances keep this one from serving.
     pub(super) barred: Arc<Mutex<Option<String>>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
@@ -49,12 +49,12 @@ enum Next {
     /// Serve: this instance has become the owner.
     Own(Box<Won>),
     /// Serve: this instance is one of the active ones.
-    Share(Arc<Board>, Box<Entered>),
+    Share(Arc<CrewState>, Box<Entered>),
     /// Stop.
     End,
 }
 
-impl Life {
+impl Lifecycle {
     pub(super) async fn run(self) {
         let mut failing = Pause::new(POLL, POLL_MAX);
         let mut stop = self.stop.clone();
@@ -66,7 +66,7 @@ impl Life {
             let goes_on = match next {
                 Next::Wait(wait) => sleep(wait, &mut stop).await,
                 Next::Own(won) => self.own(*won).await,
-                Next::Share(board, entered) => Box::pin(self.share(&board, *entered)).await,
+                Next::Share(crew_state, entered) => Box::pin(self.share(&crew_state, *entered)).await,
                 Next::End => false,
             };
             if !goes_on {
@@ -80,17 +80,17 @@ impl Life {
     async fn step(&self, failing: &mut Pause) -> Next {
         let seen = match look(&self.cluster).await {
             Ok(seen) => seen,
-            Err(Unseen::Fatal(error)) => return self.fatal(error),
-            Err(Unseen::Doubtful(why)) => {
-                self.doubt(Some(why));
+            Err(LookError::Fatal(error)) => return self.fatal(error),
+            Err(LookError::Untrusted(why)) => {
+                self.note_distrust(Some(why));
                 return Next::Wait(failing.next());
             }
-            Err(Unseen::Away) => {
+            Err(LookError::Unreachable) => {
                 self.status.lock().owner = None;
                 return Next::Wait(failing.next());
             }
         };
-        self.doubt(None);
+        self.note_distrust(None);
         if !self.has_checked_versions.replace(true) {
             for at in self.cluster.order() {
                 // It ends with this thread at the latest.
@@ -101,7 +101,7 @@ impl Life {
         if let Err(error) = check_complete(&self.cluster.keys, &seen) {
             return self.fatal(error);
         }
-        if self.board.is_some() || seen.are_all_active() {
+        if self.crew_state.is_some() || seen.are_all_active() {
             return Box::pin(self.step_with_crew(&seen, failing)).await;
         }
         self.bar(None);
@@ -136,20 +136,20 @@ impl Life {
 
     /// The step if this instance, or the prefix, is in the mode in which all are active.
     async fn step_with_crew(&self, seen: &Seen, failing: &mut Pause) -> Next {
-        let tried = match (&self.board, seen.lease.zip(seen.owner.as_ref())) {
+        let tried = match (&self.crew_state, seen.lease.zip(seen.owner.as_ref())) {
             (None, _) => all::turn_back(&self.cluster, seen)
                 .await
                 .map(|()| Next::Wait(Duration::ZERO)),
             (Some(_), Some((lease, owner))) => {
                 let marker = seen.marker.as_ref().map(|marker| &marker.value);
                 self.leases.look(&self.cluster, lease, marker).await;
-                Err(Unentered::Barred(format!(
+                Err(EnterError::Barred(format!(
                     "{owner} is active alone (store.active: one); this instance serves as soon as that one stops"
                 )))
             }
-            (Some(board), None) => {
-                let entered = all::enter(&self.cluster, board, seen, &self.leases).await;
-                entered.map(|entered| Next::Share(Arc::clone(board), Box::new(entered)))
+            (Some(crew_state), None) => {
+                let entered = all::enter(&self.cluster, crew_state, seen, &self.leases).await;
+                entered.map(|entered| Next::Share(Arc::clone(crew_state), Box::new(entered)))
             }
         };
         match tried {
@@ -158,16 +158,16 @@ impl Life {
                 failing.reset();
                 next
             }
-            Err(Unentered::Late) => Next::Wait(failing.jittered(POLL / 4)),
-            Err(Unentered::Barred(why)) => {
+            Err(EnterError::Late) => Next::Wait(failing.jittered(POLL / 4)),
+            Err(EnterError::Barred(why)) => {
                 self.bar(Some(why));
                 Next::Wait(failing.jittered(POLL))
             }
-            Err(Unentered::Failure(failure)) => {
+            Err(EnterError::Failure(failure)) => {
                 self.cluster.unanswered(&failure);
                 Next::Wait(failing.next())
             }
-            Err(Unentered::Fatal(error)) => self.fatal(error),
+            Err(EnterError::Fatal(error)) => self.fatal(error),
         }
     }
 
@@ -180,9 +180,9 @@ impl Life {
     }
 
     /// Serves as one of the active instances. True if the agent goes on after that.
-    async fn share(&self, board: &Arc<Board>, entered: Entered) -> bool {
+    async fn share(&self, crew_state: &Arc<CrewState>, entered: Entered) -> bool {
         let floors = entered.floors.clone();
-        let (mut service, link) = Service::new(&self.cluster, board, entered, self.on_commit.clone());
+        let (mut service, link) = Service::new(&self.cluster, crew_state, entered, self.on_commit.clone());
         let tenure = Arc::clone(service.tenure());
         let _ending = Ending(&tenure);
         if !service.has_latest_rules() {
@@ -195,7 +195,7 @@ impl Life {
                 tenure: Arc::clone(&tenure),
                 floors,
                 jobs,
-                tracks: Tracks::All(link),
+                recorder: Recorder::All(link),
             },
             Vec::new(),
             Found::default(),
@@ -210,7 +210,7 @@ impl Life {
         let goes_on = written.is_some_and(|written| self.conclude(written, &tenure, true, queue));
         if tenure.over().is_none() || goes_on {
             service.resign(false).await;
-            service.absolve();
+            service.report_settled();
         }
         goes_on
     }
@@ -228,13 +228,13 @@ impl Life {
     /// Reports the end of a tenure. True if the agent stands by again.
     fn conclude(
         &self,
-        written: Written,
+        written: WriterExit,
         tenure: &Tenure,
         was_announced: bool,
         mut queue: UnboundedReceiver<Job>,
     ) -> bool {
         match written {
-            Written::Over(reason) => {
+            WriterExit::Over(reason) => {
                 tenure.end(&reason);
                 self.becomes(Role::Standby, None);
                 if was_announced {
@@ -245,7 +245,7 @@ impl Life {
                 tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
                 true
             }
-            Written::Closed(reply, result) => {
+            WriterExit::Closed(reply, result) => {
                 self.status.lock().role = Role::Closed;
                 let _gone = reply.send(result);
                 false
@@ -253,8 +253,8 @@ impl Life {
         }
     }
 
-    /// Notes whether etcd's history is doubtful. The log tells only of a change.
-    fn doubt(&self, why: Option<String>) {
+    /// Notes whether etcd's history is untrusted. The log tells only of a change.
+    fn note_distrust(&self, why: Option<String>) {
         let mut status = self.status.lock();
         match (&status.history, &why) {
             (None, Some(why)) => tracing::error!(
@@ -312,7 +312,7 @@ impl Life {
             loaded = load => Ok(loaded),
         };
         let written = match loaded {
-            Err(reason) => Written::Over(reason),
+            Err(reason) => WriterExit::Over(reason),
             Ok(Err(error)) => {
                 let _known = marker.resign(found.clean).await;
                 self.fatal(error);
@@ -330,7 +330,7 @@ impl Life {
                     tenure: tenure.clone(),
                     floors: writer.floors(),
                     jobs,
-                    tracks: Tracks::One(sessions),
+                    recorder: Recorder::One(sessions),
                 };
                 self.announce(ledger, marks, found, won.answered_at);
                 announced.set(true);
@@ -339,7 +339,7 @@ impl Life {
                     self.turn(&announced, Turn::Lapsed);
                 }
                 tokio::select! {
-                    reason = tenure.lost_by(&mut renewing) => Written::Over(reason),
+                    reason = tenure.lost_by(&mut renewing) => WriterExit::Over(reason),
                     () = stopped(&mut stop) => {
                         let _known = marker.resign(false).await;
                         return false;
@@ -410,7 +410,7 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 
 /// How often a standby instance looks for an owner.
 const POLL: Duration = Duration::from_millis(200);
-/// The longest pause between two looks while etcd is away or has another history.
+/// The longest pause between two looks while etcd is unreachable or has another history.
 const POLL_MAX: Duration = Duration::from_millis(500);
 /// How long an instance lets others take over first, if it has lost the prefix because its renewals came too
 /// late. Each of them looks at least once in this time.

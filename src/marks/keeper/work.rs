@@ -38,7 +38,7 @@ pub(super) struct Counted {
 
 /// For each kind and round, two counts that only grow: the work that has begun, and the work that has ended.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct WorkCounter {
     places: PerThread<[[Counts; 2]; Work::KINDS]>,
     /// The present round: 0 or 1.
     round: AtomicU8,
@@ -51,7 +51,7 @@ struct Counts {
     ended: AtomicU64,
 }
 
-impl Tally {
+impl WorkCounter {
     #[inline]
     pub(super) fn begin(&self, work: Work) -> Counted {
         // Work that reads an old number is only waited for in another round.
@@ -109,9 +109,9 @@ impl Tally {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::{Counted, Tally, Work};
+    use super::{Counted, Work, WorkCounter};
 
-    /// At least as many as a tally has.
+    /// At least as many as a counter has.
     const PLACES: usize = 64;
     const FIRST: Counted = Counted {
         work: Work::Write,
@@ -120,48 +120,48 @@ mod tests {
 
     #[test]
     fn the_earlier_round_ends_while_new_work_begins() {
-        let tally = Tally::default();
-        let (old, request) = (tally.begin(Work::Write), tally.begin(Work::Request));
-        tally.next_round();
-        tally.begin(Work::Write);
-        assert_eq!(tally.count_earlier(&Work::WRITES), 1);
-        tally.end(old);
-        assert_eq!(tally.count_earlier(&Work::WRITES), 0);
-        assert_eq!(tally.count(&Work::WRITES), 1);
-        assert_eq!(tally.count_earlier(&[request.work]), 1);
+        let counter = WorkCounter::default();
+        let (old, request) = (counter.begin(Work::Write), counter.begin(Work::Request));
+        counter.next_round();
+        counter.begin(Work::Write);
+        assert_eq!(counter.count_earlier(&Work::WRITES), 1);
+        counter.end(old);
+        assert_eq!(counter.count_earlier(&Work::WRITES), 0);
+        assert_eq!(counter.count(&Work::WRITES), 1);
+        assert_eq!(counter.count_earlier(&[request.work]), 1);
     }
 
     #[test]
     fn a_write_may_begin_on_one_thread_and_end_on_another() {
-        let tally = Tally::default();
+        let counter = WorkCounter::default();
         std::thread::scope(|scope| {
             for _ in 0..2 * PLACES {
-                scope.spawn(|| (0..100).for_each(|_| assert_eq!(tally.begin(Work::Write), FIRST)));
+                scope.spawn(|| (0..100).for_each(|_| assert_eq!(counter.begin(Work::Write), FIRST)));
             }
         });
-        assert_eq!(tally.count(&Work::WRITES), 200 * PLACES as u64);
-        (0..200 * PLACES).for_each(|_| tally.end(FIRST));
-        assert_eq!(tally.count(&Work::WRITES), 0);
+        assert_eq!(counter.count(&Work::WRITES), 200 * PLACES as u64);
+        (0..200 * PLACES).for_each(|_| counter.end(FIRST));
+        assert_eq!(counter.count(&Work::WRITES), 0);
     }
 
     #[test]
     fn a_long_write_is_always_counted_while_others_begin_and_end() {
-        let tally = Tally::default();
+        let counter = WorkCounter::default();
         let over = AtomicBool::new(false);
-        tally.begin(Work::Write);
+        counter.begin(Work::Write);
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| {
                     while !over.load(Ordering::Relaxed) {
-                        tally.end(tally.begin(Work::Write));
+                        counter.end(counter.begin(Work::Write));
                     }
                 });
             }
             for _ in 0..20_000 {
-                assert!(tally.count(&Work::WRITES) >= 1);
+                assert!(counter.count(&Work::WRITES) >= 1);
             }
             over.store(true, Ordering::Relaxed);
         });
-        assert_eq!(tally.count(&Work::WRITES), 1);
+        assert_eq!(counter.count(&Work::WRITES), 1);
     }
 }

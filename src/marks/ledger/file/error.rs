@@ -1,4 +1,4 @@
-//! Errors of the store in a folder: [`Trouble`] inside this module, [`OpenError`] for the program that opens
+//! Errors of the store in a folder: [`FileError`] inside this module, [`OpenError`] for the program that opens
 //! the store.
 
 use std::io;
@@ -71,7 +71,7 @@ pub(super) const WAY_OUT: &str = "repair the disk; or, once no client holds a lo
 
 /// What went wrong with the store's file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum FileError {
     /// There is no room on the device. That can change.
     #[error("{0}")]
     Full(String),
@@ -93,27 +93,27 @@ pub(super) enum Trouble {
     InUse,
 }
 
-impl Trouble {
-    pub(super) fn damaged(what: impl Into<String>) -> Trouble {
-        Trouble::Damaged(what.into())
+impl FileError {
+    pub(super) fn damaged(what: impl Into<String>) -> FileError {
+        FileError::Damaged(what.into())
     }
 
-    pub(super) fn from_write(call: &str, error: &io::Error) -> Trouble {
+    pub(super) fn from_write(call: &str, error: &io::Error) -> FileError {
         let text = format!("{call}: {error}");
         match error.raw_os_error() {
-            Some(libc::ENOSPC | libc::EDQUOT | libc::EFBIG) => Trouble::Full(text),
-            _ => Trouble::Broken(text),
+            Some(libc::ENOSPC | libc::EDQUOT | libc::EFBIG) => FileError::Full(text),
+            _ => FileError::Broken(text),
         }
     }
 
-    pub(super) fn from_read(call: &str, error: &io::Error) -> Trouble {
-        Trouble::Broken(format!("{call}: {error}"))
+    pub(super) fn from_read(call: &str, error: &io::Error) -> FileError {
+        FileError::Broken(format!("{call}: {error}"))
     }
 
     /// The error for the users of an open ledger.
     pub(super) fn told(&self) -> StoreError {
         match self {
-            Trouble::Full(what) => StoreError::Full(what.clone()),
+            FileError::Full(what) => StoreError::Full(what.clone()),
             other => StoreError::Failed(other.to_string()),
         }
     }
@@ -122,11 +122,11 @@ impl Trouble {
     pub(super) fn at(self, file: &Path) -> OpenError {
         let file = file.to_owned();
         match self {
-            Trouble::Full(what) => OpenError::Full { file, what },
-            Trouble::Broken(what) | Trouble::Displaced(what) => OpenError::Io { file, what },
-            Trouble::Damaged(what) => OpenError::Damaged { file, what },
-            Trouble::Version(found) => OpenError::Version { file, found },
-            Trouble::InUse => OpenError::InUse {
+            FileError::Full(what) => OpenError::Full { file, what },
+            FileError::Broken(what) | FileError::Displaced(what) => OpenError::Io { file, what },
+            FileError::Damaged(what) => OpenError::Damaged { file, what },
+            FileError::Version(found) => OpenError::Version { file, found },
+            FileError::InUse => OpenError::InUse {
                 folder: file.parent().map_or(file.clone(), Path::to_owned),
             },
         }

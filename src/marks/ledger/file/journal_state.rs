@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use super::journal::{Edit, Entry, Facts};
-use crate::decide::proof::{Left, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session};
 
 /// One call of [`crate::marks::ledger::Sessions`] or [`crate::marks::ledger::Uses`].
 #[derive(Debug)]
@@ -24,9 +24,9 @@ pub(super) enum Note {
 }
 
 #[derive(Debug)]
-pub(super) struct Book {
+pub(super) struct JournalState {
     has_begun: bool,
-    left: Option<Left>,
+    left: Option<Leftovers>,
     reaches: Vec<Reach>,
     sessions: BTreeMap<u64, Session>,
     used: HashSet<NameId>,
@@ -53,10 +53,10 @@ struct Overflow {
     joins: u32,
 }
 
-impl Book {
+impl JournalState {
     /// Begins with what the runs before have left. Its first edit replaces the journal.
-    pub(super) fn new(left: Option<Left>, now: Instant) -> Book {
-        Book {
+    pub(super) fn new(left: Option<Leftovers>, now: Instant) -> JournalState {
+        JournalState {
             has_begun: false,
             left: left.map(bounded),
             reaches: Vec::new(),
@@ -73,11 +73,11 @@ impl Book {
         }
     }
 
-    pub(super) fn left(&self) -> Option<&Left> {
+    pub(super) fn left(&self) -> Option<&Leftovers> {
         self.left.as_ref()
     }
 
-    /// Whether the book knows all that this run uses.
+    /// Whether the journal state knows all that this run uses.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
@@ -87,7 +87,7 @@ impl Book {
         self.overflow.is_some()
     }
 
-    /// When [`Book::edit`] is to be called although nobody waits for it.
+    /// When [`JournalState::edit`] is to be called although nobody waits for it.
     pub(super) fn due(&self) -> Option<Instant> {
         let look = self.overflow.as_ref().map(|overflow| overflow.next_look);
         self.due.into_iter().chain(look).min()
@@ -125,7 +125,7 @@ impl Book {
         self.due.get_or_insert(now + self.delay);
     }
 
-    /// The edit for the next commit. The book takes it for durable, unless [`Book::has_failed`] follows.
+    /// The edit for the next commit. The journal state takes it for durable, unless [`JournalState::has_failed`] follows.
     pub(super) fn edit(&mut self, now: Instant) -> Edit {
         let did_overflow = self.overflows();
         self.weigh_load(now);
@@ -212,7 +212,7 @@ impl Book {
 }
 
 /// Keeps many crashes in a row from growing the journal without end.
-fn bounded(mut left: Left) -> Left {
+fn bounded(mut left: Leftovers) -> Leftovers {
     left.used.take_if(|used| used.len() > 2 * USED_MAX);
     for reach in std::mem::take(&mut left.reaches) {
         add_new(&mut left.reaches, [reach]);
