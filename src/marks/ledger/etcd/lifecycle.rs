@@ -11,15 +11,18 @@ use tokio::sync::watch;
 
 use super::all::{self, CrewState, EnterError, Entered, Service};
 use super::cluster::Cluster;
+use super::jobs::{Job, WriterExit};
 use super::leases::Leases;
-use super::marker::MarkerWriter;
+use super::one::election::{Won, stand};
+use super::one::marker::MarkerWriter;
+use super::one::sessions;
+use super::one::writer::Writer;
 use super::pages::all_marks;
 use super::pause::Pause;
-use super::standby::{LookError, Seen, Won, look, stand};
+use super::standby::{LookError, Seen, look};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
-use super::writer::{Job, Writer, WriterExit};
-use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, sessions, version};
+use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, version};
 use crate::decide::owner::Turn;
 use crate::marks::ledger::{Found, NamedMarks};
 

@@ -1,5 +1,5 @@
 //! The ledger in etcd, for marks that several instances share. Either all of them are active (`all/`), or one at a
-//! time owns the prefix, by a key with a lease, and only the owner may admit writes.
+//! time owns the prefix and may admit writes (`one/`). The files in this folder serve both.
 //!
 //! An [`Agent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
 //! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
@@ -9,24 +9,22 @@
 
 mod adopt;
 mod all;
-mod batch;
 mod cluster;
 mod failure;
 mod floors;
 mod history;
+mod jobs;
 mod leases;
 mod lifecycle;
-mod marker;
 mod memos;
+mod one;
 mod pages;
 mod pause;
-mod sessions;
 mod settings;
 mod standby;
 mod tenure;
 mod values;
 mod version;
-mod writer;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -42,17 +40,16 @@ use tokio::sync::watch;
 pub use self::adopt::{Adopted, Reader, View, adopt};
 use self::all::{CrewState, Link};
 pub(crate) use self::all::{Member, MemberState, Objection, Pending as PendingChange};
-use self::batch::{Caller, Pending};
 use self::cluster::Cluster;
 use self::failure::Failure;
+use self::jobs::{Caller, Job, Pending};
 use self::leases::Leases;
 use self::lifecycle::Lifecycle;
-use self::sessions::OwnSessions;
+use self::one::sessions::OwnSessions;
 pub use self::settings::{Login, Settings, Tls};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
-use self::writer::Job;
 use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Memos, NamedMarks, Presence,
     Sessions, StoreError,

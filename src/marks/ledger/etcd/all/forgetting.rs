@@ -19,10 +19,10 @@ use crate::marks::ledger::Floor;
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
+use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::pages::{ReadError, all_below};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::after_all_that_start_with;
-use crate::marks::ledger::etcd::writer::WriterExit;
 use crate::observe::paced;
 
 /// Never returns.

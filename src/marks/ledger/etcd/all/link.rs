@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 use crate::decide::crew::{GateId, Level, Offer, Own, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
-use crate::marks::ledger::etcd::batch::Caller;
+use crate::marks::ledger::etcd::jobs::Caller;
 use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, Sessions, StoreError};
 
 /// One gate of the crew, for people.

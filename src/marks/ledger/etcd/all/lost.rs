@@ -16,8 +16,8 @@ use crate::decide::crew::GateId;
 use crate::decide::proof::{Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Wait};
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
+use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys, json};
-use crate::marks::ledger::etcd::writer::WriterExit;
 
 impl LostValue {
     pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {

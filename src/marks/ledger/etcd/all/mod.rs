@@ -36,8 +36,8 @@ pub(crate) use self::link::{Member, MemberState, Objection, Pending};
 use self::membership::Membership;
 use self::writer::TransactionWriter;
 use super::cluster::Cluster;
+use super::jobs::{Job, WriterExit};
 use super::tenure::Tenure;
-use super::writer::{Job, WriterExit};
 use crate::decide::owner::Turn;
 
 /// One membership that is ready to serve.

@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 
 use super::membership::Membership;
 use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::settings::DEADLINE;
-use crate::marks::ledger::etcd::writer::WriterExit;
 
 /// Never returns.
 pub(super) async fn run(member: &Membership) -> WriterExit {

@@ -20,9 +20,9 @@ use super::values::{
 };
 use crate::decide::crew::{GateId, Want};
 use crate::decide::proof::{Leftovers, UncleanRun, Wait};
+use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::pages::{ReadError, all_below};
 use crate::marks::ledger::etcd::values::{json, read_session};
-use crate::marks::ledger::etcd::writer::WriterExit;
 use crate::observe::paced;
 
 /// Never returns.

@@ -29,12 +29,12 @@ use crate::decide::crew::{Act, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Session};
 use crate::marks::ledger::StoreError;
-use crate::marks::ledger::etcd::batch::Caller;
 use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::jobs::Caller;
+use crate::marks::ledger::etcd::jobs::{Job, WriterExit, read_aside};
 use crate::marks::ledger::etcd::pages::next_audit;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
-use crate::marks::ledger::etcd::writer::{Job, WriterExit, read_aside};
 
 pub(super) struct TransactionWriter {
     member: Rc<Membership>,

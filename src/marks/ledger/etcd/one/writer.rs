@@ -6,50 +6,26 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use etcd_client::{KeyValue, TxnResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::OpenError;
-use super::batch::{Bounds, Caller, Marks, Pending, held};
-use super::cluster::{Answer, Cluster, keys_read};
-use super::failure::Failure;
-use super::floors::{HeldFloors, Step};
+use super::batch::{Bounds, Marks, held};
 use super::marker::MarkerWriter;
-use super::pages::{ReadError, all_marks, audit_trail, next_audit, scan};
-use super::pause::Pause;
-use super::tenure::Tenure;
-use super::values::{self, NAME_BYTES_MAX};
 use crate::decide::owner::{Revision, StoredMark, Verdict, judge};
-use crate::marks::ledger::{AuditEntry, FloorChange, Floors, NamedMarks, StoreError};
+use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
+use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::floors::{HeldFloors, Step};
+use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, read_aside};
+use crate::marks::ledger::etcd::pages::{ReadError, all_marks, next_audit};
+use crate::marks::ledger::etcd::pause::Pause;
+use crate::marks::ledger::etcd::tenure::Tenure;
+use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
+use crate::marks::ledger::{FloorChange, Floors, NamedMarks, StoreError};
 
-/// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
-/// queue.
-pub(super) enum Job {
-    Change(Pending),
-    Floors(FloorChange, Caller),
-    Scan {
-        prefix: String,
-        after: Option<String>,
-        limit: usize,
-        reply: SyncSender<Result<NamedMarks, StoreError>>,
-    },
-    AuditTrail(usize, SyncSender<Result<Vec<AuditEntry>, StoreError>>),
-    Settle(Duration, SyncSender<Result<(), StoreError>>),
-    Close(bool, SyncSender<Result<(), StoreError>>),
-}
-
-/// Why the writing has ended.
-pub(super) enum WriterExit {
-    /// The tenure is over, for this reason.
-    Over(String),
-    /// The ledger was closed, with this result. The caller gets it once everything is done.
-    Closed(SyncSender<Result<(), StoreError>>, Result<(), StoreError>),
-}
-
-pub(super) struct Writer {
+pub(in crate::marks::ledger::etcd) struct Writer {
     cluster: Arc<Cluster>,
     tenure: Arc<Tenure>,
     marks: Marks,
@@ -60,7 +36,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(
+    pub(in crate::marks::ledger::etcd) fn new(
         cluster: Arc<Cluster>,
         tenure: Arc<Tenure>,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
@@ -78,7 +54,10 @@ impl Writer {
 
     /// Reads all marks, which has to happen before [`Writer::run`]. `is_new` means that the prefix had no
     /// marker.
-    pub(super) async fn load(&mut self, is_new: bool) -> Result<NamedMarks, OpenError> {
+    pub(in crate::marks::ledger::etcd) async fn load(
+        &mut self,
+        is_new: bool,
+    ) -> Result<NamedMarks, OpenError> {
         let stored = all_marks(&self.cluster, self.tenure.revision.0).await?;
         if is_new && let Some(first) = stored.first() {
             return Err(OpenError::Incomplete {
@@ -113,12 +92,12 @@ impl Writer {
     }
 
     /// The floors, after [`Writer::load`].
-    pub(super) fn floors(&self) -> Floors {
+    pub(in crate::marks::ledger::etcd) fn floors(&self) -> Floors {
         self.floors.floors.clone()
     }
 
     /// Does the jobs until the tenure is over or the ledger is closed.
-    pub(super) async fn run(
+    pub(in crate::marks::ledger::etcd) async fn run(
         &mut self,
         jobs: &mut UnboundedReceiver<Job>,
         marker: &MarkerWriter<'_>,
@@ -397,38 +376,6 @@ impl Writer {
             queue.push_front(pending);
         }
         true
-    }
-}
-
-/// Starts a job that only reads, and gives any other back. Reads have tasks of their own, because the writes must not
-/// wait for an operator's page.
-pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
-    let cluster = Arc::clone(cluster);
-    match job {
-        Job::Scan {
-            prefix,
-            after,
-            limit,
-            reply,
-        } => tokio::task::spawn_local(async move {
-            let found = scan(&cluster, (&prefix, after.as_deref()), limit, 0).await;
-            let _gone = reply.send(found.map_err(|unread| unread.told()));
-        }),
-        Job::AuditTrail(limit, reply) => tokio::task::spawn_local(async move {
-            let found = audit_trail(&cluster, limit, 0).await;
-            let _gone = reply.send(found.map_err(|unread| unread.told()));
-        }),
-        Job::Change(_) | Job::Floors(..) | Job::Settle(..) | Job::Close(..) => return Some(job),
-    };
-    None
-}
-
-impl ReadError {
-    pub(super) fn told(&self) -> StoreError {
-        match self {
-            ReadError::Failure(failure) => failure.told(),
-            ReadError::Fatal(error) => StoreError::Failed(error.to_string()),
-        }
     }
 }
 

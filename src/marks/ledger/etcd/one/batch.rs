@@ -3,62 +3,17 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use super::OpenError;
-use super::values::{self, Keys};
 use crate::decide::owner::{Attempt, Revision, StoredMark};
-use crate::marks::ledger::{Change, Done, StoreError};
-
-/// A caller that waits for an answer. If it is dropped without one, the answer is that this instance is not
-/// the owner any more; its change may be durable or not.
-pub(super) struct Caller(Option<Done>);
-
-impl Caller {
-    pub(super) fn new(done: Done) -> Caller {
-        Caller(Some(done))
-    }
-
-    pub(super) fn tell(&mut self, result: Result<(), StoreError>) {
-        if let Some(done) = self.0.take()
-            && catch_unwind(AssertUnwindSafe(|| done(result))).is_err()
-        {
-            tracing::error!("a callback of the ledger panicked; this is a bug");
-        }
-    }
-}
-
-impl Drop for Caller {
-    fn drop(&mut self) {
-        self.tell(Err(StoreError::NotOwner));
-    }
-}
-
-/// A change with its caller.
-pub(super) struct Pending {
-    pub(super) change: Change,
-    caller: Caller,
-}
+use crate::marks::ledger::Change;
+use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::jobs::Pending;
+use crate::marks::ledger::etcd::values::{self, Keys};
 
 impl Pending {
-    pub(super) fn new(change: Change, done: Done) -> Pending {
-        let caller = Caller::new(done);
-        Pending { change, caller }
-    }
-
-    /// The value that this change adds to the audit trail, if any.
-    pub(super) fn record(&self) -> Option<Vec<u8>> {
-        let audit = self.change.audit()?;
-        Some(values::write_reset(self.change.name(), self.change.mark(), audit))
-    }
-
-    pub(super) fn answer(mut self, result: Result<(), StoreError>) {
-        self.caller.tell(result);
-    }
-
     /// About how many bytes this change adds to a request. The name is in the comparison, in the write and in
     /// the read.
     fn bytes(&self) -> usize {

@@ -16,18 +16,18 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::batch::Caller;
-use super::cluster::Cluster;
-use super::failure::Failure;
-use super::pages::all_below;
-use super::pause::Pause;
-use super::tenure::Tenure;
-use super::values::{after_all_that_start_with, read_session, write_session};
 use crate::decide::proof::{Leftovers, Reach, Session};
+use crate::marks::ledger::etcd::cluster::Cluster;
+use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::jobs::Caller;
+use crate::marks::ledger::etcd::pages::all_below;
+use crate::marks::ledger::etcd::pause::Pause;
+use crate::marks::ledger::etcd::tenure::Tenure;
+use crate::marks::ledger::etcd::values::{after_all_that_start_with, read_session, write_session};
 use crate::marks::ledger::{Done, Sessions, StoreError};
 
 /// The ledger's side of the record.
-pub(super) struct OwnSessions {
+pub(in crate::marks::ledger::etcd) struct OwnSessions {
     notes: UnboundedSender<Note>,
     /// The sessions of earlier runs. `None` if they have left no key.
     left: Mutex<Option<Vec<Session>>>,
@@ -73,7 +73,7 @@ impl Sessions for OwnSessions {
 }
 
 /// Writes the keys, beside the writer of the marks. It holds one entry for each session that is open or has a key.
-pub(super) struct SessionWriter<'t> {
+pub(in crate::marks::ledger::etcd) struct SessionWriter<'t> {
     cluster: &'t Cluster,
     tenure: &'t Tenure,
     notes: UnboundedReceiver<Note>,
@@ -99,7 +99,10 @@ struct Step {
 }
 
 /// Reads what earlier runs have left, whichever mode they had. Tries again until this succeeds.
-pub(super) async fn begin<'t>(cluster: &'t Cluster, tenure: &'t Tenure) -> (OwnSessions, SessionWriter<'t>) {
+pub(in crate::marks::ledger::etcd) async fn begin<'t>(
+    cluster: &'t Cluster,
+    tenure: &'t Tenure,
+) -> (OwnSessions, SessionWriter<'t>) {
     let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
     let keys = loop {
         match all_below(cluster, &cluster.keys.sessions()).await {
@@ -135,7 +138,7 @@ pub(super) async fn begin<'t>(cluster: &'t Cluster, tenure: &'t Tenure) -> (OwnS
 
 impl SessionWriter<'_> {
     /// Works until it is dropped with the tenure. The callers that still wait then get a refusal.
-    pub(super) async fn run(mut self) -> Infallible {
+    pub(in crate::marks::ledger::etcd) async fn run(mut self) -> Infallible {
         let (cluster, mut pause) = (self.cluster, Pause::new(PAUSE_MIN, PAUSE_MAX));
         loop {
             self.wait_for_work().await;

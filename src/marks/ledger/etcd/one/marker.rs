@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnResponse};
 
-use super::cluster::{Cluster, keys_read};
-use super::failure::Failure;
-use super::leases::revoke;
-use super::pause::Pause;
-use super::settings::DEADLINE;
-use super::tenure::Tenure;
-use super::values::{self, MarkerValue};
 use crate::base::clock::wall_ms;
 use crate::decide::owner::{Marker, at_the_end, settled_in};
 use crate::marks::ledger::StoreError;
+use crate::marks::ledger::etcd::cluster::{Cluster, keys_read};
+use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::leases::revoke;
+use crate::marks::ledger::etcd::pause::Pause;
+use crate::marks::ledger::etcd::settings::DEADLINE;
+use crate::marks::ledger::etcd::tenure::Tenure;
+use crate::marks::ledger::etcd::values::{self, MarkerValue};
 
 /// Writes the marker for one tenure.
-pub(super) struct MarkerWriter<'t> {
-    pub(super) cluster: &'t Cluster,
-    pub(super) tenure: &'t Tenure,
+pub(in crate::marks::ledger::etcd) struct MarkerWriter<'t> {
+    pub(in crate::marks::ledger::etcd) cluster: &'t Cluster,
+    pub(in crate::marks::ledger::etcd) tenure: &'t Tenure,
     /// The largest `settle_after` that the marker may hold now.
-    pub(super) settle_after: Cell<Duration>,
+    pub(in crate::marks::ledger::etcd) settle_after: Cell<Duration>,
 }
 
 impl MarkerWriter<'_> {
@@ -44,7 +44,7 @@ impl MarkerWriter<'_> {
 
     /// Gives the prefix up. One transaction deletes the owner's key, and writes into the marker that this
     /// instance has stopped. `clean` says that everything is settled too.
-    pub(super) async fn resign(&self, clean: bool) -> Result<(), StoreError> {
+    pub(in crate::marks::ledger::etcd) async fn resign(&self, clean: bool) -> Result<(), StoreError> {
         // This comes first, because another instance may be the owner as soon as the transaction takes
         // effect.
         self.tenure.end("the ledger was closed");
