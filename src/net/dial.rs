@@ -2,15 +2,14 @@
 //! others. So the attempts overlap, as in RFC 8305: the next one starts after a short delay, and the first
 //! one that succeeds counts.
 
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
+
+use super::race::staggered;
 
 /// How long an address is tried alone.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
@@ -32,39 +31,12 @@ pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, E> {
     let began = Instant::now();
-    let mut untried = lookup_host(name).await?.collect::<Vec<_>>().into_iter();
-    let count = u32::try_from(untried.len()).unwrap_or(u32::MAX).max(1);
+    let addresses: Vec<_> = lookup_host(name).await?.collect();
+    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
     let head_start = (patience.saturating_sub(began.elapsed()) / 2 / count).min(HEAD_START_MAX);
-    let mut running = Vec::new();
-    let mut failure = None;
-    loop {
-        running.extend(untried.next().map(|address| Box::pin(attempt(address))));
-        if running.is_empty() {
-            let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
-            return Err(failure.unwrap_or_else(no_address));
-        }
-        let mut next_start = pin!(sleep_until(Instant::now() + head_start));
-        let ended = poll_fn(|cx| match poll_first(&mut running, cx) {
-            Poll::Pending if untried.len() > 0 => next_start.as_mut().poll(cx).map(|()| None),
-            ended => ended.map(Some),
-        });
-        match ended.await {
-            Some(Ok(done)) => return Ok(done),
-            Some(Err(error)) => failure = Some(error),
-            None => {}
-        }
-    }
-}
-
-/// Removes the first attempt that has ended, and gives its result.
-fn poll_first<F: Future>(running: &mut Vec<Pin<Box<F>>>, cx: &mut Context<'_>) -> Poll<F::Output> {
-    for at in 0..running.len() {
-        if let Poll::Ready(result) = running[at].as_mut().poll(cx) {
-            drop(running.remove(at));
-            return Poll::Ready(result);
-        }
-    }
-    Poll::Pending
+    let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
+    let ended = staggered(addresses, head_start, attempt).await;
+    ended.map_err(|mut errors| errors.pop().unwrap_or_else(no_address))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod ask;
 mod dial;
 mod duplex;
 pub mod linger;
+pub(crate) mod race;
 mod session;
 mod splice_pipe;
 mod syscalls;

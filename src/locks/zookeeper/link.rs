@@ -19,11 +19,10 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Error, MultiWriteError, SessionState};
 
 use super::Ensemble;
-use super::race::staggered;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::Trouble;
-use crate::locks::servers::{PATIENCE, within};
+use crate::locks::servers::{PATIENCE, first_answer, within};
 
 pub(super) struct Link {
     /// It knows only this member. With several, it would often choose the one that hangs a second time.
@@ -65,7 +64,7 @@ impl Search<'_> {
     pub(super) async fn run(&self, start: usize) -> Result<Link, Trouble> {
         let count = self.ensemble.hosts.len();
         let attempts: Vec<_> = (0..count).map(|n| self.try_host((start + n) % count)).collect();
-        staggered(attempts, self.stagger).await
+        first_answer(attempts, self.stagger).await
     }
 
     /// One name can stand for several members.
@@ -81,7 +80,7 @@ impl Search<'_> {
                 attempts.push(self.try_address(host, address));
             }
         }
-        staggered(attempts, self.stagger).await
+        first_answer(attempts, self.stagger).await
     }
 
     async fn try_address(&self, host: usize, address: SocketAddr) -> Result<Link, Trouble> {

@@ -15,7 +15,6 @@ mod listing;
 mod lock;
 mod observer;
 mod queue;
-mod race;
 mod session;
 mod settings;
 

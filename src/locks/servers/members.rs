@@ -4,14 +4,13 @@
 //! So a request may arrive several times, and late. It must do no harm then.
 
 use std::cell::Cell;
-use std::future::poll_fn;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use super::super::{Doing, Trouble};
+use super::super::Trouble;
 use super::PATIENCE;
+use crate::net::race::Race;
 
 /// Members of which any one can answer.
 pub(in crate::locks) struct Members<M> {
@@ -31,13 +30,6 @@ pub(in crate::locks) enum Pace {
     Usual,
     /// All are asked again: an open question may hang at a leader that has been replaced since.
     Renewal,
-}
-
-/// An open question.
-struct Attempt<'a, T> {
-    member: usize,
-    began: Instant,
-    answer: Doing<'a, T>,
 }
 
 impl<M> Members<M> {
@@ -60,30 +52,27 @@ impl<M> Members<M> {
         let (count, patience) = (self.all.len(), self.patience(pace));
         let end = Instant::now() + patience;
         let mut order = (self.first.get()..).map(|turn| turn % count);
-        let (mut open, mut asked) = (Vec::<Attempt<'_, T>>::new(), 0);
+        let (mut open, mut asked) = (Race::<(usize, Instant), _>(Vec::new()), 0);
         let mut said = format!("{}: no answer within {patience:.0?}", self.present().0);
         'asking: while Instant::now() < end {
-            let is_due = |at: &usize| pace == Pace::Renewal || open.iter().all(|open| open.member != *at);
+            let is_due = |at: &usize| pace == Pace::Renewal || open.0.iter().all(|((of, _), _)| of != at);
             if let Some(member) = order.by_ref().take(count).find(is_due) {
                 let (address, known) = &self.all[member];
-                open.push(Attempt {
-                    member,
-                    began: Instant::now(),
-                    answer: Box::pin(question(address, known)),
-                });
+                let answer = Box::pin(question(address, known));
+                open.0.push(((member, Instant::now()), answer));
                 asked += 1;
             }
             let next = end.min(Instant::now() + self.head_start());
-            while let Ok((ended, answer)) = timeout_at(next, poll_fn(|cx| poll_any(&mut open, cx))).await {
+            while let Some(((member, began), answer)) = open.next_ended(Some(next)).await {
                 let Err(Trouble::Away(what)) = answer else {
-                    self.first.set(ended.member);
-                    self.took.set(Some(ended.began.elapsed()));
+                    self.first.set(member);
+                    self.took.set(Some(began.elapsed()));
                     return answer;
                 };
-                said = format!("{}: {what}", self.all[ended.member].0);
+                said = format!("{}: {what}", self.all[member].0);
                 if asked < count {
                     break;
-                } else if open.is_empty() {
+                } else if open.0.is_empty() {
                     break 'asking;
                 }
             }
@@ -113,19 +102,6 @@ impl<M> Members<M> {
         };
         wanted.clamp(PATIENCE, PATIENCE_MAX)
     }
-}
-
-/// Removes the first attempt that has ended, and gives its result.
-fn poll_any<'a, T>(
-    open: &mut Vec<Attempt<'a, T>>,
-    cx: &mut Context<'_>,
-) -> Poll<(Attempt<'a, T>, Result<T, Trouble>)> {
-    for at in 0..open.len() {
-        if let Poll::Ready(answer) = open[at].answer.as_mut().poll(cx) {
-            return Poll::Ready((open.remove(at), answer));
-        }
-    }
-    Poll::Pending
 }
 
 pub(in crate::locks) const PATIENCE_MAX: Duration = Duration::from_secs(8);
