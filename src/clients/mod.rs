@@ -1,1 +1,3 @@
 //! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
+
+pub(crate) mod etcd;

@@ -9,7 +9,7 @@
 mod barrier;
 mod consul;
 mod election;
-pub(crate) mod etcd;
+mod etcd;
 mod exec;
 mod kubernetes;
 mod lease;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use etcd_client::{
-    Certificate, Client, ConnectOptions, Error, Identity, KeyValue, LeaseGrantOptions, ResponseHeader,
-    TlsOptions, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchStream,
+    Client, ConnectOptions, Error, KeyValue, LeaseGrantOptions, ResponseHeader, TlsOptions, Txn, TxnOp,
+    TxnOpResponse, WatchOptions, WatchStream,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -19,6 +19,7 @@ use super::errors::{etcd_says, is_lease_gone, needs_login};
 use super::risks;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::etcd;
 
 pub(super) struct Cluster {
     /// Each member with its connection. Open questions share it, because a login is much work for etcd.
@@ -66,7 +67,7 @@ impl Cluster {
             return Err("this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name".into());
         }
         let files = url.options(["cacert", "cert", "key"])?;
-        let options = ConnectOptions::new().with_require_leader(true);
+        let options = ConnectOptions::new();
         let (kind, options) = match &*url.scheme {
             "etcds" => ("https", options.with_tls(certificates(files)?)),
             "etcd" if files == [None; 3] => ("http", options),
@@ -250,7 +251,7 @@ impl Cluster {
                 return Ok(known);
             }
         }
-        let client = Client::connect([endpoint], Some(self.options.clone())).await?;
+        let client = etcd::client(endpoint, self.options.clone()).await?;
         self.connections.set(self.connections.get() + 1);
         let connection = Rc::new(Connection {
             client,
@@ -267,12 +268,7 @@ impl Cluster {
     async fn log_in(&self, connection: &Connection, over: u64) -> Result<u64, Error> {
         let mut logins = connection.logins.lock().await;
         if *logins == over {
-            // All clones of a client share the login.
-            match connection.client.clone().update_user(self.login.clone()).await {
-                // etcdctl goes on too.
-                Err(error) if etcd_says(&error, "authentication is not enabled") => {}
-                done => done?,
-            }
+            etcd::log_in(&connection.client, self.login.clone()).await?;
             *logins += 1;
         }
         Ok(*logins)
@@ -303,25 +299,15 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsO
         })
         .transpose()
     };
-    let options = match file(authority, "cacert")? {
-        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
-        None => {
-            // The client of etcd would only say "transport error".
-            if crate::net::system_authorities().is_err() {
-                crate::locks::warnings::warn(
-                    "this machine has no CA certificates; install them, or name etcd's with the option cacert",
-                );
-            }
-            TlsOptions::new().with_native_roots()
-        }
-    };
-    match (file(certificate, "cert")?, file(key, "key")?) {
-        (Some(certificate), Some(key)) => Ok(options.identity(Identity::from_pem(certificate, key))),
-        _ if certificate.or(key).is_some() => {
-            Err("the options cert and key need each other; give both".into())
-        }
-        _ => Ok(options),
+    let authority = file(authority, "cacert")?;
+    if authority.is_none() && crate::net::system_authorities().is_err() {
+        warn("this machine has no CA certificates; install them, or name etcd's with the option cacert");
     }
+    let pair = file(certificate, "cert")?.zip(file(key, "key")?);
+    if pair.is_none() && certificate.or(key).is_some() {
+        return Err("the options cert and key need each other; give both".into());
+    }
+    Ok(etcd::tls(authority, pair))
 }
 
 const LOGINS_MAX: usize = 5;

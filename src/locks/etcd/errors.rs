@@ -3,35 +3,9 @@
 use etcd_client::Error;
 
 use super::super::Trouble;
-
-/// Whether a new login would help: the token has expired, or the users and roles were changed since it was
-/// issued, or the connection was made while etcd needed no login.
-pub(crate) fn is_login_over(code: i32, text: &str) -> bool {
-    let says = |part: &str| text.contains(part);
-    match code {
-        UNAUTHENTICATED => true,
-        INVALID_ARGUMENT => says("revision of auth store is old") || says("user name is empty"),
-        // Older versions have no code for it.
-        UNKNOWN => says("revision in header is old"),
-        _ => false,
-    }
-}
-
-/// An error with its causes, because the outermost text is often only "transport error".
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    with_causes(error.to_string(), error.source())
-}
-
-fn with_causes(mut text: String, mut cause: Option<&(dyn std::error::Error + 'static)>) -> String {
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
-}
+use crate::clients::etcd::{
+    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over, with_causes,
+};
 
 pub(super) fn needs_login(error: &Error) -> bool {
     matches!(error, Error::GRpcStatus(status) if is_login_over(status.code() as i32, status.message()))
@@ -77,10 +51,3 @@ impl From<Error> for Trouble {
         }
     }
 }
-
-// gRPC's codes.
-const UNKNOWN: i32 = 2;
-const INVALID_ARGUMENT: i32 = 3;
-const NOT_FOUND: i32 = 5;
-const PERMISSION_DENIED: i32 = 7;
-const UNAUTHENTICATED: i32 = 16;

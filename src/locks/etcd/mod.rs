@@ -12,7 +12,7 @@
 mod barrier;
 mod cluster;
 mod election;
-pub(crate) mod errors;
+mod errors;
 mod observer;
 mod risks;
 

@@ -18,6 +18,7 @@ use super::failure::Failure;
 use super::history::{History, Origin};
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
+use crate::clients::etcd;
 
 /// A connection with an open request gets a ping after this silence. etcd closes the connections of clients
 /// that ping more often than each 5 s.
@@ -266,7 +267,6 @@ impl Cluster {
             return Ok(client.clone());
         }
         let mut options = ConnectOptions::new()
-            .with_require_leader(true)
             .with_keep_alive(PING_AFTER, PING_TIMEOUT)
             .with_keep_alive_while_idle(false)
             .with_connect_timeout(DEADLINE);
@@ -274,7 +274,7 @@ impl Cluster {
             let tls = self.settings.tls.clone().unwrap_or_default();
             options = options.with_tls(tls.options().map_err(Failure::Denied)?);
         }
-        let client = Client::connect([&member.endpoint], Some(options))
+        let client = etcd::client(&member.endpoint, options)
             .await
             .map_err(|error| Failure::of(&error))?;
         self.log_in(&client).await?;
@@ -282,19 +282,15 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Logs in. All clones of a client share the login.
     async fn log_in(&self, client: &Client) -> Result<(), Failure> {
         let Some(login) = &self.settings.login else {
             return Ok(());
         };
         let password = login.password().map_err(Failure::Denied)?;
         let user = Some((login.username.clone(), password));
-        match client.clone().update_user(user).await {
-            Ok(()) => Ok(()),
-            // This etcd has no users, so no login is needed. etcdctl does the same.
-            Err(error) if error.to_string().contains("authentication is not enabled") => Ok(()),
-            Err(error) => Err(Failure::of(&error)),
-        }
+        etcd::log_in(client, user)
+            .await
+            .map_err(|error| Failure::of(&error))
     }
 
     /// Notes that a member has another history, and gives the failure that says so.

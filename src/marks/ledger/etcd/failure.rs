@@ -3,7 +3,7 @@
 
 use etcd_client::Error;
 
-use crate::locks::etcd::errors::{chain, is_login_over};
+use crate::clients::etcd::{INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over};
 use crate::marks::ledger::StoreError;
 
 /// Why a request has no result. Except for [`Failure::Unreachable`] and [`Failure::Foreign`], nothing was written.
@@ -102,9 +102,6 @@ fn of_status(code: i32, text: &str) -> Failure {
 }
 
 // gRPC's codes.
-const INVALID_ARGUMENT: i32 = 3;
-const NOT_FOUND: i32 = 5;
-const PERMISSION_DENIED: i32 = 7;
 const RESOURCE_EXHAUSTED: i32 = 8;
 const OUT_OF_RANGE: i32 = 11;
 

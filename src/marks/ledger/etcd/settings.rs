@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_client::{Certificate, Identity, TlsOptions};
+use etcd_client::TlsOptions;
 
 use super::OpenError;
+use crate::clients::etcd;
 /// Certificates for connections to etcd. The files are read again for each connection, so that renewed ones
 /// need no restart.
 pub use crate::config::EtcdTls as Tls;
@@ -96,17 +97,15 @@ impl Login {
 
 impl Tls {
     pub(super) fn options(&self) -> Result<TlsOptions, String> {
-        let mut options = match &self.ca_file {
-            Some(file) => TlsOptions::new().ca_certificate(Certificate::from_pem(read(file)?)),
-            None => {
-                // Without authorities, the client of etcd would only say "transport error".
-                system_authorities().map_err(|unfit| unfit.what)?;
-                TlsOptions::new().with_native_roots()
-            }
-        };
-        if let Some((certificate, key)) = &self.pair {
-            options = options.identity(Identity::from_pem(read(certificate)?, read(key)?));
+        let authority = self.ca_file.as_deref().map(read).transpose()?;
+        if authority.is_none() {
+            system_authorities().map_err(|unfit| unfit.what)?;
         }
+        let pair = match &self.pair {
+            Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
+            None => None,
+        };
+        let mut options = etcd::tls(authority, pair);
         if let Some(name) = &self.server_name {
             options = options.domain_name(name);
         }

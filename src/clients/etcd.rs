@@ -1,0 +1,66 @@
+//! A connection to one member of etcd: TLS, the login, and the errors that all callers read alike.
+
+use etcd_client::{Certificate, Client, ConnectOptions, Error, Identity, TlsOptions};
+
+/// TLS from the contents of files in PEM. Without `authority`, the machine's authorities count. The caller should
+/// check that it has some, because the library would only say "transport error".
+pub(crate) fn tls(authority: Option<Vec<u8>>, pair: Option<(Vec<u8>, Vec<u8>)>) -> TlsOptions {
+    let options = match authority {
+        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
+        None => TlsOptions::new().with_native_roots(),
+    };
+    match pair {
+        Some((certificate, key)) => options.identity(Identity::from_pem(certificate, key)),
+        None => options,
+    }
+}
+
+/// The client connects with its first request. A member without a leader refuses at once.
+pub(crate) async fn client(endpoint: &str, options: ConnectOptions) -> Result<Client, Error> {
+    Client::connect([endpoint], Some(options.with_require_leader(true))).await
+}
+
+/// Logs in with a user and a password. All clones of a client share the login.
+pub(crate) async fn log_in(client: &Client, login: Option<(String, String)>) -> Result<(), Error> {
+    match client.clone().update_user(login).await {
+        // This etcd has no users, so no login is needed. etcdctl goes on too.
+        Err(error) if error.to_string().contains("authentication is not enabled") => Ok(()),
+        done => done,
+    }
+}
+
+/// Whether a new login would help: the token has expired, or the users and roles were changed since it was
+/// issued, or the connection was made while etcd needed no login.
+pub(crate) fn is_login_over(code: i32, text: &str) -> bool {
+    let says = |part: &str| text.contains(part);
+    match code {
+        UNAUTHENTICATED => true,
+        INVALID_ARGUMENT => says("revision of auth store is old") || says("user name is empty"),
+        // Older versions have no code for it.
+        UNKNOWN => says("revision in header is old"),
+        _ => false,
+    }
+}
+
+/// An error with its causes, because the outermost text is often only "transport error".
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    with_causes(error.to_string(), error.source())
+}
+
+pub(crate) fn with_causes(mut text: String, mut cause: Option<&(dyn std::error::Error + 'static)>) -> String {
+    while let Some(error) = cause {
+        let more = error.to_string();
+        if !text.contains(&more) {
+            text = format!("{text}: {more}");
+        }
+        cause = error.source();
+    }
+    text
+}
+
+// gRPC's codes.
+const UNKNOWN: i32 = 2;
+pub(crate) const INVALID_ARGUMENT: i32 = 3;
+pub(crate) const NOT_FOUND: i32 = 5;
+pub(crate) const PERMISSION_DENIED: i32 = 7;
+const UNAUTHENTICATED: i32 = 16;
