@@ -1,3 +1,5 @@
 //! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
 
 pub(crate) mod etcd;
+pub(crate) mod options;
+pub(crate) mod tls;

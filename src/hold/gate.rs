@@ -11,8 +11,9 @@ use std::fmt::Display;
 
 use self::options::Options;
 pub(super) use self::place::Place;
-use super::tls_options::{Mode, TlsOptions};
+use super::tls_options::{TlsOptions, checks_as_node};
 use crate::base::url::Parts;
+use crate::clients::tls::Mode;
 
 /// A URL that leads to a gate. It has no `Debug`, because that would show the password.
 #[derive(Clone)]
@@ -228,17 +229,17 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
         Protocol::Redis if scheme.has_tls => {
             Ok(TlsOptions::of_redis(&options.take_all(TlsOptions::is_for_tls)))
         }
-        Protocol::Http if scheme.has_tls => Ok(TlsOptions::with(Mode::Required)),
-        Protocol::Http | Protocol::Redis | Protocol::Tcp => Ok(TlsOptions::with(Mode::Off)),
+        Protocol::Http if scheme.has_tls => Ok(TlsOptions::with(Mode::Require)),
+        Protocol::Http | Protocol::Redis | Protocol::Tcp => Ok(TlsOptions::with(Mode::Disable)),
         Protocol::Postgres | Protocol::Mysql => {
             let given = options.clone().take_all(TlsOptions::is_for_tls);
             let is_postgres = scheme.protocol == Protocol::Postgres;
             let tls = TlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
-            if tls.mode != Mode::Off {
+            if tls.mode != Mode::Disable {
                 options.take_all(TlsOptions::is_for_tls);
                 options.extend(tls.switch_off.clone());
                 // Without TLS, these drivers send a password that the server has not cached only with this option.
-                let is_node = given.iter().any(|one| one.checks_as_node().is_some());
+                let is_node = given.0.iter().any(|one| checks_as_node(one).is_some());
                 let needs_key = !is_postgres && (scheme.driver == "jdbc" || is_node);
                 if needs_key && !options.has(&["allowpublickeyretrieval"]) {
                     options.extend(Some("allowPublicKeyRetrieval=true".into()));

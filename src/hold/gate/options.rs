@@ -3,7 +3,8 @@
 
 use super::Protocol;
 use crate::base::url::Parts;
-use crate::hold::tls_options::Setting;
+use crate::clients::options::Options as Settings;
+use crate::hold::tls_options::setting;
 
 #[derive(Clone)]
 pub(super) struct Options {
@@ -28,24 +29,24 @@ impl Options {
         }
     }
 
-    /// Whether there is an option with one of these [plain names](Setting::name).
+    /// Whether there is an option with one of these [plain names](crate::clients::options::plain).
     pub(super) fn has(&self, names: &[&str]) -> bool {
         let mut all = self.written.iter();
-        all.any(|option| names.contains(&&*Setting::read(option).name))
+        all.any(|option| names.contains(&&*setting(option).name))
     }
 
     /// Removes the options with these plain names. Returns their values that are not empty.
     pub(super) fn take(&mut self, names: &[&str]) -> Vec<String> {
-        let taken = self.take_all(|name| names.contains(&name)).into_iter();
+        let taken = self.take_all(|name| names.contains(&name)).0.into_iter();
         let values = taken.map(|setting| setting.value);
         values.filter(|value| !value.is_empty()).collect()
     }
 
-    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<Setting> {
+    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&str) -> bool) -> Settings {
         let taken = self
             .written
-            .extract_if(.., |option| is_wanted(&Setting::read(option).name));
-        taken.map(|option| Setting::read(&option)).collect()
+            .extract_if(.., |option| is_wanted(&setting(option).name));
+        Settings(taken.map(|option| setting(&option)).collect())
     }
 
     pub(super) fn extend(&mut self, option: Option<String>) {

@@ -13,7 +13,8 @@ use super::tls::Connector;
 use super::{Protocol, Scheme};
 use crate::base::percent::encoded;
 use crate::base::url::Host;
-use crate::hold::tls_options::{Mode, TlsOptions};
+use crate::clients::tls::Mode;
+use crate::hold::tls_options::TlsOptions;
 use crate::net::{Stream, dial};
 
 #[derive(Clone)]
@@ -49,17 +50,21 @@ impl Place {
                 (
                     written.to_owned(),
                     host.port,
-                    (options.mode != Mode::Off).then(load),
+                    (options.mode != Mode::Disable).then(load),
                 )
             }
         };
-        if let (Mode::Required, Some(Err(error))) = (options.mode, &tls) {
+        if let (Mode::Require, Some(Err(error))) = (options.mode, &tls) {
             return Err(error.clone());
         }
         Ok(Place {
             scheme: scheme.family.clone(),
             host,
-            tls_mode: if tls.is_some() { options.mode } else { Mode::Off },
+            tls_mode: if tls.is_some() {
+                options.mode
+            } else {
+                Mode::Disable
+            },
             protocol: scheme.protocol,
             address,
             port: port.or(scheme.usual_port).unwrap_or_default(),
@@ -137,10 +142,10 @@ impl Place {
     /// The URL requires TLS, and the gate doesn't offer it.
     pub(in crate::hold) fn uses_tls(&self, is_offered: bool) -> io::Result<bool> {
         match self.tls_mode {
-            Mode::Required if !is_offered => Err(io::Error::other(
+            Mode::Require if !is_offered => Err(io::Error::other(
                 "the URL asks for TLS, and the gate does not offer it",
             )),
-            mode => Ok(is_offered && mode != Mode::Off),
+            mode => Ok(is_offered && mode != Mode::Disable),
         }
     }
 

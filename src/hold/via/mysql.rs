@@ -13,8 +13,8 @@ use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
 use super::refusals::{Request, database_refusal, is_for_token, statement};
 use super::relay::{Dialect, Session, relay};
 use crate::base::percent;
+use crate::clients::tls::Mode;
 use crate::hold::gate::Place;
-use crate::hold::tls_options::Mode;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
@@ -140,7 +140,7 @@ impl Handshake {
             gate = Endpoint::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
-        let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Off);
+        let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable);
         self.login = Some(login);
         self.relay_password_check((client, &mut gate), port, switch)
             .await?;

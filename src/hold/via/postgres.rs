@@ -13,9 +13,9 @@ use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
 use super::refusals::{Request, database_refusal, statement};
 use super::relay::{Dialect, Session, relay};
 use super::{Port, login};
+use crate::clients::tls::Mode;
 use crate::hold::gate::Place;
 use crate::hold::presented::Presented;
-use crate::hold::tls_options::Mode;
 use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
 
 /// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
@@ -224,7 +224,7 @@ async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io
 
 async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Endpoint> {
     let mut gate = Endpoint::new(place.connect().await?);
-    if place.tls_mode != Mode::Off {
+    if place.tls_mode != Mode::Disable {
         gate.send(&SSL_REQUEST).await?;
         let answer = gate.peek(1).await?[0];
         // A gate that is full sends its error at once.

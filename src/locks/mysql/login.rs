@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use mysql_async::{ClientIdentity, Conn, Error, Opts, OptsBuilder, SslOpts};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::settings::{Place, Settings};
 use super::trouble;
+use crate::clients::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::sql::keepalive;
-use crate::locks::sql::tls::{Failed, Mode, Tls};
+use crate::locks::sql::login::{self, LoginError};
 use crate::net::dial_with;
 
 #[derive(Clone)]
@@ -73,16 +73,11 @@ impl Login {
     }
 
     pub(super) async fn log_in(&self) -> Result<Conn, Trouble> {
-        let late = || Trouble::Away(format!("no login within {:?}", self.login_max));
-        let attempt = async |with_tls| {
-            timeout(self.login_max, self.attempt(with_tls))
-                .await
-                .map_err(|_| late())?
-        };
-        self.tls.mode.log_in(attempt).await
+        let attempt = async |with_tls| self.attempt(with_tls).await;
+        login::log_in(self.tls.mode, self.login_max, attempt).await
     }
 
-    async fn attempt(&self, with_tls: bool) -> Result<Conn, Failed> {
+    async fn attempt(&self, with_tls: bool) -> Result<Conn, LoginError> {
         let mut logged_in = apart(self.options(with_tls, None)).await?;
         // The library can't check the authority alone. A check for a name that the certificate has is the same.
         if self.tls.mode == Mode::VerifyCa

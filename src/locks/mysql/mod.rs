@@ -16,11 +16,11 @@ use self::login::Login;
 use self::session::Host;
 use self::settings::Settings;
 use super::naming::Naming;
-use super::sql::tls::Mode;
 use super::sql::{Members, SqlLock};
 use super::url::{Form, Url};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
+use crate::clients::tls::Mode;
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["mysql", "mariadb", "mysql2"],

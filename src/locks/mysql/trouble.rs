@@ -6,8 +6,8 @@ use mysql_async::{DriverError, Error, IoError};
 
 use super::SERVICE;
 use crate::locks::Trouble;
+use crate::locks::sql::login::LoginError;
 use crate::locks::sql::lost;
-use crate::locks::sql::tls::Failed;
 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Trouble {
@@ -25,9 +25,9 @@ impl From<Error> for Trouble {
     }
 }
 
-pub(super) fn at_login(error: Error, with_tls: bool) -> Failed {
+pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
     let trouble = match &error {
-        Error::Driver(DriverError::NoClientSslFlagFromServer) => return Failed::not_offered(),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => return LoginError::TlsNotOffered,
         Error::Driver(
             DriverError::UnknownAuthPlugin { .. }
             | DriverError::CleartextPluginDisabled
@@ -47,7 +47,7 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> Failed {
         Error::Io(IoError::Io(cause)) if with_tls && cause.kind() == ErrorKind::UnexpectedEof => error.into(),
         _ => return Trouble::from(error).into(),
     };
-    Failed::maybe_for_tls(trouble)
+    LoginError::MayDependOnTls(trouble)
 }
 
 /// A connection outlives a statement that fails or is killed, and so does its lock.

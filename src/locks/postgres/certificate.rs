@@ -6,7 +6,7 @@ use ring::digest;
 use rustls::ClientConfig;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::locks::sql::tls::{Mode, Tls};
+use crate::clients::tls::{Mode, Tls};
 use crate::net::ClientFiles;
 use crate::net::as_libpq::{self, Checked};
 

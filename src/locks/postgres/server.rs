@@ -13,7 +13,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use tokio_postgres::{CancelToken, Client, Config};
@@ -21,9 +20,10 @@ use tokio_postgres::{CancelToken, Client, Config};
 use super::settings::{Place, Settings};
 use super::{certificate, trouble};
 use crate::base::Buf;
+use crate::clients::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::sql::keepalive;
-use crate::locks::sql::tls::{Failed, Mode, Tls};
+use crate::locks::sql::login::{self, LoginError};
 use crate::net::{Duplex, Session, Stream, dial};
 
 /// How a client connects to one server and logs in.
@@ -91,13 +91,8 @@ impl Server {
     }
 
     pub(super) async fn log_in(&self) -> Result<Link, Trouble> {
-        let late = || Trouble::Away(format!("no login within {:?}", self.login_max));
-        let attempt = async |with_tls| {
-            timeout(self.login_max, self.attempt(with_tls))
-                .await
-                .map_err(|_| late())?
-        };
-        self.tls.mode.log_in(attempt).await
+        let attempt = async |with_tls| self.attempt(with_tls).await;
+        login::log_in(self.tls.mode, self.login_max, attempt).await
     }
 
     /// Ends the statement of another session.
@@ -106,7 +101,7 @@ impl Server {
         Ok(token.cancel_query_raw(Wire::new(stream), AsItIs).await?)
     }
 
-    async fn attempt(&self, with_tls: bool) -> Result<Link, Failed> {
+    async fn attempt(&self, with_tls: bool) -> Result<Link, LoginError> {
         let stream = self.stream(&self.address, with_tls).await;
         let stream = stream.map_err(|error| self.unreachable(&error, with_tls))?;
         let has_tls = stream.secured().is_some();
@@ -116,10 +111,9 @@ impl Server {
             .ssl_mode(SslMode::Require)
             .ssl_negotiation(SslNegotiation::Direct);
         let logged_in = config.connect_raw(Wire::new(stream), AsItIs).await;
-        let (client, connection) = logged_in.map_err(|error| {
-            let mut failed = trouble::at_login(error);
-            failed.may_depend_on_tls &= has_tls == with_tls;
-            failed
+        let (client, connection) = logged_in.map_err(|error| match trouble::at_login(error) {
+            error if has_tls == with_tls => error,
+            error => LoginError::Other(error.trouble()),
         })?;
         let version = connection.parameter("server_version").unwrap_or_default();
         let version = version
@@ -136,18 +130,20 @@ impl Server {
         })
     }
 
-    fn unreachable(&self, error: &io::Error, with_tls: bool) -> Failed {
+    fn unreachable(&self, error: &io::Error, with_tls: bool) -> LoginError {
         match error.kind() {
-            ErrorKind::Unsupported => Failed::not_offered(),
+            ErrorKind::Unsupported => LoginError::TlsNotOffered,
             ErrorKind::InvalidData if self.tls.mode >= Mode::VerifyCa => {
                 let more = if self.is_original { AS_LIBPQ } else { "" };
                 let cure =
                     "name the server's authority with sslrootcert=FILE, and its host as its certificate does";
                 Trouble::Refused(format!("TLS fails: {error}; {cure}{more}")).into()
             }
-            ErrorKind::InvalidData => Failed::maybe_for_tls(Trouble::Refused(format!("TLS fails: {error}"))),
+            ErrorKind::InvalidData => {
+                LoginError::MayDependOnTls(Trouble::Refused(format!("TLS fails: {error}")))
+            }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::ResourceBusy if with_tls => {
-                Failed::maybe_for_tls(Trouble::Away(error.to_string()))
+                LoginError::MayDependOnTls(Trouble::Away(error.to_string()))
             }
             ErrorKind::PermissionDenied if self.address.starts_with('/') => {
                 Trouble::Refused(format!("{error}; this user may not use the socket")).into()

@@ -5,8 +5,8 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use super::SERVICE;
 use crate::locks::Trouble;
+use crate::locks::sql::login::LoginError;
 use crate::locks::sql::lost;
-use crate::locks::sql::tls::Failed;
 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Trouble {
@@ -34,7 +34,7 @@ impl From<Error> for Trouble {
     }
 }
 
-pub(super) fn at_login(error: Error) -> Failed {
+pub(super) fn at_login(error: Error) -> LoginError {
     let text = text_of(&error);
     let check = format!("check the user, and the password in {}", SERVICE.password);
     let trouble = match error.code().map(SqlState::code) {
@@ -62,7 +62,7 @@ pub(super) fn at_login(error: Error) -> Failed {
         }
         _ => return Trouble::from(error).into(),
     };
-    Failed::maybe_for_tls(trouble)
+    LoginError::MayDependOnTls(trouble)
 }
 
 /// A session outlives a statement that fails or is cancelled, and so does its lock.

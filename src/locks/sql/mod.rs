@@ -7,9 +7,9 @@
 //! larger. So a server that lost the last commits in a failover doesn't go back, as far as the servers' clocks
 //! agree.
 
+pub(super) mod login;
 pub(super) mod options;
 mod primary;
-pub(super) mod tls;
 
 use std::time::Duration;
 

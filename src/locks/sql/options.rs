@@ -1,16 +1,11 @@
 //! The options in the URL of a database, and what the variables of its clients may add to them.
 
-use std::time::Duration;
-
 use crate::base::url::is_secret;
+use crate::clients::options::{Options, plain};
 use crate::locks::url::Url;
 
 /// Looks up a variable of the environment.
 pub(in crate::locks) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-/// Options by their plain names. Drivers spell one option in several ways: `ssl-mode`, `ssl_mode`, `sslMode`.
-#[derive(Default)]
-pub(in crate::locks) struct Options(Vec<(String, String)>);
 
 /// The plain names of a service's options, separated by spaces.
 pub(in crate::locks) struct Known {
@@ -21,17 +16,16 @@ pub(in crate::locks) struct Known {
     pub(in crate::locks) examples: &'static str,
 }
 
-impl Options {
-    /// # Errors
-    /// An option is unknown.
-    pub(in crate::locks) fn read(all: &[(String, String)], known: &Known) -> Result<Options, String> {
+impl Known {
+    /// Refuses an unknown option. `source` is what the error calls the place of the options.
+    pub(in crate::locks) fn read(&self, all: &[(String, String)], source: &str) -> Result<Options, String> {
         for (at, (name, _)) in all.iter().enumerate() {
             let plain = plain(name);
             let fits = |word: &str| {
                 word.strip_suffix('*')
                     .map_or(word == plain, |head| plain.starts_with(head))
             };
-            if known.used.split(' ').chain(known.ignored.split(' ')).any(fits) {
+            if self.used.split(' ').chain(self.ignored.split(' ')).any(fits) {
                 continue;
             }
             // After a password with a plain `&`, the name is a piece of that password.
@@ -40,68 +34,11 @@ impl Options {
                 false => format!("{name:?}"),
             };
             return Err(format!(
-                "the lock's URL has an unknown option {which}; leave it out. Among the options are lock, {}",
-                known.examples
+                "{source} has an unknown option {which}; leave it out. Among the options are lock, {}",
+                self.examples
             ));
         }
-        let all = all.iter().map(|(name, value)| (plain(name), value.clone()));
-        Ok(Options(all.collect()))
-    }
-
-    /// The last value of the options with these names, unless it is empty.
-    pub(in crate::locks) fn get(&self, names: &str) -> Option<&str> {
-        self.each(names).last().filter(|value| !value.is_empty())
-    }
-
-    /// All values of the options with these names, which are separated by spaces.
-    pub(in crate::locks) fn each(&self, names: &str) -> impl Iterator<Item = &str> {
-        let named = self
-            .0
-            .iter()
-            .filter(move |(name, _)| names.split(' ').any(|one| one == name));
-        named.map(|(_, value)| &**value)
-    }
-
-    /// Gives the option this value, unless it has one.
-    pub(in crate::locks) fn complete(&mut self, name: &str, value: Option<String>) {
-        if self.get(name).is_none() {
-            self.0.extend(value.map(|value| (name.to_owned(), value)));
-        }
-    }
-
-    /// Adds those of `other` that are missing.
-    pub(in crate::locks) fn complete_from(&mut self, other: Options) {
-        for (name, value) in other.0 {
-            self.complete(&name, Some(value));
-        }
-    }
-
-    pub(in crate::locks) fn flag(&self, names: &str) -> Result<Option<bool>, String> {
-        let wrong = || format!("the option {} must be true or false", first(names));
-        self.get(names)
-            .map(|value| flag(value).ok_or_else(wrong))
-            .transpose()
-    }
-
-    /// A time limit that is written in this unit. `None` for 0, which means that there is no limit.
-    pub(in crate::locks) fn limit(&self, names: &str, unit: Duration) -> Result<Option<Duration>, String> {
-        let wrong = |_| format!("the option {} must be a whole number", first(names));
-        let count = self
-            .get(names)
-            .map(str::parse::<i32>)
-            .transpose()
-            .map_err(wrong)?;
-        let count = count.filter(|count| *count > 0);
-        Ok(count.map(|count| unit * count.unsigned_abs()))
-    }
-
-    /// # Errors
-    /// The option has a value that is not among the plain words in `right`.
-    pub(in crate::locks) fn demand(&self, name: &str, right: &str, why: &str) -> Result<(), String> {
-        match self.get(name).map(plain) {
-            Some(value) if !right.split(' ').any(|word| word == value) => Err(why.to_owned()),
-            _ => Ok(()),
-        }
+        Ok(Options::new(all))
     }
 }
 
@@ -135,21 +72,4 @@ pub(in crate::locks) fn not_obeyed(source: &str, instead: &str, form: &str) -> S
 pub(in crate::locks) fn port(text: &str) -> Result<u16, String> {
     let port = text.trim().parse().ok().filter(|port| *port != 0);
     port.ok_or_else(|| "the port of the lock's server must be a number from 1 to 65535".into())
-}
-
-/// In small letters, without `-` and `_`.
-pub(in crate::locks) fn plain(word: &str) -> String {
-    word.replace(['-', '_'], "").to_ascii_lowercase()
-}
-
-pub(in crate::locks) fn flag(value: &str) -> Option<bool> {
-    match &*value.to_ascii_lowercase() {
-        "true" | "1" | "yes" | "on" => Some(true),
-        "false" | "0" | "no" | "off" => Some(false),
-        _ => None,
-    }
-}
-
-fn first(names: &str) -> &str {
-    names.split(' ').next().unwrap_or_default()
 }

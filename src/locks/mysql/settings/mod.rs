@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use super::SERVICE;
 use crate::base::url::Host;
+use crate::clients::options::{Options, flag};
+use crate::clients::tls::{Mode, Tls};
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, Known, Options, Variables, not_obeyed, plain};
-use crate::locks::sql::tls::{Mode, Tls};
+use crate::locks::sql::options::{self, Known, Variables, not_obeyed};
 use crate::locks::url::Url;
 
 /// It has no `Debug`, because that would show the password.
@@ -48,7 +49,7 @@ impl Settings {
     ) -> Result<Settings, String> {
         let sources = Sources {
             url,
-            options: Options::read(&url.options, &KNOWN)?,
+            options: KNOWN.read(&url.options, "the lock's URL")?,
             variables,
             my_cnf: password::private(&password::at_home(".my.cnf", variables), warnings).unwrap_or_default(),
             is_original: options::is_original(url, &["mysql", "mariadb"], ORIGINAL),
@@ -238,10 +239,10 @@ fn mode_of(word: &str) -> Result<Mode, String> {
     let as_flag = match &*word.replace([' ', '"'], "") {
         "{rejectUnauthorized:false}" => return Ok(Mode::Require),
         "{rejectUnauthorized:true}" | "{}" => Some(true),
-        word => options::flag(word),
+        word => flag(word),
     };
     let mode = as_flag.map(|is_on| if is_on { Mode::VerifyFull } else { Mode::Disable });
-    let mode = mode.or_else(|| Mode::read(&plain(word)));
+    let mode = mode.or_else(|| Mode::read(word));
     // The JSON may have a key in it.
     let shown = if word.starts_with('{') { "{…}" } else { word };
     mode.ok_or_else(|| {

@@ -12,10 +12,11 @@ use tokio_postgres::config::ChannelBinding;
 use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
 use super::SERVICE;
 use crate::base::url::Host;
+use crate::clients::options::{Options, plain};
+use crate::clients::tls::Tls;
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, Options, Variables, not_obeyed, plain};
-use crate::locks::sql::tls::Tls;
+use crate::locks::sql::options::{self, Variables, not_obeyed};
 use crate::locks::url::Url;
 
 /// It has no `Debug`, because that would show the passwords.
@@ -97,7 +98,7 @@ impl<'a> Sources<'a> {
     fn gather(url: &'a Url, variables: Variables<'a>) -> Result<Sources<'a>, String> {
         let is_fixed = options::is_fixed(url);
         let is_original = options::is_original(url, &["postgres", "postgresql"], ORIGINAL);
-        let mut options = Options::read(&url.options, &KNOWN)?;
+        let mut options = KNOWN.read(&url.options, "the lock's URL")?;
         // pg8000 names the socket itself.
         if let Some(socket) = options.get("unixsock").map(str::to_owned) {
             let (folder, port) = socket
@@ -114,7 +115,9 @@ impl<'a> Sources<'a> {
         options.complete("dbname", Some(url.database.clone()));
         options.complete("service", variables("PGSERVICE").filter(|_| !is_fixed));
         if let Some(service) = options.get("service") {
-            options.complete_from(in_service_file(service, variables)?);
+            for filed in in_service_file(service, variables)?.0 {
+                options.complete(&filed.name, Some(filed.value));
+            }
         }
         let obeyed = [
             (true, &ALWAYS[..]),
@@ -311,7 +314,7 @@ fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, S
             let pairs: Vec<_> = pairs
                 .collect::<Option<_>>()
                 .ok_or_else(|| wrong("a line is not NAME=VALUE"))?;
-            return Options::read(&pairs, &KNOWN).map_err(|why| wrong(&why.replace("the lock's URL", "it")));
+            return KNOWN.read(&pairs, "it").map_err(|why| wrong(&why));
         }
     }
     Err(format!(

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use tokio_postgres::config::ChannelBinding;
 
 use super::Sources;
+use crate::clients::options::{flag, plain};
+use crate::clients::tls::{Mode, Tls};
 use crate::locks::password;
-use crate::locks::sql::options::{self, plain};
-use crate::locks::sql::tls::{Mode, Tls};
 use crate::net::as_libpq;
 
 impl Sources<'_> {
@@ -51,11 +51,11 @@ impl Sources<'_> {
         let Some(word) = self.options.get(names) else {
             return Ok(None);
         };
-        let mode = match options::flag(word).filter(|_| names == "ssl") {
+        let mode = match flag(word).filter(|_| names == "ssl") {
             Some(true) if self.url.scheme.starts_with("jdbc:") => Some(Mode::VerifyFull),
             Some(true) => Some(Mode::Require),
             Some(false) => Some(Mode::Disable),
-            None => Mode::read(&plain(word)),
+            None => Mode::read(word),
         };
         let unknown = format!("{names}={word} is unknown; use disable, prefer, require or verify-full");
         mode.map(Some).ok_or(unknown)

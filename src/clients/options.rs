@@ -1,0 +1,116 @@
+//! Reads the options in the URL of Redis or of a database, among them those for TLS. Drivers spell one option in
+//! several ways (`ssl-mode`, `ssl_mode`, `sslMode`), so options are found by their [`plain`] names. A parameter
+//! `names` has such names, separated by spaces.
+//!
+//! Which option goes before which is the caller's matter: each caller follows the clients of its own service.
+
+use std::time::Duration;
+
+/// Options in the order in which they are written.
+pub(crate) struct Options(pub(crate) Vec<Setting>);
+
+/// One option.
+#[derive(Clone)]
+pub(crate) struct Setting {
+    /// The [`plain`] name.
+    pub(crate) name: String,
+    pub(crate) written_name: String,
+    pub(crate) value: String,
+}
+
+impl Setting {
+    pub(crate) fn new(name: &str, value: &str) -> Setting {
+        Setting {
+            name: plain(name),
+            written_name: name.to_owned(),
+            value: value.to_owned(),
+        }
+    }
+
+    pub(crate) fn is_named(&self, names: &str) -> bool {
+        names.split(' ').any(|name| name == self.name)
+    }
+
+    /// A value that is no [`flag`] counts as on.
+    pub(crate) fn is_on(&self) -> bool {
+        flag(&self.value) != Some(false)
+    }
+}
+
+impl Options {
+    pub(crate) fn new(all: &[(String, String)]) -> Options {
+        Options(
+            all.iter()
+                .map(|(name, value)| Setting::new(name, value))
+                .collect(),
+        )
+    }
+
+    /// The last option with one of these names.
+    pub(crate) fn find(&self, names: &str) -> Option<&Setting> {
+        self.0.iter().rfind(|one| one.is_named(names))
+    }
+
+    /// Its value, unless that is empty.
+    pub(crate) fn get(&self, names: &str) -> Option<&str> {
+        Some(&*self.find(names)?.value).filter(|value| !value.is_empty())
+    }
+
+    /// All values of the options with these names.
+    pub(crate) fn each(&self, names: &str) -> impl Iterator<Item = &str> {
+        let named = self.0.iter().filter(move |one| one.is_named(names));
+        named.map(|one| &*one.value)
+    }
+
+    /// Gives the option this value, unless it has one.
+    pub(crate) fn complete(&mut self, name: &str, value: Option<String>) {
+        if self.get(name).is_none() {
+            self.0.extend(value.map(|value| Setting::new(name, &value)));
+        }
+    }
+
+    pub(crate) fn flag(&self, names: &str) -> Result<Option<bool>, String> {
+        let wrong = || format!("the option {} must be true or false", first(names));
+        self.get(names)
+            .map(|value| flag(value).ok_or_else(wrong))
+            .transpose()
+    }
+
+    /// A time limit that is written in this unit. `None` for 0, which means that there is no limit.
+    pub(crate) fn limit(&self, names: &str, unit: Duration) -> Result<Option<Duration>, String> {
+        let wrong = |_| format!("the option {} must be a whole number", first(names));
+        let count = self
+            .get(names)
+            .map(str::parse::<i32>)
+            .transpose()
+            .map_err(wrong)?;
+        let count = count.filter(|count| *count > 0);
+        Ok(count.map(|count| unit * count.unsigned_abs()))
+    }
+
+    /// # Errors
+    /// The option has a value that is not among the plain words in `right`.
+    pub(crate) fn demand(&self, name: &str, right: &str, why: &str) -> Result<(), String> {
+        match self.get(name).map(plain) {
+            Some(value) if !right.split(' ').any(|word| word == value) => Err(why.to_owned()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// In small letters, without `-` and `_`.
+pub(crate) fn plain(word: &str) -> String {
+    word.replace(['-', '_'], "").to_ascii_lowercase()
+}
+
+pub(crate) fn flag(value: &str) -> Option<bool> {
+    match &*value.to_ascii_lowercase() {
+        "true" | "1" | "yes" | "on" => Some(true),
+        "false" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+pub(crate) fn first(names: &str) -> &str {
+    names.split(' ').next().unwrap_or_default()
+}
