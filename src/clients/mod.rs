@@ -2,4 +2,5 @@
 
 pub(crate) mod etcd;
 pub(crate) mod options;
+pub(crate) mod postgres;
 pub(crate) mod tls;

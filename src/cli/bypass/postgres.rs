@@ -1,13 +1,13 @@
 //! The attempt at PostgreSQL: a new table in a transaction that is never committed. If that is refused, the
 //! catalog says whether the user may change existing tables. No statement touches them, so no trigger runs.
 
-use tokio::task::JoinSet;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error, NoTls};
+use tokio_postgres::{Client, Error};
 
 use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
+use crate::clients::postgres::{log_in, text_of};
 use crate::locks::PostgresServer;
-use crate::net::Duplex;
+use crate::net::Stream;
 
 /// Tries with TLS and without, because `pg_hba.conf` can have different lines for the two.
 pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
@@ -30,13 +30,11 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
     Ok(with_tls.into_iter().fold(without_tls, Verdict::max))
 }
 
-async fn session(probe: &Probe<'_>, server: &PostgresServer, stream: Duplex) -> Verdict {
+async fn session(probe: &Probe<'_>, server: &PostgresServer, stream: Stream) -> Verdict {
     let work = async {
-        let (client, connection) = server.config.connect_raw(stream, NoTls).await?;
         // The connection ends with this block, and the server rolls back what is open.
-        let mut tasks = JoinSet::new();
-        tasks.spawn(async { drop(connection.await) });
-        write(&client, &probe.name).await
+        let connection = log_in(&server.config, stream).await?;
+        write(&connection.client, &probe.name).await
     };
     in_time(work)
         .await
@@ -94,8 +92,7 @@ async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
 /// A wrong password is no proof: the job has the right one, because it needs it at the gate too.
 fn judge(error: &Error) -> Verdict {
     let Some(error) = error.as_db_error() else {
-        let cause = std::error::Error::source(error).map(|cause| format!(": {cause}"));
-        return Verdict::Unknown(format!("{error}{}", cause.unwrap_or_default()));
+        return Verdict::Unknown(text_of(error));
     };
     let text = error.message();
     if text.starts_with(GATE_ERROR) {

@@ -1,7 +1,6 @@
 //! A lock in PostgreSQL: an advisory lock of a session. `idle_session_timeout` gives it a lease. `sql/mod.rs`
 //! describes the rest.
 
-mod certificate;
 mod server;
 mod session;
 mod settings;
@@ -53,6 +52,7 @@ pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Server, St
     let variables = |name: &str| variable(name).filter(|_| obeyed.split(' ').any(|one| one == name));
     let mut settings = Settings::read(url, &variables, warnings)?;
     settings.tls.pair = None;
+    settings.binding = tokio_postgres::config::ChannelBinding::Disable;
     let mut server = Server::new(&settings, &settings.places[0], OBSERVER_TTL)?;
     server.config.application_name("fencegate bypass");
     Ok(server)

@@ -7,11 +7,12 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
 
-use super::server::{Link, Server};
+use super::server::Server;
 use super::settings::{Place, Settings};
 use super::trouble::{self, GRANT, NO_POOLER};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::postgres::Connection;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
@@ -30,7 +31,7 @@ pub(super) struct Host {
 
 pub(super) struct Session {
     host: Host,
-    link: Link,
+    link: Connection,
     about: About,
     /// The advisory lock's key.
     key: i64,
@@ -57,7 +58,7 @@ impl Host {
     }
 
     /// Sends all its statements at once.
-    async fn prepare(&self, link: Link, name: &str) -> Result<Session, Error> {
+    async fn prepare(&self, link: Connection, name: &str) -> Result<Session, Error> {
         let (began, client) = (Instant::now(), &link.client);
         let unlimit = async {
             match link.version {

@@ -4,6 +4,7 @@ use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
 use super::SERVICE;
+use crate::clients::postgres::{has_class, text_of};
 use crate::locks::Trouble;
 use crate::locks::sql::login::LoginError;
 use crate::locks::sql::lost;
@@ -20,12 +21,7 @@ impl From<Error> for Trouble {
             // Time limits, for a lock and for a transaction.
             "55P03" | "25P03" | "25P04" => Trouble::Away(text),
             // The connection, a conflict, the server's resources, an operator, the system.
-            _ if ["08", "40", "53", "57", "58"]
-                .iter()
-                .any(|class| code.starts_with(class)) =>
-            {
-                Trouble::Away(text)
-            }
+            _ if has_class(&error, &["08", "40", "53", "57", "58"]) => Trouble::Away(text),
             "42501" if text.contains("fencegate_locks") => {
                 refused(&text, &format!("as an administrator, run: {GRANT}"))
             }
@@ -75,15 +71,6 @@ pub(super) fn at_renewal(error: &Error) -> Trouble {
 
 fn refused(text: &str, cure: &str) -> Trouble {
     Trouble::Refused(format!("PostgreSQL refuses: {text}; {cure}"))
-}
-
-/// The library's own text is short. The server's is in the error's source.
-fn text_of(error: &Error) -> String {
-    match (error.as_db_error(), std::error::Error::source(error)) {
-        (Some(error), _) => error.message().to_owned(),
-        (None, Some(cause)) => format!("{error}: {cause}"),
-        (None, None) => error.to_string(),
-    }
 }
 
 pub(super) const GRANT: &str = "GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO PUBLIC";

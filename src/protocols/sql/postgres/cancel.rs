@@ -15,11 +15,12 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::base::Buf;
+use crate::clients::postgres::offers_tls;
 use crate::config::Upstream;
 use crate::gate::upstream::{self, Conn};
 use crate::net::Stream;
 use crate::observe::paced;
-use crate::wire::postgres::{FirstPacket, SSL_REQUEST};
+use crate::wire::postgres::FirstPacket;
 
 /// The way to each open session, by the packet that cancels its statement. A name may lead to several servers,
 /// and a reload may change `upstream.url`.
@@ -101,8 +102,7 @@ impl Route {
             .map_err(io::Error::other)?;
         let mut stream = upstream::connect(&self.server.without_tls()).await?;
         if let Some(tls) = &self.server.tls {
-            stream.write_all(&SSL_REQUEST).await?;
-            if stream.fill(&mut Buf::default(), 1).await? != b"S" {
+            if offers_tls(&mut stream).await? != Some(true) {
                 return Err(io::Error::other("the server does not offer TLS"));
             }
             stream = tls.upgrade(stream).await?;

@@ -1,15 +1,14 @@
 //! The connections of the gate's own user to a PostgreSQL server, and the question whether it takes writes.
 
-use tokio_postgres::config::SslMode;
-use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage, SimpleQueryRow};
+use tokio_postgres::config::ChannelBinding;
+use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 
-use crate::base::{Buf, Secret};
+use crate::base::Secret;
+use crate::clients::postgres::{self, Connection, has_class, text_of};
 use crate::config::Upstream;
 use crate::gate::upstream::{self, Guide, Member, Search, Standing, Timeline, Unheard, search_writable};
-use crate::net::Duplex;
 use crate::protocols::sql::End;
 use crate::protocols::sql::proof::{Line, Unanswered};
-use crate::wire::postgres::SSL_REQUEST;
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
@@ -37,8 +36,8 @@ pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&Secret>) 
                 .unwrap_or("postgres"),
         )
         .application_name("fencegate")
-        // The stream has begun TLS already, if it has any.
-        .ssl_mode(SslMode::Disable);
+        // Binding fails behind a proxy that ends TLS.
+        .channel_binding(ChannelBinding::Disable);
     if let Some(password) = password {
         login.password(password.reveal());
     }
@@ -50,11 +49,8 @@ struct Server {
     login: Config,
 }
 
-/// Its task says goodbye and ends when the client is dropped, or else when this is dropped in mid-question.
 struct Link {
-    client: Client,
-    connection: tokio::task::AbortHandle,
-    is_asking: bool,
+    connection: Connection,
     /// Some services have no timelines, or don't show them.
     shows_timeline: bool,
 }
@@ -67,23 +63,20 @@ impl Member for Server {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
         stream.forgive();
         if let Some(tls) = &self.upstream.tls {
-            stream.write_all(&SSL_REQUEST).await?;
-            stream = match stream.fill(&mut Buf::default(), 1).await? {
-                b"S" => tls.upgrade(stream).await?,
-                b"N" => {
+            stream = match postgres::offers_tls(&mut stream).await? {
+                Some(true) => tls.upgrade(stream).await?,
+                Some(false) => {
                     return Err(Unheard::Refuses(
                         "upstream.tls is set, and the server does not offer TLS".into(),
                     ));
                 }
-                _ => return Err(Unheard::Silent("the server takes no connection".into())),
+                None => return Err(Unheard::Silent("the server takes no connection".into())),
             };
         }
-        let stream = Duplex::new(stream, Buf::default());
-        let (client, connection) = self.login.connect_raw(stream, NoTls).await?;
+        let mut connection = postgres::log_in(&self.login, stream).await?;
+        connection.ends_gracefully = true;
         Ok(Link {
-            client,
-            connection: tokio::spawn(connection).abort_handle(),
-            is_asking: false,
+            connection,
             shows_timeline: true,
         })
     }
@@ -107,9 +100,10 @@ impl Member for Server {
 
 impl Link {
     async fn rows(&mut self, question: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
-        self.is_asking = true;
-        let messages = self.client.simple_query(question).await;
-        self.is_asking = false;
+        // If the caller gives up, the answer may never come.
+        self.connection.ends_gracefully = false;
+        let messages = self.connection.client.simple_query(question).await;
+        self.connection.ends_gracefully = true;
         Ok(messages?.into_iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
@@ -152,32 +146,15 @@ impl Line for Link {
     }
 }
 
-impl Drop for Link {
-    fn drop(&mut self) {
-        if self.is_asking {
-            self.connection.abort();
-        }
-    }
-}
-
 fn text(row: Option<&SimpleQueryRow>, column: usize) -> Option<&str> {
     row?.try_get(column).ok()?
-}
-
-fn has_class(error: &Error, classes: &[&str]) -> bool {
-    let code = error.code().map(|state| state.code());
-    code.is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
 }
 
 impl From<Error> for Unheard {
     fn from(error: Error) -> Unheard {
         let cause = std::error::Error::source(&error);
         let is_of_network = error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>());
-        let text = Unheard::quoted(match (error.as_db_error(), cause) {
-            (Some(said), _) => said.message().to_owned(),
-            (None, Some(cause)) => format!("{error}: {cause}"),
-            (None, None) => error.to_string(),
-        });
+        let text = Unheard::quoted(text_of(&error));
         // The server starts, stops, or has no free connection.
         match is_of_network || has_class(&error, &["08", "40", "53", "57"]) {
             true => Unheard::Silent(text),

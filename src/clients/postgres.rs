@@ -1,0 +1,161 @@
+//! A connection to one server of PostgreSQL: the request for TLS, the login, and the texts of errors. The caller
+//! opens the stream and does the handshake, because a gate and a lock check certificates differently.
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use ring::digest;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::AbortHandle;
+use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use tokio_postgres::{CancelToken, Client, Config, Error};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use crate::base::Buf;
+use crate::net::{Duplex, Stream};
+use crate::wire::postgres::SSL_REQUEST;
+
+/// A session after its login. It ends when it is dropped.
+pub(crate) struct Connection {
+    pub(crate) client: Client,
+    /// The server's major version, or 0.
+    pub(crate) version: u32,
+    pub(crate) has_tls: bool,
+    /// After a drop, its task waits for open statements and says goodbye. Otherwise the socket is closed at once.
+    pub(crate) ends_gracefully: bool,
+    task: AbortHandle,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if !self.ends_gracefully {
+            self.task.abort();
+        }
+    }
+}
+
+/// Asks for TLS. `None` if the server answers with an error, as it does if it can't start a process.
+pub(crate) async fn offers_tls(stream: &mut Stream) -> io::Result<Option<bool>> {
+    stream.write_all(&SSL_REQUEST).await?;
+    Ok(match stream.fill(&mut Buf::default(), 1).await? {
+        b"S" => Some(true),
+        b"N" => Some(false),
+        _ => None,
+    })
+}
+
+/// Logs in on a stream whose TLS has begun already, if it has any.
+pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection, Error> {
+    let (mut config, has_tls) = (config.clone(), stream.secured().is_some());
+    // So the library asks the server nothing about TLS, and takes the channel's binding from the stream.
+    config.ssl_mode(SslMode::Require);
+    config.ssl_negotiation(SslNegotiation::Direct);
+    let (client, connection) = config.connect_raw(Channel::new(stream), NoHandshake).await?;
+    let version = connection.parameter("server_version").unwrap_or_default();
+    let major = version.split(|sign: char| !sign.is_ascii_digit()).next();
+    Ok(Connection {
+        client,
+        version: major.and_then(|major| major.parse().ok()).unwrap_or_default(),
+        has_tls,
+        ends_gracefully: false,
+        task: tokio::spawn(connection).abort_handle(),
+    })
+}
+
+/// Ends the statement of a [`Connection`], over another stream.
+pub(crate) async fn cancel(token: CancelToken, stream: Stream) -> Result<(), Error> {
+    token.cancel_query_raw(Channel::new(stream), NoHandshake).await
+}
+
+/// The library's own text is short. The server's is in the error's source.
+pub(crate) fn text_of(error: &Error) -> String {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
+
+/// Whether the SQLSTATE begins with one of these classes.
+pub(crate) fn has_class(error: &Error, classes: &[&str]) -> bool {
+    let code = error.code().map(|state| state.code());
+    code.is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
+}
+
+/// A stream whose TLS has begun already, if it has any.
+struct Channel {
+    stream: Duplex,
+    end_point: Option<Vec<u8>>,
+}
+
+/// Gives the library a [`Channel`] where it would begin TLS.
+struct NoHandshake;
+
+impl Channel {
+    fn new(stream: Stream) -> Channel {
+        let own = stream.secured().and_then(|tls| tls.peer_certificates()?.first());
+        Channel {
+            end_point: own.and_then(|own| end_point(own)),
+            stream: Duplex::new(stream, Buf::default()),
+        }
+    }
+}
+
+impl TlsConnect<Channel> for NoHandshake {
+    type Stream = Channel;
+    type Error = Infallible;
+    type Future = Ready<Result<Channel, Infallible>>;
+
+    fn connect(self, channel: Channel) -> Self::Future {
+        ready(Ok(channel))
+    }
+}
+
+impl TlsStream for Channel {
+    fn channel_binding(&self) -> ChannelBinding {
+        let end_point = self.end_point.clone();
+        end_point.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
+    }
+}
+
+impl AsyncRead for Channel {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, out)
+    }
+}
+
+impl AsyncWrite for Channel {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// What binds a SCRAM login to this certificate (RFC 5929). `None` if its signature has no single hash.
+fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let hash = match &*parsed.signature_algorithm.algorithm.to_id_string() {
+        // RSA with MD5, SHA-1 or SHA-256, and ECDSA with SHA-1 or SHA-256.
+        "1.2.840.113549.1.1.4" | "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" => &digest::SHA256,
+        "1.2.840.10045.4.1" | "1.2.840.10045.4.3.2" => &digest::SHA256,
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => &digest::SHA384,
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => &digest::SHA512,
+        _ => return None,
+    };
+    Some(digest::digest(hash, certificate).as_ref().to_vec())
+}
