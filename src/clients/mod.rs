@@ -1,6 +1,7 @@
 //! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
 
 pub(crate) mod etcd;
+pub(crate) mod mysql;
 pub(crate) mod options;
 pub(crate) mod postgres;
 pub(crate) mod tls;

@@ -2,10 +2,11 @@
 //! back. If that is refused, the user's grants say whether it may change existing tables.
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, DriverError, Error, Opts};
+use mysql_async::{DriverError, Error, Opts};
 use regex::Regex;
 
 use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
+use crate::clients::mysql::log_in;
 
 /// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
 pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
@@ -35,7 +36,7 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
 }
 
 async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
-    let mut connection = in_time(Conn::new(login.clone())).await??;
+    let mut connection = in_time(log_in(login.clone(), None)).await??;
     let verdict = match in_time(connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name))).await?
     {
         Ok(()) => Verdict::Open(

@@ -1,19 +1,17 @@
 //! Connects to one server of MySQL or MariaDB and logs in: over TCP with or without TLS, or over a Unix socket.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use mysql_async::{ClientIdentity, Conn, Error, Opts, OptsBuilder, SslOpts};
-use tokio::task::JoinSet;
+use mysql_async::{Conn, Error, Opts, OptsBuilder};
 
 use super::settings::{Place, Settings};
 use super::trouble;
+use crate::clients::mysql;
 use crate::clients::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::sql::keepalive;
 use crate::locks::sql::login::{self, LoginError};
-use crate::net::dial_with;
 
 #[derive(Clone)]
 pub(super) struct Login {
@@ -56,17 +54,10 @@ impl Login {
     pub(super) fn options(&self, with_tls: bool, name: Option<String>) -> Opts {
         let checks = self.tls.mode >= Mode::VerifyCa;
         let authorities = self.tls.authorities.clone().filter(|_| checks);
-        let own = self
-            .tls
-            .pair
-            .clone()
-            .map(|(certificate, key)| ClientIdentity::new(certificate.into(), key.into()));
-        let tls = SslOpts::default()
-            .with_disable_built_in_roots(authorities.is_some() && !self.is_original)
-            .with_root_certs(authorities.into_iter().map(Into::into).collect())
-            .with_client_identity(own)
-            .with_danger_accept_invalid_certs(!checks)
-            .with_danger_tls_hostname_override(name);
+        let trusts_only_file = authorities.is_some() && !self.is_original;
+        let tls = mysql::tls(authorities, self.tls.pair.clone(), name)
+            .with_disable_built_in_roots(trusts_only_file)
+            .with_danger_accept_invalid_certs(!checks);
         OptsBuilder::from_opts(self.plain.clone())
             .ssl_opts(with_tls.then_some(tls))
             .into()
@@ -78,41 +69,15 @@ impl Login {
     }
 
     async fn attempt(&self, with_tls: bool) -> Result<Conn, LoginError> {
-        let mut logged_in = apart(self.options(with_tls, None)).await?;
+        let mut logged_in = mysql::log_in(self.options(with_tls, None), Some(PATIENCE)).await;
         // The library can't check the authority alone. A check for a name that the certificate has is the same.
         if self.tls.mode == Mode::VerifyCa
             && let Some(name) = logged_in.as_ref().err().and_then(name_of_certificate)
         {
-            logged_in = apart(self.options(with_tls, Some(name))).await?;
+            logged_in = mysql::log_in(self.options(with_tls, Some(name)), Some(PATIENCE)).await;
         }
         logged_in.map_err(|error| trouble::at_login(error, with_tls))
     }
-}
-
-/// Logs in within a task of its own, because the library panics at a plugin that it was built without.
-async fn apart(options: Opts) -> Result<Result<Conn, Error>, Trouble> {
-    let mut task = JoinSet::new();
-    task.spawn(at_any_address(options));
-    let ended = task.join_next().await.and_then(Result::ok);
-    ended.ok_or_else(|| Trouble::Refused(trouble::PLUGINS.into()))
-}
-
-/// Logs in at the first of the server's addresses that answers. The library would wait for a silent one.
-async fn at_any_address(options: Opts) -> Result<Conn, Error> {
-    if options.socket().is_some() {
-        return Conn::new(options).await;
-    }
-    let attempt = |address: SocketAddr| {
-        let options = OptsBuilder::from_opts(options.clone()).resolved_ips(Some([address.ip()]));
-        async {
-            match Conn::new(options).await {
-                Err(error @ Error::Io(_)) if !trouble::is_of_tls(&error) => Err(error),
-                answered => Ok(answered),
-            }
-        }
-    };
-    let host = options.ip_or_hostname().trim_matches(['[', ']']);
-    dial_with((host, options.tcp_port()), PATIENCE, attempt).await?
 }
 
 /// One of the names that a certificate has, if it was refused for lack of the host's name.

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use mysql_async::{DriverError, Error, IoError};
 
 use super::SERVICE;
+use crate::clients::mysql::{UnknownPlugin, is_of_tls};
 use crate::locks::Trouble;
 use crate::locks::sql::login::LoginError;
 use crate::locks::sql::lost;
@@ -32,7 +33,10 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
             DriverError::UnknownAuthPlugin { .. }
             | DriverError::CleartextPluginDisabled
             | DriverError::MysqlOldPasswordDisabled,
-        ) => return Trouble::Refused(format!("{error}; {PLUGINS}")).into(),
+        ) => return Trouble::Refused(format!("{error}; {UnknownPlugin}")).into(),
+        Error::Other(cause) if cause.is::<UnknownPlugin>() => {
+            return Trouble::Refused(cause.to_string()).into();
+        }
         // An account that demands TLS is refused like a wrong password.
         Error::Server(error) if [1045, 1698].contains(&error.code) => {
             let cure = format!("check the user, and the password in {}", SERVICE.password);
@@ -58,14 +62,6 @@ pub(super) fn at_renewal(error: Error) -> Trouble {
     }
 }
 
-pub(super) fn is_of_tls(error: &Error) -> bool {
-    match error {
-        Error::Io(IoError::Io(error)) => error.kind() == ErrorKind::InvalidData,
-        Error::Io(IoError::Tls(_)) | Error::Driver(DriverError::NoKeyFound) => true,
-        _ => false,
-    }
-}
-
 pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Server(error)) if error.code == 1146)
 }
@@ -73,9 +69,6 @@ pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
 fn refused(text: &str, cure: &str) -> Trouble {
     Trouble::Refused(format!("MySQL refuses: {text}; {cure}"))
 }
-
-pub(super) const PLUGINS: &str =
-    "the account must log in with caching_sha2_password, mysql_native_password or a Unix socket";
 
 /// The server ends the connection: it stops, the network fails, or the session was killed or idle.
 const ENDED: [u16; 12] = [

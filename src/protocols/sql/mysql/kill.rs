@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
+use mysql_async::{OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 
 use super::packets::Packets;
 use crate::base::Secret;
+use crate::clients::mysql;
 use crate::config::{Target, Url};
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
@@ -135,11 +136,7 @@ impl Killer {
     pub(super) fn new(user: String, password: Option<Secret>, server: &ServerKeys) -> Killer {
         let tls = server.shared.tls.clone().map(|keys| {
             let pair = keys.cert_file.zip(keys.key_file);
-            SslOpts::default()
-                .with_disable_built_in_roots(keys.ca_file.is_some())
-                .with_root_certs(keys.ca_file.into_iter().map(Into::into).collect())
-                .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
-                .with_danger_tls_hostname_override(keys.server_name)
+            mysql::tls(keys.ca_file, pair, keys.server_name)
         });
         Killer { user, password, tls }
     }
@@ -167,7 +164,7 @@ impl Killer {
     }
 
     async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
-        let mut connection = mysql_async::Conn::new(self.options(server)).await?;
+        let mut connection = mysql::log_in(self.options(server).into(), None).await?;
         connection.query_drop(format!("KILL QUERY {id}")).await?;
         connection.disconnect().await
     }

@@ -2,10 +2,10 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, Opts};
-use tokio::task::JoinSet;
 
 use super::kill::Killer;
 use super::proof::Own;
+use crate::clients::mysql::{UnknownPlugin, log_in};
 use crate::config::Url;
 use crate::gate::upstream::{Guide, Member, Search, Standing, Unheard, search_writable};
 use crate::locks::MysqlFacts;
@@ -30,12 +30,7 @@ impl Member for Server {
     type Answer = Standing;
 
     async fn open(&self) -> Result<Conn, Unheard> {
-        // The library panics at a plugin that it was built without.
-        let mut task = JoinSet::new();
-        task.spawn(Conn::new(self.0.clone()));
-        let logged_in = task.join_next().await.and_then(Result::ok);
-        let cure = "upstream.username needs mysql_native_password or caching_sha2_password";
-        Ok(logged_in.ok_or_else(|| Unheard::Refuses(cure.into()))??)
+        Ok(log_in(self.0.clone(), None).await?)
     }
 
     async fn ask(&self, link: &mut Conn) -> Result<Standing, Unheard> {
@@ -63,6 +58,9 @@ impl From<Error> for Unheard {
         let cure = "check upstream.username, upstream.password_file and upstream.tls";
         match error {
             Error::Io(IoError::Io(error)) => error.into(),
+            Error::Other(cause) if cause.is::<UnknownPlugin>() => Unheard::Refuses(
+                "upstream.username needs mysql_native_password or caching_sha2_password".into(),
+            ),
             Error::Server(said) if PASSING.contains(&said.code) => {
                 Unheard::Silent(Unheard::quoted(said.message))
             }

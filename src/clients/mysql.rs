@@ -1,0 +1,61 @@
+//! A connection to one server of MySQL or MariaDB: TLS and the login.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, Opts, OptsBuilder, SslOpts};
+use tokio::task::JoinSet;
+
+use crate::net::dial_with;
+
+/// The cause in an [`Error::Other`] if the account needs a plugin that the library was built without.
+#[derive(Debug, thiserror::Error)]
+#[error("the account must log in with caching_sha2_password, mysql_native_password or a Unix socket")]
+pub(crate) struct UnknownPlugin;
+
+/// TLS that trusts only the authorities in `ca`, if there is such a file. `name` is what the server's certificate
+/// must be for, if that is not the host.
+pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: Option<String>) -> SslOpts {
+    SslOpts::default()
+        .with_disable_built_in_roots(ca.is_some())
+        .with_root_certs(ca.into_iter().map(Into::into).collect())
+        .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
+        .with_danger_tls_hostname_override(name)
+}
+
+/// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, the library tries one after
+/// the other, and waits for a silent one.
+pub(crate) async fn log_in(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
+    // In a task of its own, because the library panics at a plugin that it was built without.
+    let mut task = JoinSet::new();
+    task.spawn(at_any_address(options, patience));
+    let ended = task.join_next().await.and_then(Result::ok);
+    ended.ok_or_else(|| Error::Other(UnknownPlugin.into()))?
+}
+
+async fn at_any_address(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
+    let (Some(patience), None) = (patience, options.socket()) else {
+        return Conn::new(options).await;
+    };
+    let attempt = |address: SocketAddr| {
+        let options = OptsBuilder::from_opts(options.clone()).resolved_ips(Some([address.ip()]));
+        async {
+            match Conn::new(options).await {
+                Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
+                answered => Ok(answered),
+            }
+        }
+    };
+    let host = options.ip_or_hostname().trim_matches(['[', ']']);
+    dial_with((host, options.tcp_port()), patience, attempt).await?
+}
+
+pub(crate) fn is_of_tls(error: &Error) -> bool {
+    match error {
+        Error::Io(IoError::Io(error)) => error.kind() == ErrorKind::InvalidData,
+        Error::Io(IoError::Tls(_)) | Error::Driver(DriverError::NoKeyFound) => true,
+        _ => false,
+    }
+}
