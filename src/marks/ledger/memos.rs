@@ -50,14 +50,17 @@ pub(crate) enum MemoError {
     Unreadable { place: String, what: String },
 }
 
+/// The cause of a [`MemoError::Unavailable`].
+pub(super) type PlaceError = Box<dyn std::error::Error>;
+
 /// Where the texts of memos are kept.
 pub(super) trait Place: Send + Sync {
     /// The file or the key, for people.
     fn describe(&self, memo: Memo) -> String;
     /// The text, and its revision.
-    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), String>;
+    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), PlaceError>;
     /// Stores the text durably. False if another process has changed the memo since this revision.
-    fn put(&self, memo: Memo, text: String, revision: i64) -> Result<bool, String>;
+    fn put(&self, memo: Memo, text: String, revision: i64) -> Result<bool, PlaceError>;
 }
 
 impl Memo {
@@ -111,7 +114,7 @@ impl Memos {
     ) -> Result<Vec<T>, MemoError> {
         let _turn = self.turn.lock();
         let place = self.place.describe(memo);
-        let unavailable = |why: String| MemoError::Unavailable(format!("{place}: {why}"));
+        let unavailable = |why: PlaceError| MemoError::Unavailable(format!("{place}: {why}"));
         let values = |entries: &[T]| -> Vec<Value> { entries.iter().map(|entry| json!(entry)).collect() };
         for _ in 0..ROUNDS_MAX {
             let (text, revision) = self.place.get(memo).map_err(unavailable)?;
@@ -202,15 +205,15 @@ impl Place for InFolder {
         format!("the file {}", self.file(memo).display())
     }
 
-    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), String> {
+    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), PlaceError> {
         match fs::read(self.file(memo)) {
             Ok(text) => Ok((Some(text), 0)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok((None, 0)),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
-    fn put(&self, memo: Memo, text: String, _revision: i64) -> Result<bool, String> {
+    fn put(&self, memo: Memo, text: String, _revision: i64) -> Result<bool, PlaceError> {
         let unfinished = self.file(memo).with_extension("new");
         let write = || -> io::Result<()> {
             let mut file = File::create(&unfinished)?;
@@ -221,7 +224,7 @@ impl Place for InFolder {
         };
         write().map(|()| true).map_err(|error| {
             let _may_not_exist = fs::remove_file(&unfinished);
-            error.to_string()
+            error.into()
         })
     }
 }
@@ -234,11 +237,11 @@ impl Place for InMemory {
         format!("the memo {}", memo.as_str())
     }
 
-    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), String> {
+    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), PlaceError> {
         Ok((self.0.lock().get(&memo).cloned(), 0))
     }
 
-    fn put(&self, memo: Memo, text: String, _revision: i64) -> Result<bool, String> {
+    fn put(&self, memo: Memo, text: String, _revision: i64) -> Result<bool, PlaceError> {
         self.0.lock().insert(memo, text.into());
         Ok(true)
     }

@@ -112,3 +112,7 @@ impl ReadError {
         }
     }
 }
+
+pub(super) fn over(why: impl std::fmt::Display) -> WriterExit {
+    WriterExit::Over(why.to_string())
+}

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::history::History;
 use super::settings::DEADLINE;
 use super::values::Keys;
-use crate::marks::ledger::memos::{Memo, MemoEntries, Memos, Place, decode};
+use crate::marks::ledger::memos::{Memo, MemoEntries, Memos, Place, PlaceError, decode};
 
 struct InEtcd {
     keys: Keys,
@@ -73,14 +73,14 @@ async fn transact(cluster: &Cluster, transaction: &Txn) -> Result<TxnResponse, F
 }
 
 impl InEtcd {
-    fn ask(&self, transaction: Txn) -> Result<TxnResponse, String> {
+    fn ask(&self, transaction: Txn) -> Result<TxnResponse, PlaceError> {
         let (reply, answer) = sync_channel(1);
         drop(self.requests.send((transaction, reply)));
         match answer.recv().map_err(|_| "the store is closed")? {
             Err(Failure::RequestTooLarge) => {
                 Err("it has more bytes than etcd takes (--max-request-bytes)".into())
             }
-            answer => answer.map_err(|failure| failure.to_string()),
+            answer => Ok(answer?),
         }
     }
 }
@@ -90,18 +90,15 @@ impl Place for InEtcd {
         format!("the key {} in etcd", key(&self.keys, memo))
     }
 
-    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), String> {
+    fn get(&self, memo: Memo) -> Result<(Option<Vec<u8>>, i64), PlaceError> {
         let answer = self.ask(Txn::new().and_then([TxnOp::get(key(&self.keys, memo), None)]))?;
         let found = keys_read(&answer).next().flatten();
         Ok(found.map_or((None, 0), |kv| (Some(kv.value().to_vec()), kv.mod_revision())))
     }
 
-    fn put(&self, memo: Memo, text: String, revision: i64) -> Result<bool, String> {
+    fn put(&self, memo: Memo, text: String, revision: i64) -> Result<bool, PlaceError> {
         if text.len() > BYTES_MAX {
-            return Err(format!(
-                "it would have more than {} KiB; use fewer rules",
-                BYTES_MAX >> 10
-            ));
+            return Err(format!("it would have more than {} KiB; use fewer rules", BYTES_MAX >> 10).into());
         }
         let key = key(&self.keys, memo);
         let unchanged = Txn::new().when([Compare::mod_revision(&*key, CompareOp::Equal, revision)]);

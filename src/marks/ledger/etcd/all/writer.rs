@@ -32,7 +32,7 @@ use crate::marks::ledger::StoreError;
 use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::jobs::Caller;
-use crate::marks::ledger::etcd::jobs::{Job, WriterExit, read_aside};
+use crate::marks::ledger::etcd::jobs::{Job, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::next_audit;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
 
@@ -120,9 +120,9 @@ impl TransactionWriter {
             self.seats.listen();
             self.record.cover(self.member.cluster.settings.settle_after.get());
             if self.due().is_some_and(|due| due <= Instant::now())
-                && let Err(reason) = self.transact().await
+                && let Err(exit) = self.transact().await
             {
-                return WriterExit::Over(reason);
+                return exit;
             }
         }
     }
@@ -243,7 +243,7 @@ impl TransactionWriter {
     }
 
     /// Sends one transaction, and passes its answers on. An error ends the membership.
-    async fn transact(&mut self) -> Result<(), String> {
+    async fn transact(&mut self) -> Result<(), WriterExit> {
         let (batch, started) = (self.gather(), Instant::now());
         let writes = batch.seats.iter().any(|(_, acts)| !acts.is_empty())
             || batch.len() > batch.seats.len()
@@ -259,7 +259,7 @@ impl TransactionWriter {
                 }
                 return self.landed(batch, answers);
             }
-            Err(Missed::Retired) => return Err(RETIRED.to_owned()),
+            Err(Missed::Retired) => return Err(over(RETIRED)),
             Err(Missed::Overtaken) => self.put_back(batch),
             Err(Missed::Failure(Failure::Busy)) => {
                 self.put_back(batch);
@@ -314,21 +314,23 @@ impl TransactionWriter {
         Ok(operations)
     }
 
-    fn landed(&mut self, batch: Batch, (mut answers, revision): Answers) -> Result<(), String> {
+    fn landed(&mut self, batch: Batch, (mut answers, revision): Answers) -> Result<(), WriterExit> {
         self.record.stored(&Ok(()));
         if let Some(TxnOpResponse::Txn(floors)) = answers.next()
             && !floors.succeeded()
         {
-            let kv = keys_read(&floors).next().flatten().ok_or("the floors are gone")?;
-            self.seats.floors =
-                values::read_key(&kv, values::read_floors).map_err(|error| error.to_string())?;
+            let kv = keys_read(&floors)
+                .next()
+                .flatten()
+                .ok_or_else(|| over("the floors are gone"))?;
+            self.seats.floors = values::read_key(&kv, values::read_floors).map_err(over)?;
             self.floors_revision = Revision(kv.mod_revision());
             if let Some(keeper) = self.member.keeper() {
                 keeper.set_floors(self.seats.floors.clone());
             }
         }
         let last = answers.rfind(|answer| matches!(answer, TxnOpResponse::Txn(_)));
-        lost::learn(&self.member, last, revision).map_err(|error| error.to_string())?;
+        lost::learn(&self.member, last, revision).map_err(over)?;
         for (id, acts) in batch.seats {
             match self
                 .subject(id, batch.lost_at)

@@ -18,7 +18,7 @@ use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::{HeldFloors, Step};
-use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, read_aside};
+use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::{ReadError, all_marks, next_audit};
 use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::tenure::Tenure;
@@ -377,10 +377,6 @@ impl Writer {
         }
         true
     }
-}
-
-fn over(why: impl std::fmt::Display) -> WriterExit {
-    WriterExit::Over(why.to_string())
 }
 
 /// Tells the callers that the changes are not known to be durable. The keeper submits a raise again, and then
