@@ -34,7 +34,7 @@ impl Overtime {
     pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, now: Instant) -> Overtime {
         let timeout = config.shutdown_timeout;
         let until = now + (timeout - RESERVE.min(timeout / 2));
-        keeper.next_round();
+        keeper.work.next_round();
         Overtime {
             deadline: now + timeout,
             until,
@@ -52,23 +52,23 @@ impl Overtime {
             true => now < self.round_until,
             false => self.next_round(keeper, now),
         };
-        let settles_in = keeper.settles_in();
+        let settles_in = keeper.doubts.settles_in();
         // A doubt that outlasts the deadline makes the stop unclean in any case.
         let awaits_doubt = !settles_in.is_zero() && now + settles_in < self.deadline;
         now < self.until && (wants_round || awaits_doubt)
     }
 
     fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
-        keeper.has_earlier(&[Work::Write])
-            || now < self.sessions_until && keeper.has_earlier(&[Work::SessionWrite, Work::Transaction])
-            || self.waits_for_requests && keeper.has_earlier(&[Work::Request])
+        keeper.work.has_earlier(&[Work::Write])
+            || now < self.sessions_until && keeper.work.has_earlier(&[Work::SessionWrite, Work::Transaction])
+            || self.waits_for_requests && keeper.work.has_earlier(&[Work::Request])
     }
 
     /// Begins the next round. True if it is worth waiting for.
     fn next_round(&mut self, keeper: &Keeper, now: Instant) -> bool {
         let was_long = now.duration_since(self.round_began) >= LONG;
         self.long_rounds += u32::from(was_long);
-        keeper.next_round();
+        keeper.work.next_round();
         self.round_began = now;
         // This work began during the stop. It gets half of the time, so that the writes after it can end too.
         self.round_until = now + self.until.saturating_duration_since(now) / 2;

@@ -408,8 +408,9 @@ impl Running {
             let is_unused = self.cores.connections() == 0;
             let is_settled = keeper.is_settled();
             // A doubt that outlasts the deadline makes the stop unclean in any case.
-            let is_hopeless =
-                keeper.in_flight() == 0 && now + keeper.settles_in() > deadline && !self.proof.is_coming();
+            let is_hopeless = keeper.in_flight() == 0
+                && now + keeper.doubts.settles_in() > deadline
+                && !self.proof.is_coming();
             if is_settled || is_hopeless {
                 if is_unused {
                     return;

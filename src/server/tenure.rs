@@ -117,7 +117,7 @@ impl Tenures {
         }
         let hold = ledger.overlap() + hold_of(found, self.settle_after.get());
         let keeper = Keeper::since(answered_at, marks, ledger, Arc::clone(&self.metrics), hold);
-        if keeper.is_one_of_several() {
+        if keeper.fences.is_one_of_several {
             tracing::info!(active = "all", "{}", record::ELECTED);
         } else if hold.is_zero() {
             tracing::info!(fences = keeper.fences(), "{}", record::ELECTED);

@@ -217,7 +217,7 @@ impl Refusal {
         let Some(ask) = self.index.and_then(|index| asks.get(index)) else {
             return self;
         };
-        let Some(floor) = keeper.floor_of(ask.name, ask.format) else {
+        let Some(floor) = keeper.fences.floor_of(ask.name, ask.format) else {
             return self;
         };
         let (resource, pattern) = (ask.name, floor.pattern);

@@ -13,15 +13,16 @@ use super::active::{self, ActiveFence, WaiterId, WaiterKind};
 use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
 use super::fence_ref::FenceRef;
+use super::fences::is_away;
 use super::flight::Flight;
 use super::joining::{Begun, Joins};
-use super::lapse_waiters::LapseWaiter;
-use super::raises::{Access, Source};
-use super::{Deferred, Fence, Keeper, joining};
+use super::ownership::LapseWaiter;
+use super::raises::Access;
+use super::{Deferred, Fence, Keeper};
 use crate::base::Moment;
 use crate::decide::fence::{self, Arrival, Comparison, Effects, Party, Step};
 use crate::observe::events::Actor;
-use crate::observe::statement::{Raiser, Stated, Statement};
+use crate::observe::statement::{Stated, Statement};
 
 /// An admitted request.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ impl Keeper {
             .iter()
             .enumerate()
             .map(|(index, ask)| Wait {
-                fence: self.table.get_or_bare(self.table.key(ask.name)),
+                fence: self.fences.table.get_or_bare(self.fences.key(ask.name)),
                 index,
                 access: Access::of(write || by == Actor::Operator, false),
                 waiter: None,
@@ -73,13 +74,13 @@ impl Keeper {
         waits.sort_by_key(|wait| wait.fence.key()); // all requests take the fences' locks in this order
         Admission {
             keeper: self,
-            lapse: self.leased.then(|| self.lapse_waiters.enter(self.lapses())),
+            lapse: self.ownership.lapse_waiter(),
             asks,
             waits,
             wait_limit,
             permit: None,
             pause: None,
-            confirmation: Confirmation::new(self.issuers().filter(|_| by != Actor::Operator), asks),
+            confirmation: Confirmation::new(self.issuers.get().filter(|_| by != Actor::Operator), asks),
             joins: Joins::default(),
             raised: false,
             write,
@@ -173,11 +174,13 @@ impl<'k> Admission<'k, '_> {
         };
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
             if let Some(source) = deferred.raised.take() {
-                self.keeper.remember_raise(wait.fence.key(), source);
-                self.keeper.note_raise(self.asks[wait.index].name);
+                self.keeper.raises.remember(wait.fence.key(), source);
+                self.keeper.issuers.note_raise(self.asks[wait.index].name);
             }
             if let Some((token, source)) = &deferred.occupied {
-                self.keeper.tell_occupied(&self.asks[wait.index], *token, source);
+                self.keeper
+                    .raises
+                    .tell_occupied(wait.fence.key(), &self.asks[wait.index], *token, source);
             }
             self.keeper.carry_out(&wait.fence, deferred);
         }
@@ -245,10 +248,9 @@ impl<'k> Admission<'k, '_> {
     pub fn waits_for_the_store(&self) -> bool {
         self.waits.iter().any(|wait| {
             let step = wait.fence.active().as_ref().map(|active| active.core.step());
+            let name = self.asks[wait.index].name;
             match step {
-                Some(Step::Committing(_)) => {
-                    self.keeper.waits_for_gates(self.asks[wait.index].name).is_none()
-                }
+                Some(Step::Committing(_)) => self.keeper.doubts.waits_for_gates(name).is_none(),
                 Some(Step::Unstored { .. }) => true,
                 Some(Step::Open) => wait.fence.door.is_away(),
                 Some(Step::Draining) | None => false,
@@ -258,6 +260,7 @@ impl<'k> Admission<'k, '_> {
 
     /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
     fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Deferred; 1]>), Early> {
+        let Keeper { fences, raises, .. } = &**self.keeper;
         let now = self.keeper.clock.now();
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         for wait in &mut self.waits {
@@ -270,21 +273,19 @@ impl<'k> Admission<'k, '_> {
         // A gate alone knows all marks, and a raise joins by itself. So it joins only for an admission.
         let is_equal = |slot: &Option<Box<ActiveFence>>, index: usize| {
             let (core, ask) = (&slot.as_deref().expect("opened above").core, &self.asks[index]);
-            let is_below = core.highest().is_none() && self.keeper.floor_refusal(ask, index).is_some();
+            let is_below = core.highest().is_none() && fences.floor_refusal(ask, index).is_some();
             core.compare(ask.claim) == Comparison::Equal && !is_below
         };
         if locked
             .iter()
-            .any(|(slot, fence, ..)| joining::is_away(fence, slot.as_deref()))
-            && (self.keeper.is_one_of_several
-                || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
+            .any(|(slot, fence, ..)| is_away(fence, slot.as_deref()))
+            && (fences.is_one_of_several || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
         {
             let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
             let mut early = Early::Away;
             for (slot, fence, index, access, waiter) in &mut locked {
                 let active = slot.as_deref_mut().expect("opened above");
-                let source =
-                    may_offer.then(|| source(self.keeper, self.statement.as_ref(), self.by, *access));
+                let source = may_offer.then(|| raises.source(self.statement.as_ref(), self.by, *access));
                 let is_operator = self.by == Actor::Operator;
                 if !self
                     .joins
@@ -298,7 +299,7 @@ impl<'k> Admission<'k, '_> {
         }
         let holds = locked
             .iter()
-            .map(|(_, fence, index, ..)| self.keeper.hold_of_change(fence, self.asks[*index].name));
+            .map(|(_, fence, index, ..)| self.keeper.doubts.hold_of_change(fence, self.asks[*index].name));
         let holds: SmallVec<[Moment; 2]> = holds.collect();
         let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, ..)| *index).collect();
         let mut parties: SmallVec<[Party<'_>; 1]> = locked
@@ -315,7 +316,7 @@ impl<'k> Admission<'k, '_> {
             .iter()
             .zip(&indexes)
             .filter(|(party, _)| party.core.highest().is_none());
-        let below = unmarked.find_map(|(_, index)| self.keeper.floor_refusal(&self.asks[*index], *index));
+        let below = unmarked.find_map(|(_, index)| fences.floor_refusal(&self.asks[*index], *index));
         let early = below.map(Early::Refused).or_else(|| {
             let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
             (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
@@ -334,7 +335,7 @@ impl<'k> Admission<'k, '_> {
         let mut deferred = SmallVec::new();
         for (at, (slot, fence, index, access, waiter)) in locked.iter_mut().enumerate() {
             let active = slot.as_deref_mut().expect("opened above");
-            let source = || source(self.keeper, self.statement.as_ref(), self.by, *access);
+            let source = || raises.source(self.statement.as_ref(), self.by, *access);
             // An arrival wakes others only by a raise.
             let raised = effects[at].wake.then(source);
             if raised.is_some() {
@@ -378,16 +379,6 @@ impl Drop for Admission<'_, '_> {
     fn drop(&mut self) {
         self.leave();
     }
-}
-
-/// What a raise remembers of its request.
-fn source(keeper: &Keeper, statement: Option<&Arc<Statement>>, by: Actor, access: Access) -> Source {
-    let kept = statement.map(|statement| keeper.statements.keep(statement));
-    let raiser = Raiser {
-        statement: kept.unwrap_or_default(),
-        read: access != Access::Write,
-    };
-    Source { by, raiser }
 }
 
 /// The least time until a request with many fences arrives again. Each fence wakes the request, and each

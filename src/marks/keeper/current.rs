@@ -59,22 +59,23 @@ impl CurrentKeeper {
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
     /// [`CurrentKeeper::replace`].
     pub fn set_issuers(&self, issuers: Option<Arc<dyn Issuers>>) {
-        *self.get().issuers.lock() = issuers;
+        self.get().issuers.set(issuers);
     }
 
     /// Says which marks go, for this keeper and all later ones.
     pub(crate) fn forget_by(&self, rules: Forgetting) {
         let mut present = self.1.lock();
         *present = Arc::new(rules);
-        self.get().forget_by(&present);
+        let keeper = self.get();
+        keeper.sweeper.forget_by(&keeper, &present);
     }
 
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
-        *keeper.issuers.lock() = self.get().issuers();
+        keeper.issuers.set(self.get().issuers.get());
         keeper.cases().set_provers(self.get().cases().provers());
         let rules = self.1.lock();
-        keeper.forget_by(&rules);
+        keeper.sweeper.forget_by(&keeper, &rules);
         self.0.swap(for_each_thread(&keeper)).mine().0.retire();
     }
 }

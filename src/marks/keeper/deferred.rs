@@ -1,7 +1,7 @@
 //! What a transition of a fence asks for, and the way of a raise or a reset to the ledger and back.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -11,11 +11,9 @@ use super::{Fence, Keeper};
 use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::crew::{Level, Own, Standing};
-use crate::decide::fence::{Effects, Key, Persist, Step};
-use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, StoreError};
-use crate::observe::events::{Actor, Happening, Text};
-use crate::observe::recent::Cause;
-use crate::observe::{events, record};
+use crate::decide::fence::{Core, Effects, Key, Persist, Step};
+use crate::marks::ledger::{Change, CrewReply, Mark, Presence, StoreError};
+use crate::observe::events::{self, Actor};
 
 /// What a transition asked for. It is collected under the fence's lock and done without it.
 #[derive(Default)]
@@ -85,10 +83,59 @@ impl ActiveFence {
     }
 }
 
+/// Counts the raises that the ledger has refused, and has not taken since.
+#[derive(Default)]
+pub(super) struct UnstoredRaises(AtomicUsize);
+
+impl UnstoredRaises {
+    pub(super) fn any(&self) -> bool {
+        self.0.load(Ordering::Acquire) > 0
+    }
+
+    fn note(&self, name: &str, was_unstored: bool, answer: &Result<Standing, StoreError>) {
+        match (was_unstored, answer) {
+            (false, Err(error)) => {
+                // Only for the first of several raises that fail together.
+                // The end of a tenure has its own line in the log.
+                if self.0.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner) {
+                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
+                }
+            }
+            (true, Ok(_)) => {
+                if self.0.fetch_sub(1, Ordering::AcqRel) == 1 {
+                    tracing::info!("the store can save marks again");
+                }
+            }
+            (false, Ok(_)) | (true, Err(_)) => {}
+        }
+    }
+}
+
 impl Keeper {
+    /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
+    pub(super) fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
+        self.transition(fence, |core, now, hold| core.advance(&fence.door, now, hold));
+    }
+
+    /// Calls `step` with the time and the hold, unless the fence is at rest.
+    pub(super) fn transition(
+        self: &Arc<Self>,
+        fence: &Fence<'_>,
+        step: impl FnOnce(&mut Core, Moment, Moment) -> Effects,
+    ) {
+        let mut slot = fence.active();
+        let Some(active) = slot.as_deref_mut() else { return };
+        let hold = self.doubts.hold_of(fence, active);
+        let effects = step(&mut active.core, self.clock.now(), hold);
+        let deferred = active.defer(effects);
+        active::rest(&mut slot);
+        drop(slot);
+        self.carry_out(fence, deferred);
+    }
+
     /// The ledger's answer to a persist.
     fn durable(self: &Arc<Self>, key: Key, persist: Persist, answer: &Result<Standing, StoreError>) {
-        let fence = &self.table.get(key).expect("a shut fence stays in the table");
+        let fence = &self.fences.at(key).expect("a shut fence stays in the table");
         let now = self.clock.now();
         let mut slot = fence.active();
         let active = slot
@@ -96,7 +143,7 @@ impl Keeper {
             .expect("a fence that commits keeps its active state");
         let was_unstored = std::mem::replace(&mut active.unstored, answer.is_err());
         let before = active.core.mark();
-        let (name, format, hold) = (active.named(), active.format, self.hold_of(fence, active));
+        let (name, format, hold) = (active.named(), active.format, self.doubts.hold_of(fence, active));
         let was_away = fence.door.is_away();
         let effects = match answer {
             Ok(standing) => {
@@ -132,7 +179,7 @@ impl Keeper {
         active::rest(&mut slot);
         drop(slot);
         if was_away && answer.is_ok() {
-            self.note_use(key, &name);
+            self.in_use.add(key, &name);
         }
         if answer.is_ok() && (before.is_none() || persist.reset) {
             self.sweeper.note(&name, format);
@@ -142,52 +189,10 @@ impl Keeper {
         }
         if let Some(audit) = reset {
             fence.set_only_read(false);
-            self.tell_reset(&name, persist.token, format, &audit);
+            self.raises.tell_reset(&name, persist.token, format, &audit);
         }
-        self.note_store(&name, was_unstored, answer);
+        self.unstored.note(&name, was_unstored, answer);
         self.carry_out(fence, deferred);
-    }
-
-    /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
-    /// log escapes the operator's words.
-    fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
-        let Audit { from, reason, by } = audit;
-        tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
-        let cause = Cause::Reset {
-            by: Text::of(by),
-            reason: Text::of(reason),
-        };
-        let (mark, before) = (
-            Text::of(format.show(token)),
-            (!from.is_empty()).then(|| Text::of(from)),
-        );
-        self.metrics.recent.note_hand_over(name, mark, before, cause);
-        self.metrics.events.tell(|| Happening::Reset {
-            resource: Text::of(name),
-            token: Text::of(format.show(token)),
-            before: Text::of(from),
-            reason: Text::of(reason),
-            by: Text::of(by),
-        });
-    }
-
-    fn note_store(&self, name: &str, was_unstored: bool, answer: &Result<Standing, StoreError>) {
-        match (was_unstored, answer) {
-            (false, Err(error)) => {
-                // Only for the first of several raises that fail together.
-                // The end of a tenure has its own line in the log.
-                if self.unstored.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner)
-                {
-                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
-                }
-            }
-            (true, Ok(_)) => {
-                if self.unstored.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    tracing::info!("the store can save marks again");
-                }
-            }
-            (false, Ok(_)) | (true, Err(_)) => {}
-        }
     }
 
     /// Does what a transition asked for. The caller holds no lock.
@@ -218,7 +223,7 @@ impl Keeper {
     ) {
         let (keeper, key) = (Arc::clone(self), fence.key());
         let done = move |answer: Result<Standing, StoreError>| keeper.durable(key, persist, &answer);
-        self.floors.let_deletions_pass();
+        self.fences.let_deletions_pass();
         let own = change
             .as_ref()
             .map(|change| level(fence, persist.token, change.mark().format));
@@ -226,7 +231,7 @@ impl Keeper {
             let audit = change.as_ref().and_then(Change::audit).cloned();
             let own = own.map(if persist.reset { Own::Reset } else { Own::Raise });
             let on_reply = move |answer: Result<CrewReply, _>| done(answer.map(|reply| reply.standing));
-            self.share_sessions_of(key);
+            self.doubts.share_sessions_of(key);
             return crew.conclude(name, own, audit, Box::new(on_reply));
         }
         let standing = Standing {

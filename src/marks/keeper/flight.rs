@@ -12,7 +12,7 @@ pub use self::watch::Watch;
 use super::Keeper;
 use super::active::{self, WaiterKind};
 use super::fence_ref::{FenceRef, FenceRefs};
-use super::lapse_waiters::LapseWaiter;
+use super::ownership::LapseWaiter;
 use super::sessions::Recorded;
 use super::work::{Counted, Work};
 use crate::base::clock::wall_ms;
@@ -107,10 +107,10 @@ impl<'k> Flight<'k> {
         let counts = keeper.filter(|_| kind == Kind::Write);
         Flight {
             keeper,
-            epoch: keeper.map_or(0, |keeper| keeper.lapses()),
+            epoch: keeper.map_or(0, |keeper| keeper.ownership.lapses()),
             fence_refs,
             kind,
-            counted: counts.map(|keeper| keeper.counter.begin(Work::Write)),
+            counted: counts.map(|keeper| keeper.work.begin(Work::Write)),
             committed: false,
             settle_after: u64::MAX,
         }
@@ -138,8 +138,8 @@ impl<'k> Flight<'k> {
             && counted.work != work
         {
             // The new count begins first, so that the write is never missing.
-            let before = std::mem::replace(counted, keeper.counter.begin(work));
-            keeper.counter.end(before);
+            let before = std::mem::replace(counted, keeper.work.begin(work));
+            keeper.work.end(before);
         }
     }
 
@@ -234,23 +234,24 @@ impl<'k> Flight<'k> {
     /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
     /// of a stop, only writes past their commit point go on.
     pub(crate) fn may_go_on(&self) -> bool {
-        let sure = |keeper: &Keeper| keeper.lapses() == self.epoch && keeper.is_owner();
-        let is_late = |keeper: &Keeper| keeper.is_sealed() && self.kind == Kind::Write && !self.committed;
+        let sure = |keeper: &Keeper| keeper.ownership.lapses() == self.epoch && keeper.is_owner();
+        let is_late =
+            |keeper: &Keeper| keeper.work.is_sealed() && self.kind == Kind::Write && !self.committed;
         self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
     }
 
     /// Whether this is a write after which another instance could take over, even while this process is stopped.
     #[inline]
     pub(crate) fn is_leased_write(&self) -> bool {
-        self.kind == Kind::Write && self.keeper.is_some_and(|keeper| keeper.leased)
+        self.kind == Kind::Write && self.keeper.is_some_and(|keeper| keeper.ownership.is_leased())
     }
 
     /// A waiter that is ready when ownership lapses. `None` if that can't happen, or doesn't matter for this
     /// flight.
     #[must_use]
     pub fn lapse_waiter(&self) -> Option<LapseWaiter> {
-        let keeper = self.keeper.filter(|keeper| keeper.leased)?;
-        (self.kind != Kind::Free).then(|| keeper.lapse_waiters.enter(self.epoch))
+        let keeper = self.keeper.filter(|keeper| keeper.ownership.is_leased())?;
+        (self.kind != Kind::Free).then(|| keeper.ownership.enter(self.epoch))
     }
 
     /// The socket did not take the last byte: undoes [`Flight::commit`].
@@ -361,11 +362,11 @@ impl<'k> Flight<'k> {
         let until = now.plus(Duration::from_nanos(self.settle_after));
         #[cfg(fence_mistakes)]
         let until = crate::mistakes::instead("leave-during-doubt", now, until);
-        keeper.add_doubt(until);
+        keeper.doubts.add(until);
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();
             let active = active::open(&mut slot, &fence_ref.fence);
-            let hold = keeper.hold_of(&fence_ref.fence, active);
+            let hold = keeper.doubts.hold_of(&fence_ref.fence, active);
             let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
             let deferred = active.defer(effects);
             drop(slot);
@@ -414,7 +415,7 @@ impl Drop for Flight<'_> {
             self.leave_doubt(keeper, None);
         }
         if let Some(counted) = self.counted {
-            keeper.counter.end(counted);
+            keeper.work.end(counted);
         }
     }
 }

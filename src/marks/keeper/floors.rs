@@ -1,4 +1,4 @@
-//! The floors in memory: what they refuse, and how they rise when marks leave.
+//! How the floors rise when marks leave, and how an operator sets one.
 //!
 //! Three orders make forgetting safe:
 //! - A floor rises in memory before a fence leaves the table, and a request reads the floors after it has pinned
@@ -9,72 +9,33 @@
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
-use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::active::ActiveFence;
-use super::{Ask, Fence, Keeper, Refused};
+use super::fences::Fences;
+use super::raises::RaiseLog;
+use crate::base::Token;
 use crate::base::clock::wall_ms;
-use crate::base::{Token, TokenFormat};
-use crate::marks::ledger::{Audit, Floor, FloorChange, Floors, Mark, StoreError, change_floors_now};
+use crate::marks::ledger::{Audit, Floor, FloorChange, Ledger, Mark, StoreError, change_floors_now};
+use crate::observe::Metrics;
 use crate::observe::events::{Happening, Text};
 
-/// The floors of one keeper.
-#[derive(Debug)]
-pub(super) struct KeptFloors {
-    pub(super) present: ArcSwap<Floors>,
+/// Changes the floors in memory and in the ledger, one change at a time.
+pub(super) struct FloorWriter {
+    ledger: Arc<dyn Ledger>,
+    metrics: Arc<Metrics>,
     /// Held for each change of the floors, until the ledger has answered. It has a deletion that the ledger has
     /// refused.
     unstored: Mutex<Option<FloorChange>>,
-    /// Held from the moment that fences leave or go away until the ledger has heard of it.
-    pub(super) leaving: Mutex<()>,
 }
 
-impl KeptFloors {
-    pub(super) fn new(floors: Floors) -> KeptFloors {
-        KeptFloors {
-            present: ArcSwap::from_pointee(floors),
+impl FloorWriter {
+    pub(super) fn new(ledger: Arc<dyn Ledger>, metrics: Arc<Metrics>) -> FloorWriter {
+        FloorWriter {
+            ledger,
+            metrics,
             unstored: Mutex::default(),
-            leaving: Mutex::default(),
         }
-    }
-
-    /// Returns when the ledger has got the deletions of all fences that have left.
-    pub(super) fn let_deletions_pass(&self) {
-        drop(self.leaving.lock());
-    }
-}
-
-impl Keeper {
-    /// The floors at this moment.
-    pub(crate) fn floors(&self) -> Arc<Floors> {
-        self.floors.present.load_full()
-    }
-
-    /// Why a floor refuses this ask, whose resource has seen no token. The floor stands for the forgotten mark
-    /// in all respects, but only a raise admits a token.
-    pub(super) fn floor_refusal(&self, ask: &Ask<'_>, index: usize) -> Option<Refused> {
-        let floors = self.floors.present.load();
-        ask.refusal(index, floors.over(ask.name, ask.format)?.mark.token)
-    }
-
-    /// Whether a floor shuts this pinned fence for the ask.
-    pub(super) fn is_below_floor(&self, fence: &Fence<'_>, ask: &Ask<'_>) -> bool {
-        ask.minds_floors() && fence.door.is_bare() && self.floor_refusal(ask, 0).is_some()
-    }
-
-    /// The floor that counts for a resource, if that has seen no token. It explains a refusal.
-    pub(crate) fn floor_of(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
-        let floor = self.floors.present.load().over(resource, format)?.clone();
-        self.highest_seen(resource).is_none().then_some(floor)
-    }
-
-    /// The highest token that a resource has seen. `None` if it has seen none, or its mark was forgotten.
-    pub(super) fn highest_seen(&self, resource: &str) -> Option<Token> {
-        let fence = self.table.get(self.table.key(resource))?;
-        let slot = fence.active();
-        slot.as_deref()
-            .map_or_else(|| fence.door.mark(), |active| active.core.highest())
     }
 
     /// Forgets these marks unless they were used meanwhile, each below its floor. Returns the resources that have
@@ -82,9 +43,14 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger still refuses the deletion of an earlier call. Nothing has changed.
-    pub(super) fn forget(&self, idle: &[(Arc<str>, Floor)]) -> Result<Vec<Arc<str>>, StoreError> {
-        let mut unstored = self.floors.unstored.lock();
-        self.store_again(&mut unstored)?;
+    pub(super) fn forget(
+        &self,
+        fences: &Fences,
+        raises: &RaiseLog,
+        idle: &[(Arc<str>, Floor)],
+    ) -> Result<Vec<Arc<str>>, StoreError> {
+        let mut unstored = self.unstored.lock();
+        self.store_again(fences, &mut unstored)?;
         if idle.is_empty() {
             return Ok(Vec::new());
         }
@@ -92,13 +58,13 @@ impl Keeper {
         for (_, floor) in idle {
             change.floors.raise(floor);
         }
-        self.lift_floors(&change);
-        let leaving = self.floors.leaving.lock();
+        lift_floors(fences, &change);
+        let leaving = fences.leaving.lock();
         for (name, Floor { mark, .. }) in idle {
-            let key = self.table.key(name);
-            if self.table.remove(key, mark.token, ActiveFence::is_idle) {
+            let key = fences.key(name);
+            if fences.table.remove(key, mark.token, ActiveFence::is_idle) {
                 // A refusal by the floor must not blame the last holder of this resource.
-                self.last_raises.lock().remove(key);
+                raises.forget(key);
                 change.marks.push((Arc::clone(name), mark.token));
             }
         }
@@ -111,31 +77,11 @@ impl Keeper {
         Ok(gone)
     }
 
-    fn lift_floors(&self, change: &FloorChange) {
-        let before = self.floors();
-        for floor in change
-            .floors
-            .all()
-            .iter()
-            .filter(|floor| before.like(floor).is_none())
-        {
-            let (pattern, format) = floor.place();
-            tracing::info!(
-                pattern,
-                format,
-                "marks are forgotten below a new floor; versions up to 0.3.0 refuse this store"
-            );
-        }
-        self.floors.present.store(Arc::new(before.after(change)));
-    }
-
     /// Repeats a deletion that the ledger has refused, without the resources that have come back.
-    fn store_again(&self, unstored: &mut Option<FloorChange>) -> Result<(), StoreError> {
+    fn store_again(&self, fences: &Fences, unstored: &mut Option<FloorChange>) -> Result<(), StoreError> {
         let Some(change) = unstored else { return Ok(()) };
-        let leaving = self.floors.leaving.lock();
-        change
-            .marks
-            .retain(|(name, _)| self.table.get(self.table.key(name)).is_none());
+        let leaving = fences.leaving.lock();
+        change.marks.retain(|(name, _)| fences.get(name).is_none());
         self.delete(change, leaving)?;
         *unstored = None;
         Ok(())
@@ -154,16 +100,17 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger has not taken the change. The floor in memory stays.
-    pub(crate) fn reset_floor(
+    pub(super) fn reset(
         &self,
+        fences: &Fences,
         floor: &Floor,
         token: Token,
         reason: String,
         by: String,
     ) -> Result<Token, StoreError> {
-        let mut unstored = self.floors.unstored.lock();
-        self.store_again(&mut unstored)?;
-        let (floors, format) = (self.floors(), floor.mark.format);
+        let mut unstored = self.unstored.lock();
+        self.store_again(fences, &mut unstored)?;
+        let (floors, format) = (fences.floors(), floor.mark.format);
         let before = floors.like(floor).unwrap_or(floor).mark.token;
         let mut change = FloorChange::default();
         change.floors.raise(&Floor {
@@ -184,8 +131,22 @@ impl Keeper {
         };
         change.reset = Some(Audit { from, reason, by });
         change_floors_now(&*self.ledger, change.clone())?;
-        self.floors.present.store(Arc::new(floors.after(&change)));
+        fences.floors.store(Arc::new(floors.after(&change)));
         self.metrics.events.tell(|| event);
         Ok(before)
     }
+}
+
+fn lift_floors(fences: &Fences, change: &FloorChange) {
+    let before = fences.floors();
+    let is_new = |floor: &&Floor| before.like(floor).is_none();
+    for floor in change.floors.all().iter().filter(is_new) {
+        let (pattern, format) = floor.place();
+        tracing::info!(
+            pattern,
+            format,
+            "marks are forgotten below a new floor; versions up to 0.3.0 refuse this store"
+        );
+    }
+    fences.floors.store(Arc::new(before.after(change)));
 }

@@ -5,17 +5,16 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::raises::Source;
-use super::{Ask, Keeper, active};
+use super::{Keeper, active};
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Level;
 use crate::decide::fence::{Claim, Comparison};
 use crate::marks::ledger::Presence;
-use crate::observe::events::{Actor, Raise};
+use crate::observe::events::Actor;
 
 /// The lock services of the configuration. No call waits.
 pub trait Issuers: Debug + Send + Sync {
@@ -60,60 +59,50 @@ impl LockNews {
     }
 }
 
+/// The lock services of the configuration, if it has any. No call to them holds the mutex.
+#[derive(Default)]
+pub(super) struct CurrentIssuers(Mutex<Option<Arc<dyn Issuers>>>);
+
+impl CurrentIssuers {
+    pub(super) fn get(&self) -> Option<Arc<dyn Issuers>> {
+        self.0.lock().clone()
+    }
+
+    pub(super) fn set(&self, issuers: Option<Arc<dyn Issuers>>) {
+        *self.0.lock() = issuers;
+    }
+
+    pub(super) fn note_raise(&self, resource: &str) {
+        if let Some(issuers) = self.get() {
+            issuers.note_raise(resource);
+        }
+    }
+}
+
 impl Keeper {
     /// Names the lock of a resource, for a refusal.
     #[must_use]
     pub fn describe_lock(&self, resource: &str) -> String {
-        self.issuers()
+        self.issuers
+            .get()
             .and_then(|issuers| issuers.describe_lock(resource))
             .unwrap_or_else(|| "the lock".to_owned())
     }
 
-    pub(super) fn issuers(&self) -> Option<Arc<dyn Issuers>> {
-        self.issuers.lock().clone()
-    }
-
-    pub(super) fn note_raise(&self, resource: &str) {
-        if let Some(issuers) = self.issuers() {
-            issuers.note_raise(resource);
-        }
-    }
-
     pub(crate) fn note_forgotten(&self, resource: &str) {
-        let Some(issuers) = self.issuers() else { return };
+        let Some(issuers) = self.issuers.get() else { return };
         issuers.note_forgotten(resource);
         // The resource may have come back meanwhile.
-        if self.table.get(self.table.key(resource)).is_some() {
+        if self.fences.get(resource).is_some() {
             issuers.note_raise(resource);
         }
-    }
-
-    /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
-    /// log and the page have to know of it.
-    pub(super) fn tell_occupied(&self, ask: &Ask<'_>, token: Token, source: &Source) {
-        self.remember_raise(self.table.key(ask.name), source.clone());
-        let raise = Raise {
-            resource: ask.name,
-            token,
-            before: Some(token),
-            highest: Some(token),
-            format: ask.format,
-            drained: Duration::ZERO,
-            by: source.by,
-        };
-        self.metrics.raise_by(raise, &source.raiser);
-    }
-
-    /// Whether other gates are active too, so that marks come and go without this one.
-    pub(crate) fn is_one_of_several(&self) -> bool {
-        self.is_one_of_several
     }
 
     /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
     /// store, but doesn't wait.
     pub(crate) fn shut_out_unjoined(&self, resource: &str, news: LockNews) {
         if let Presence::Shared(crew) = self.ledger.footprint().presence
-            && self.is_away(resource)
+            && self.fences.is_away(resource)
         {
             let lift = move |highest: Level| {
                 let token = news.mark(highest.token, highest.is_vacant)?;
@@ -129,11 +118,11 @@ impl Keeper {
 
     /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.
     pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, news: LockNews) {
-        let key = self.table.key(resource);
-        let Some(fence) = self.table.get(key) else { return };
+        let key = self.fences.key(resource);
+        let Some(fence) = self.fences.at(key) else { return };
         let mut slot = fence.active();
         let active = active::open(&mut slot, &fence);
-        if self.is_unknown(&fence, active) {
+        if self.fences.is_unknown(&fence, active) {
             return active::rest(&mut slot);
         }
         let highest = active.core.highest();
@@ -150,11 +139,11 @@ impl Keeper {
         active.is_named(resource, format);
         active.since.get_or_insert(now);
         active.raised_by = Some(Actor::Watch.into());
-        let hold = self.hold_of_change(&fence, resource);
+        let hold = self.doubts.hold_of_change(&fence, resource);
         let effects = active.core.raise(&fence.door, mark, now, hold);
         let deferred = active.defer(effects);
         drop(slot);
-        self.remember_raise(key, Actor::Watch.into());
+        self.raises.remember(key, Actor::Watch.into());
         self.carry_out(&fence, deferred);
     }
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
+use super::fences::is_away;
 use super::raises::Source;
 use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
 use crate::base::{Token, TokenFormat};
@@ -14,7 +14,7 @@ use crate::decide::fence::{Claim, Comparison, Effects, Key};
 use crate::decide::proof::{CaseRegistry, Finding, NameId};
 use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, StoreError};
 use crate::observe::events::Actor;
-use crate::observe::{events, paced};
+use crate::observe::paced;
 
 /// The joins that one request waits for.
 #[derive(Debug, Default)]
@@ -45,11 +45,7 @@ pub(crate) struct Begun {
 impl Begun {
     /// Whether the request's token is known by now to be the first of its kind.
     pub(crate) fn has_raised(&self) -> bool {
-        self.is_raise
-            || self
-                .has_join_raised
-                .as_ref()
-                .is_some_and(|flag| flag.load(Ordering::Acquire))
+        self.is_raise || is_set(self.has_join_raised.as_deref())
     }
 }
 
@@ -106,15 +102,17 @@ impl Joins {
         if self.due.is_empty() {
             return;
         }
-        keeper.floors.let_deletions_pass();
+        keeper.fences.let_deletions_pass();
         self.due.drain(..).for_each(|request| keeper.join(request));
     }
 
     pub(super) fn has_raised(&self) -> bool {
-        self.has_raised
-            .as_ref()
-            .is_some_and(|flag| flag.load(Ordering::Acquire))
+        is_set(self.has_raised.as_deref())
     }
+}
+
+fn is_set(flag: Option<&AtomicBool>) -> bool {
+    flag.is_some_and(|flag| flag.load(Ordering::Acquire))
 }
 
 /// Waits until a fence has the store's mark, and raises nothing.
@@ -145,7 +143,7 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
             },
             joins: Joins::default(),
             waiter: None,
-            lapse: keeper.lapse_waiter(),
+            lapse: keeper.ownership.lapse_waiter(),
         }
     }
 
@@ -158,7 +156,7 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
             return Poll::Ready(Err(Refused::NotOwner));
         }
         let mut slot = self.fence.active();
-        if !self.keeper.is_one_of_several || !is_away(self.fence, slot.as_deref()) {
+        if !self.keeper.fences.is_one_of_several || !is_away(self.fence, slot.as_deref()) {
             return Poll::Ready(Ok(()));
         }
         let active = active::open(&mut slot, self.fence);
@@ -181,38 +179,12 @@ impl Drop for MarkFetch<'_, '_> {
     }
 }
 
-/// Whether the gate has to join before anything else can happen at this fence. The caller holds its lock.
-pub(super) fn is_away(fence: &Fence<'_>, active: Option<&ActiveFence>) -> bool {
-    active.map_or_else(|| fence.door.is_away(), |active| active.core.is_away(&fence.door))
-}
-
 impl Keeper {
-    /// Whether a request for this resource would have to join it.
-    pub(super) fn is_away(&self, resource: &str) -> bool {
-        match self.table.get(self.table.key(resource)) {
-            Some(fence) => is_away(&fence, fence.active().as_deref()),
-            None => !matches!(self.ledger.footprint().presence, Presence::Unrecorded),
-        }
-    }
-
-    /// Whether other gates may have changed the mark of this fence.
-    pub(super) fn is_unknown(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
-        self.is_one_of_several && active.core.is_away(&fence.door)
-    }
-
-    /// Which other gates a change of this resource waits for.
-    pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
-        match self.ledger.footprint().presence {
-            Presence::Shared(crew) => crew.waits_for(resource),
-            Presence::Alone(_) | Presence::Unrecorded => None,
-        }
-    }
-
     fn join(self: &Arc<Self>, mut request: Request) {
         let (keeper, name) = (Arc::clone(self), Arc::clone(&request.name));
         match self.ledger.footprint().presence {
             Presence::Shared(crew) => {
-                request.offer.take_if(|_| self.is_held(request.key));
+                request.offer.take_if(|_| self.doubts.is_held(request.key));
                 let offer = request.offer.as_ref().map(|(offer, ..)| *offer);
                 let told = move |answer: Result<_, _>| keeper.joined(request, answer.map(Some));
                 crew.join(name, offer, Box::new(told));
@@ -234,16 +206,16 @@ impl Keeper {
             offer,
         } = request;
         let fence = &self
-            .table
-            .get(key)
+            .fences
+            .at(key)
             .expect("a fence that joins stays in the table");
         // A ledger of one gate remembers a failed join too, until the gate leaves.
-        if answer.is_ok() || !self.is_one_of_several {
-            self.note_use(key, &name);
+        if answer.is_ok() || !self.fences.is_one_of_several {
+            self.in_use.add(key, &name);
         }
         let answer = answer.and_then(|told| self.check_kind(told, &name, format));
         let is_marked = matches!(&answer, Ok(Some(told)) if told.standing.mark.is_some());
-        let issuers = self.issuers().filter(|_| is_marked);
+        let issuers = self.issuers.get().filter(|_| is_marked);
         let is_unheld = issuers
             .inspect(|issuers| issuers.note_raise(&name))
             .is_some_and(|issuers| issuers.is_unheld(&name));
@@ -291,7 +263,7 @@ impl Keeper {
                     fence.set_only_read(source.raiser.read);
                     has_raised.store(true, Ordering::Release);
                 } else if mark != remembered {
-                    self.last_raises.lock().remove(key);
+                    self.raises.forget(key);
                 }
             }
             Err(_) => {}
@@ -302,7 +274,7 @@ impl Keeper {
         active::rest(&mut slot);
         drop(slot);
         if let Some((before, (offer, source, _))) = raise {
-            self.tell_raise(&name, offer.level, before, source);
+            self.raises.tell_raise(key, &name, offer.level, before, source);
         }
         if let Err(error) = &answer
             && !matches!(error, StoreError::NotOwner)
@@ -338,25 +310,12 @@ impl Keeper {
         )))
     }
 
-    /// Reports a raise that has needed no drain at this gate.
-    fn tell_raise(&self, name: &str, level: Level, before: Option<Token>, source: Source) {
-        let raise = events::Raise {
-            resource: name,
-            token: level.token,
-            before,
-            highest: Some(level.token),
-            format: level.format,
-            drained: Duration::ZERO,
-            by: source.by,
-        };
-        self.metrics.drain_seconds.observe(Duration::ZERO);
-        self.metrics.raise_by(raise, &source.raiser);
-        self.remember_raise(self.table.key(name), source);
-    }
-
     /// Shuts the fence for another gate's change. The ledger hears of it when the fence has drained.
     fn follow(&self, fence: &Fence<'_>, active: &mut ActiveFence, want: Want) -> Effects {
-        let (now, hold) = (self.clock.now(), self.hold_of_change(fence, &active.named()));
+        let (now, hold) = (
+            self.clock.now(),
+            self.doubts.hold_of_change(fence, &active.named()),
+        );
         let (level, effects) = match want {
             Want::Raise(level) if active.core.compare(Claim::Token(level.token)) == Comparison::Raise => {
                 (level, active.core.raise(&fence.door, level.token, now, hold))
@@ -370,14 +329,14 @@ impl Keeper {
         fence.set_only_read(false);
         active.since.get_or_insert(now);
         active.raised_by = None;
-        self.last_raises.lock().remove(fence.key());
+        self.raises.forget(fence.key());
         effects
     }
 }
 
 impl KeeperHandle for Keeper {
     fn wanted(self: Arc<Self>, name: &str, want: Want) {
-        let Some(fence) = self.table.get(self.table.key(name)) else {
+        let Some(fence) = self.fences.get(name) else {
             return;
         };
         let mut slot = fence.active();
@@ -395,7 +354,7 @@ impl KeeperHandle for Keeper {
     }
 
     fn has_waiters(&self, name: &str) -> bool {
-        let fence = self.table.get(self.table.key(name));
+        let fence = self.fences.get(name);
         fence.is_some_and(|fence| {
             fence
                 .active()
@@ -405,11 +364,17 @@ impl KeeperHandle for Keeper {
     }
 
     fn set_floors(&self, floors: Floors) {
-        self.floors.present.store(Arc::new(floors));
+        self.fences.floors.store(Arc::new(floors));
     }
 
     fn lifted(&self, name: &str, before: Token, level: Level) {
-        self.tell_raise(name, level, Some(before), Actor::Watch.into());
+        self.raises.tell_raise(
+            self.fences.key(name),
+            name,
+            level,
+            Some(before),
+            Actor::Watch.into(),
+        );
     }
 
     fn forgotten(&self, names: &[Arc<str>]) {
@@ -418,25 +383,25 @@ impl KeeperHandle for Keeper {
     }
 
     fn found(self: Arc<Self>, number: u64, finding: Finding) {
-        self.report(self.lost_case(number).map(|case| (case, finding)));
+        self.report(self.doubts.lost_case(number).map(|case| (case, finding)));
     }
 
     fn is_settled(&self) -> bool {
-        Keeper::is_settled(self) && !self.has_open_cases()
+        Keeper::is_settled(self) && !self.doubts.has_open_cases()
     }
 
     fn follows_marks(&self) -> bool {
-        self.issuers().is_some()
+        self.issuers.get().is_some()
     }
 
     fn hear_of_mark(&self, name: &str, exists: bool) {
         match exists {
-            true => self.note_raise(name),
+            true => self.issuers.note_raise(name),
             false => self.note_forgotten(name),
         }
     }
 
     fn cases(&self) -> &CaseRegistry {
-        &self.doubts.registry
+        &self.doubts.cases
     }
 }

@@ -1,79 +1,78 @@
 //! The async shell around the fences. Only this module calls the transitions of the fences and the ledger.
 //!
-//! It owns the table of fences, the timer and the waiting requests. A gate gets a [`Flight`] from
-//! [`Keeper::quick`] or [`Keeper::admit`], and the flight then commits, settles, or leaves a doubt.
+//! Each field of the [`Keeper`] owns one kind of state with its locks. The keeper itself has the steps that need
+//! several of them, such as the transitions. A gate gets a [`Flight`] from [`Keeper::quick`] or
+//! [`Keeper::admit`], and the flight then commits, settles, or leaves a doubt.
 //!
 //! Locks: a request takes the mutexes of its fences in the order of their keys. It holds them for a few dozen
 //! instructions, and never during an await or a call into the ledger or the table.
 
 mod active;
 mod admission;
-mod ahead;
 mod ask;
 mod confirmation;
 mod current;
 mod deferred;
 mod doubts;
 mod fence_ref;
+mod fences;
 mod flight;
 mod floors;
+mod in_use;
 mod issuers;
 mod joining;
-mod lapse_waiters;
-mod leaving;
 mod observed;
 mod operator;
+mod ownership;
 mod quick;
 mod raises;
 mod recent;
 mod session_watch;
 mod sessions;
-mod stopping;
 mod sweeper;
 mod timer;
 mod work;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use self::active::ActiveFence;
+use self::active::{ActiveFence, WaiterKind};
 pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
 pub use self::current::CurrentKeeper;
-use self::deferred::Deferred;
+use self::deferred::{Deferred, UnstoredRaises};
 pub(crate) use self::doubts::Awaited;
 use self::doubts::Doubts;
+use self::fences::Fences;
 pub use self::flight::{Cut, Flight, Lost, Watch};
-use self::floors::KeptFloors;
+use self::floors::FloorWriter;
+use self::in_use::InUse;
+use self::issuers::CurrentIssuers;
 pub use self::issuers::{Issuers, LockNews};
 pub(crate) use self::joining::Begun;
-pub use self::lapse_waiters::LapseWaiter;
-// The name that the first release had for it.
-pub use self::lapse_waiters::LapseWaiter as Place;
-use self::lapse_waiters::LapseWaiters;
-use self::leaving::InUse;
 pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
+pub use self::ownership::LapseWaiter;
+pub use self::ownership::LapseWaiter as Place; // its name in the first release
+use self::ownership::Ownership;
 pub(crate) use self::raises::Access;
-use self::raises::LAST_RAISES_MAX;
+use self::raises::RaiseLog;
 use self::recent::Recent;
 pub use self::session_watch::SessionWatch;
 pub(crate) use self::sessions::Recorded;
-pub(crate) use self::stopping::Busy;
 use self::sweeper::Sweeper;
 use self::timer::Timer;
-pub(crate) use self::work::Work;
 use self::work::WorkCounter;
+pub(crate) use self::work::{Busy, Work};
 use crate::base::{Clock, Reason, Token};
-use crate::decide::fence::{Held, Key, Table, TableBuilder};
+use crate::decide::fence::{Held, Key, TableBuilder};
 use crate::marks::ledger::vacant::Vacant;
 use crate::marks::ledger::{KeeperHandle, Ledger, Presence, StoreError};
 use crate::observe::events::LastRaise;
-use crate::observe::statement::{Raiser, Statements};
+use crate::observe::statement::{Remarks, Statement};
 use crate::observe::{Decision, Metrics};
 
 /// A fence in the keeper's table.
@@ -81,34 +80,22 @@ type Fence<'k> = Held<'k, ActiveFence>;
 
 /// The state of all fences of this process.
 pub struct Keeper {
-    table: Table<ActiveFence>,
-    floors: KeptFloors,
+    pub(crate) fences: Fences,
+    floor_writer: FloorWriter,
     sweeper: Arc<Sweeper>,
     ledger: Arc<dyn Ledger>,
-    /// Whether ownership may lapse. If it can't, the keeper never checks it.
-    leased: bool,
-    lapse_waiters: LapseWaiters,
+    pub(crate) ownership: Ownership,
     metrics: Arc<Metrics>,
     clock: Clock,
-    /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
-    is_one_of_several: bool,
-    in_use: InUse,
-    /// Writes that were admitted and have not ended, and other work that a stop waits for.
-    counter: WorkCounter,
-    /// Set at the end of a stop: no write passes its commit point any more.
-    sealed: AtomicBool,
-    doubts: Doubts,
+    in_use: Arc<InUse>,
+    pub(crate) work: WorkCounter,
+    pub(crate) doubts: Doubts,
     /// The highest tokens that rules in observe mode have seen.
     observed: Mutex<Recent<Token>>,
-    /// The latest raises, for the refusals of older holders.
-    last_raises: Mutex<Recent<(LastRaise, Raiser)>>,
-    /// What the clients of the latest raises have said about themselves.
-    statements: Statements,
-    /// The lock services of the configuration, if it has any.
-    issuers: Mutex<Option<Arc<dyn Issuers>>>,
+    raises: RaiseLog,
+    issuers: CurrentIssuers,
     timer: Timer,
-    /// Raises that the ledger has refused, and has not taken since.
-    unstored: AtomicUsize,
+    unstored: UnstoredRaises,
 }
 
 impl Keeper {
@@ -128,39 +115,24 @@ impl Keeper {
         metrics: Arc<Metrics>,
         hold: Duration,
     ) -> Arc<Keeper> {
-        let footprint = ledger.footprint();
-        let table = match footprint.presence {
-            Presence::Unrecorded => marks.0.build(),
-            Presence::Alone(_) | Presence::Shared(_) => marks.0.build_away(),
-        };
-        let clock = Clock::new();
-        let left = footprint.sessions.and_then(|sessions| sessions.left());
-        if let Some(sessions) = footprint
-            .sessions
-            .filter(|_| hold.is_zero() && left.as_ref().is_none_or(|left| left.sessions.is_empty()))
-        {
-            sessions.drop_left();
-        }
+        let fences = Fences::new(marks, ledger.floors(), ledger.footprint().presence);
+        let (clock, in_use) = (Clock::new(), Arc::default());
         let keeper = Arc::new(Keeper {
-            table,
-            floors: KeptFloors::new(ledger.floors()),
+            fences,
+            doubts: Doubts::new(Arc::clone(&ledger), Arc::clone(&in_use), clock, begun, hold),
+            floor_writer: FloorWriter::new(Arc::clone(&ledger), Arc::clone(&metrics)),
+            ownership: Ownership::new(&ledger),
+            raises: RaiseLog::new(Arc::clone(&metrics)),
             sweeper: Arc::default(),
-            leased: ledger.is_leased(),
-            lapse_waiters: LapseWaiters::default(),
-            is_one_of_several: matches!(footprint.presence, Presence::Shared(_)),
-            in_use: InUse::default(),
+            in_use,
             ledger,
             metrics,
             clock,
-            counter: WorkCounter::default(),
-            sealed: AtomicBool::new(false),
-            doubts: Doubts::after(left, begun, hold),
+            work: WorkCounter::default(),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
-            last_raises: Mutex::new(Recent::new(LAST_RAISES_MAX)),
-            statements: Statements::default(),
-            issuers: Mutex::default(),
+            issuers: CurrentIssuers::default(),
             timer: Timer::new(clock),
-            unstored: AtomicUsize::new(0),
+            unstored: UnstoredRaises::default(),
         });
         if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
             let handle: Arc<dyn KeeperHandle> = keeper.clone();
@@ -179,7 +151,7 @@ impl Keeper {
     /// Whether this instance may let fenced requests through at this moment.
     #[must_use]
     pub fn is_owner(&self) -> bool {
-        !self.leased || self.ledger.owned()
+        self.ownership.holds()
     }
 
     /// Why this instance may not let fenced requests through, for the refusals.
@@ -190,7 +162,7 @@ impl Keeper {
                 Reason::NotOwner,
                 "this instance is not active now: another one may be",
             ),
-            false if self.is_sealed() => (
+            false if self.work.is_sealed() => (
                 Reason::Draining,
                 "this instance is stopping; send the request again",
             ),
@@ -204,12 +176,7 @@ impl Keeper {
     /// This instance is not sure any more that it is the owner. That ends all requests under way, also if the
     /// instance is sure again later. The writes past their commit point are then in doubt.
     pub fn lapse(&self) {
-        self.lapse_waiters.wake_all();
-    }
-
-    /// A waiter that is ready when ownership lapses. `None` if that can't happen.
-    pub(crate) fn lapse_waiter(&self) -> Option<LapseWaiter> {
-        self.leased.then(|| self.lapse_waiters.enter(self.lapses()))
+        self.ownership.wake_all();
     }
 
     /// The tenure is over. The keeper does nothing more, and the timer stops too.
@@ -217,15 +184,6 @@ impl Keeper {
         self.lapse();
         self.timer.stop();
         self.sweeper.stop();
-    }
-
-    /// How often ownership has lapsed; 0 if it can't.
-    fn lapses(&self) -> u64 {
-        if self.leased {
-            self.lapse_waiters.lapses()
-        } else {
-            0
-        }
     }
 
     /// The clock that all moments of this keeper are on.
@@ -237,20 +195,21 @@ impl Keeper {
     /// How many fences there are.
     #[must_use]
     pub fn fences(&self) -> usize {
-        self.table.count().saturating_sub(self.table.unused_bare())
+        let table = &self.fences.table;
+        table.count().saturating_sub(table.unused_bare())
     }
 
     /// How many writes were admitted and have not ended. While writes begin and end, the number may be too
     /// high, but never too low.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
-        i64::try_from(self.counter.count(&Work::WRITES)).unwrap_or(i64::MAX)
+        i64::try_from(self.work.count(&Work::WRITES)).unwrap_or(i64::MAX)
     }
 
     /// Whether marks can't be made durable now, as far as is known.
     #[must_use]
     pub fn store_is_failing(&self) -> bool {
-        self.unstored.load(Ordering::Acquire) > 0 || self.ledger.is_failing()
+        self.unstored.any() || self.ledger.is_failing()
     }
 
     /// Compares a request of a rule that only observes with the marks of such rules.
@@ -258,7 +217,7 @@ impl Keeper {
     /// # Errors
     /// The rule would refuse the request if it enforced.
     pub fn observe(&self, asks: &[Ask<'_>]) -> Result<Decision, Refused> {
-        let keys: SmallVec<[Key; 2]> = asks.iter().map(|ask| self.table.key(ask.name)).collect();
+        let keys: SmallVec<[Key; 2]> = asks.iter().map(|ask| self.fences.key(ask.name)).collect();
         observed::see(&mut self.observed.lock(), asks, &keys)
     }
 
@@ -266,6 +225,68 @@ impl Keeper {
     #[must_use]
     pub fn observed(&self) -> usize {
         self.observed.lock().len()
+    }
+
+    /// Cuts all writes that have not passed their commit point, also later ones. The others go on. So once
+    /// [`Keeper::is_settled`] is true after this call, no write of this keeper can take effect any more.
+    pub(crate) fn seal(&self) {
+        if self.work.seal() || self.in_flight() == 0 {
+            return;
+        }
+        let mut wakers = Vec::new();
+        self.fences.table.each_active(|_, active| {
+            wakers.extend(active.wakers(WaiterKind::Uncommitted));
+            wakers.extend(active.wakers(WaiterKind::Exposed));
+        });
+        wakers.into_iter().for_each(std::task::Waker::wake);
+    }
+
+    /// The latest raise of a resource, if it is remembered.
+    #[must_use]
+    pub fn last_raise(&self, resource: &str) -> Option<LastRaise> {
+        self.raises.last(self.fences.key(resource))
+    }
+
+    /// See [`RaiseLog::explain_stale`].
+    pub(crate) fn explain_stale(
+        &self,
+        resource: &str,
+        client: Option<Arc<Statement>>,
+        write: bool,
+    ) -> (Option<LastRaise>, Remarks) {
+        let key = self.fences.key(resource);
+        let is_only_read = || self.fences.at(key).is_some_and(|fence| fence.is_only_read());
+        self.raises.explain_stale(key, is_only_read, client, write)
+    }
+
+    /// How many writes may still take effect though their answer is lost.
+    #[must_use]
+    pub fn in_doubt(&self) -> usize {
+        self.doubts.count()
+    }
+
+    /// How much of the wait after a crash is left at most. While it waits for proof, this is at least a second.
+    #[must_use]
+    pub fn hold_left(&self) -> Duration {
+        self.doubts.hold_left()
+    }
+
+    /// What a change of this resource waits for, besides answers and this gate's store. The text names hosts, so it is
+    /// not for clients.
+    pub(crate) fn awaited(&self, resource: &str) -> Option<(Awaited, String)> {
+        self.doubts.awaited(self.fences.key(resource), resource)
+    }
+
+    /// Tells operators why a write on these resources is in doubt for `settle_after`.
+    pub(crate) fn tell_interrupted<'r>(
+        &self,
+        listener: &str,
+        resources: impl Iterator<Item = &'r str>,
+        settle_after: Duration,
+        why: &Arc<str>,
+    ) {
+        let keys = resources.map(|name| self.fences.key(name));
+        self.doubts.interrupted.tell(listener, keys, settle_after, why);
     }
 
     /// Whether no write may still take effect. If this is true when all listeners are closed, the stop is
@@ -282,7 +303,8 @@ impl Keeper {
     pub fn close(&self, clean: bool) -> Result<(), StoreError> {
         self.timer.stop();
         self.sweeper.stop();
-        if let Some(sessions) = self.ledger.footprint().sessions.filter(|_| self.has_open_cases()) {
+        let sessions = self.ledger.footprint().sessions;
+        if let Some(sessions) = sessions.filter(|_| self.doubts.has_open_cases()) {
             sessions.keep();
         }
         self.ledger.close(clean)
@@ -294,18 +316,6 @@ impl Keeper {
     /// The ledger failed. A later start then waits longer than necessary.
     pub fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError> {
         self.ledger.note_settle_after(settle_after)
-    }
-
-    /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
-    fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
-        let mut slot = fence.active();
-        let Some(active) = slot.as_deref_mut() else { return };
-        let hold = self.hold_of(fence, active);
-        let effects = active.core.advance(&fence.door, self.clock.now(), hold);
-        let deferred = active.defer(effects);
-        active::rest(&mut slot);
-        drop(slot);
-        self.carry_out(fence, deferred);
     }
 }
 

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::active::{PendingReset, WaiterKind};
-use super::joining::{MarkFetch, is_away};
+use super::fences::{Fences, is_away};
+use super::joining::MarkFetch;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
-use crate::base::{Token, TokenFormat};
+use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
-use crate::marks::ledger::{Audit, AuditEntry, Mark, StoreError};
+use crate::marks::ledger::{Audit, AuditEntry, Floor, Mark, StoreError};
 use crate::observe::events::Actor;
 
 /// How many marks a search reads at a time. Raises go on between two batches.
@@ -100,7 +101,7 @@ impl Keeper {
     pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, StoreError> {
         // Only the table knows fences that are not durable yet. It is read before the ledger: a raise that
         // becomes durable in between is then in both, and not in neither.
-        let names = self.slow_names(prefix, after, limit + 1);
+        let names = self.fences.slow_names(prefix, after, limit + 1);
         let marks = self.ledger.scan(prefix, after, limit + 1)?;
         // The first `limit + 1` of both together are also among the first `limit + 1` of each.
         let mut found: BTreeMap<String, Option<Mark>> =
@@ -148,37 +149,16 @@ impl Keeper {
     #[must_use]
     pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
-        self.table.each_active(|_, active| {
+        self.fences.table.each_active(|_, active| {
             if active.core.step() != Step::Open && names.len() < limit {
                 names.extend(active.name.clone());
             }
         });
-        let views = names.iter().map(|name| self.view(name.to_string(), None));
+        let views = names
+            .iter()
+            .map(|name| self.fences.view(name.to_string(), None, self.clock));
         // A fence that has come to rest meanwhile shows no token without the ledger.
         views.filter(|view| view.highest.is_some()).collect()
-    }
-
-    /// The first `limit` names of fences that may not be in the ledger yet.
-    fn slow_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
-        let mut names = BTreeSet::new();
-        for fence in self
-            .table
-            .bare_keys()
-            .into_iter()
-            .filter_map(|key| self.table.get(key))
-        {
-            let name = fence.active().as_ref().and_then(|active| active.name.clone());
-            if let Some(name) = name
-                && name.starts_with(prefix)
-                && after.is_none_or(|after| &*name > after)
-            {
-                names.insert(name);
-                if names.len() > limit {
-                    names.pop_last();
-                }
-            }
-        }
-        names
     }
 
     /// The latest `limit` resets, the newest first.
@@ -195,7 +175,7 @@ impl Keeper {
     /// The ledger can't be read.
     pub fn show(&self, resource: &str) -> Result<Option<FenceView>, StoreError> {
         let mark = self.mark_of(resource)?;
-        if mark.is_none() && self.table.get(self.table.key(resource)).is_none() {
+        if mark.is_none() && self.fences.get(resource).is_none() {
             return Ok(None);
         }
         self.present_view(resource.to_owned(), mark).map(Some)
@@ -248,14 +228,14 @@ impl Keeper {
         if !self.is_owner() {
             return Err(OperatorError::NotOwner);
         }
-        let mut place = self.lapse_waiters.enter(self.lapses());
-        let fence = self.table.get_or_bare(self.table.key(&order.resource));
+        let mut place = self.ownership.enter(self.ownership.lapses());
+        let fence = self.fences.table.get_or_bare(self.fences.key(&order.resource));
         let (done, durable) = oneshot::channel();
         let (before, deferred) = loop {
             self.fetch_mark(&fence, &order.resource, order.format).await?;
             let mut slot = fence.active();
             let active = active::open(&mut slot, &fence);
-            if self.is_unknown(&fence, active) {
+            if self.fences.is_unknown(&fence, active) {
                 continue;
             }
             if active.core.is_resetting() {
@@ -274,11 +254,11 @@ impl Keeper {
             let now = self.clock.now();
             active.since.get_or_insert(now);
             fence.door.set_vacant(false);
-            let hold = self.hold_of_change(&fence, &order.resource);
+            let hold = self.doubts.hold_of_change(&fence, &order.resource);
             let effects = active.core.reset(&fence.door, order.token, now, hold);
             break (before, active.defer(effects));
         };
-        self.note_raise(&order.resource);
+        self.issuers.note_raise(&order.resource);
         self.carry_out(&fence, deferred);
         tokio::select! {
             done = durable => match done {
@@ -287,6 +267,17 @@ impl Keeper {
             },
             () = poll_fn(|cx| place.poll_lapsed(cx)) => Err(OperatorError::NotOwner),
         }
+    }
+
+    /// See [`super::floors::FloorWriter::reset`].
+    pub(crate) fn reset_floor(
+        &self,
+        floor: &Floor,
+        token: Token,
+        reason: String,
+        by: String,
+    ) -> Result<Token, StoreError> {
+        self.floor_writer.reset(&self.fences, floor, token, reason, by)
     }
 
     /// Waits until the fence has the store's mark, which other gates may have changed.
@@ -317,18 +308,39 @@ impl Keeper {
     /// The view for a mark that was read a moment ago. A change that was saved since may have left only its token in
     /// the table, so the ledger is read again then.
     fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, StoreError> {
-        let view = self.view(resource, mark);
+        let view = self.fences.view(resource, mark, self.clock);
+        let read = mark.map(|mark| mark.token);
         // After the view, because a change that is missing there has ended before it.
-        if view.highest != view.mark || !self.has_changed(&view.resource, mark.map(|mark| mark.token)) {
+        if view.highest != view.mark || !self.fences.has_changed(&view.resource, read) {
             return Ok(view);
         }
         let mark = self.mark_of(&view.resource)?;
-        Ok(self.view(view.resource, mark))
+        Ok(self.fences.view(view.resource, mark, self.clock))
+    }
+}
+
+impl Fences {
+    /// The first `limit` names of fences that may not be in the ledger yet.
+    fn slow_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
+        let mut names = BTreeSet::new();
+        for fence in self.table.bare_keys().into_iter().filter_map(|key| self.at(key)) {
+            let name = fence.active().as_ref().and_then(|active| active.name.clone());
+            if let Some(name) = name
+                && name.starts_with(prefix)
+                && after.is_none_or(|after| &*name > after)
+            {
+                names.insert(name);
+                if names.len() > limit {
+                    names.pop_last();
+                }
+            }
+        }
+        names
     }
 
     /// Whether the table knows a later mark than this one.
     fn has_changed(&self, resource: &str, read: Option<Token>) -> bool {
-        self.table.get(self.table.key(resource)).is_some_and(|fence| {
+        self.get(resource).is_some_and(|fence| {
             let slot = fence.active();
             match self.is_one_of_several && is_away(&fence, slot.as_deref()) {
                 true => fence.door.mark() > read,
@@ -337,7 +349,7 @@ impl Keeper {
         })
     }
 
-    fn view(&self, resource: String, mark: Option<Mark>) -> FenceView {
+    fn view(&self, resource: String, mark: Option<Mark>, clock: Clock) -> FenceView {
         let mut view = FenceView {
             resource,
             highest: mark.map(|m| m.token),
@@ -349,7 +361,7 @@ impl Keeper {
             raised_at_ms: mark.map(|m| m.raised_at_ms),
             refused: 0,
         };
-        let Some(fence) = self.table.get(self.table.key(&view.resource)) else {
+        let Some(fence) = self.get(&view.resource) else {
             return view;
         };
         view.in_flight = fence.door.committed();
@@ -363,7 +375,7 @@ impl Keeper {
                 view.format = active.format;
             }
             view.in_flight += active.count(WaiterKind::Uncommitted) as u64;
-            view.in_doubt = active.core.in_doubt(self.clock.now()) as u64;
+            view.in_doubt = active.core.in_doubt(clock.now()) as u64;
             view.waiting = active.count(WaiterKind::Waiting) as u64;
             view.refused = active.refused;
         }

@@ -2,15 +2,24 @@
 //! of older holders. No decision depends on it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::Keeper;
+use parking_lot::Mutex;
+
+use super::Ask;
+use super::recent::Recent;
 use crate::base::clock::wall_ms;
+use crate::base::{Token, TokenFormat};
+use crate::decide::crew::Level;
 use crate::decide::fence::Key;
-use crate::observe::events::{Actor, LastRaise};
-use crate::observe::statement::{Raiser, Remarks, Statement};
+use crate::marks::ledger::Audit;
+use crate::observe::events::{Actor, Happening, LastRaise, Raise, Text};
+use crate::observe::recent::Cause;
+use crate::observe::statement::{Raiser, Remarks, Statement, Statements};
+use crate::observe::{Metrics, record};
 
 /// The number of resources whose latest raise is remembered.
-pub(super) const LAST_RAISES_MAX: usize = 100_000;
+const LAST_RAISES_MAX: usize = 100_000;
 
 /// What a request does with one of its resources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,29 +58,102 @@ impl From<Actor> for Source {
     }
 }
 
-impl Keeper {
-    pub(super) fn remember_raise(&self, key: Key, Source { by, raiser }: Source) {
-        let raise = LastRaise { by, at_ms: wall_ms() };
-        self.last_raises.lock().put(key, (raise, raiser));
+/// Reports raises and resets, and remembers a bounded number of raises.
+pub(super) struct RaiseLog {
+    latest: Mutex<Recent<(LastRaise, Raiser)>>,
+    /// What the clients of the latest raises have said about themselves.
+    statements: Statements,
+    metrics: Arc<Metrics>,
+}
+
+impl RaiseLog {
+    pub(super) fn new(metrics: Arc<Metrics>) -> RaiseLog {
+        RaiseLog {
+            latest: Mutex::new(Recent::new(LAST_RAISES_MAX)),
+            statements: Statements::default(),
+            metrics,
+        }
     }
 
-    /// The latest raise of a resource, if it is remembered.
-    #[must_use]
-    pub fn last_raise(&self, resource: &str) -> Option<LastRaise> {
-        let (raise, _) = self.last_raises.lock().get(self.table.key(resource))?;
-        Some(raise)
+    /// What a raise remembers of its request.
+    pub(super) fn source(&self, statement: Option<&Arc<Statement>>, by: Actor, access: Access) -> Source {
+        let kept = statement.map(|statement| self.statements.keep(statement));
+        let raiser = Raiser {
+            statement: kept.unwrap_or_default(),
+            read: access != Access::Write,
+        };
+        Source { by, raiser }
+    }
+
+    pub(super) fn remember(&self, key: Key, Source { by, raiser }: Source) {
+        let raise = LastRaise { by, at_ms: wall_ms() };
+        self.latest.lock().put(key, (raise, raiser));
+    }
+
+    pub(super) fn forget(&self, key: Key) {
+        self.latest.lock().remove(key);
+    }
+
+    pub(super) fn last(&self, key: Key) -> Option<LastRaise> {
+        self.latest.lock().get(key).map(|(raise, _)| raise)
+    }
+
+    /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
+    /// log and the page have to know of it.
+    pub(super) fn tell_occupied(&self, key: Key, ask: &Ask<'_>, token: Token, source: &Source) {
+        self.remember(key, source.clone());
+        let raise = undrained(ask.name, token, ask.format, Some(token), source.by);
+        self.metrics.raise_by(raise, &source.raiser);
+    }
+
+    /// Reports a raise that has needed no drain at this gate.
+    pub(super) fn tell_raise(
+        &self,
+        key: Key,
+        name: &str,
+        level: Level,
+        before: Option<Token>,
+        source: Source,
+    ) {
+        let raise = undrained(name, level.token, level.format, before, source.by);
+        self.metrics.drain_seconds.observe(Duration::ZERO);
+        self.metrics.raise_by(raise, &source.raiser);
+        self.remember(key, source);
+    }
+
+    /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
+    /// log escapes the operator's words.
+    pub(super) fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
+        let Audit { from, reason, by } = audit;
+        tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
+        let cause = Cause::Reset {
+            by: Text::of(by),
+            reason: Text::of(reason),
+        };
+        let (mark, before) = (
+            Text::of(format.show(token)),
+            (!from.is_empty()).then(|| Text::of(from)),
+        );
+        self.metrics.recent.note_hand_over(name, mark, before, cause);
+        self.metrics.events.tell(|| Happening::Reset {
+            resource: Text::of(name),
+            token: Text::of(format.show(token)),
+            before: Text::of(from),
+            reason: Text::of(reason),
+            by: Text::of(by),
+        });
     }
 
     /// The latest raise of a resource, and the remarks on a request whose token is stale there. `client` is
     /// that request's statement, and `write` says whether it would have changed the resource.
-    pub(crate) fn explain_stale(
+    pub(super) fn explain_stale(
         &self,
-        resource: &str,
+        key: Key,
+        is_only_read: impl FnOnce() -> bool,
         client: Option<Arc<Statement>>,
         write: bool,
     ) -> (Option<LastRaise>, Remarks) {
-        let key = self.table.key(resource);
-        let (raise, raiser) = self.last_raises.lock().get(key).unzip();
+        let (raise, raiser) = self.latest.lock().get(key).unzip();
         let raiser = raiser.unwrap_or_default();
         let mut remarks = Remarks {
             client,
@@ -81,8 +163,25 @@ impl Keeper {
         // A successor often reads first. It names the same lock as the refused client, or it writes soon.
         let own_lock = remarks.client_says_lock();
         let is_successor = own_lock.is_some() && own_lock == remarks.raiser_says_lock();
-        let is_only_read = || self.table.get(key).is_some_and(|fence| fence.is_only_read());
         remarks.by_read = write && raiser.read && !is_successor && is_only_read();
         (raise, remarks)
+    }
+}
+
+fn undrained(
+    resource: &str,
+    token: Token,
+    format: TokenFormat,
+    before: Option<Token>,
+    by: Actor,
+) -> Raise<'_> {
+    Raise {
+        resource,
+        token,
+        before,
+        highest: Some(token),
+        format,
+        drained: Duration::ZERO,
+        by,
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::flight::{Cut, Flight, Watch};
-use super::lapse_waiters::LapseWaiter;
+use super::ownership::LapseWaiter;
 
 /// Watches the fences of a flight and the ownership, also after the flight has ended. One task polls it.
 ///

@@ -10,8 +10,8 @@ use super::Keeper;
 use super::doubts::LostSession;
 use crate::base::Moment;
 use crate::decide::fence::Key;
-use crate::decide::proof::{Reach, Session};
-use crate::marks::ledger::StoreError;
+use crate::decide::proof::{Case, CaseRegistry, Finding, Reach, Session};
+use crate::marks::ledger::{Presence, StoreError};
 
 /// A session that may carry fenced writes of one keeper.
 ///
@@ -69,6 +69,49 @@ impl Keeper {
         recorded.session = Some(session);
         Ok(recorded)
     }
+
+    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report`].
+    pub(crate) fn cases(&self) -> &CaseRegistry {
+        &self.doubts.cases
+    }
+
+    /// Takes what looks at a store have shown, and lets the raises go on that have waited for it.
+    pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
+        let now = Instant::now();
+        let is_news = |(case, finding): (Arc<Case>, Finding)| {
+            if case
+                .finding()
+                .is_none_or(|known| known != finding && known != Finding::Gone)
+            {
+                self.metrics.count_finding(&finding);
+            }
+            case.note(finding, now)
+        };
+        if findings
+            .into_iter()
+            .map(is_news)
+            .fold(false, |one, other| one | other)
+        {
+            self.close_cases();
+        }
+    }
+
+    /// Ends the doubts that have proof, and lets held fences go on.
+    pub(crate) fn close_cases(self: &Arc<Self>) {
+        let held = self.doubts.close_cases(|key, until| {
+            if let Some(fence) = self.fences.at(key) {
+                self.transition(&fence, |core, now, hold| {
+                    core.prove(&fence.door, until, now, hold)
+                });
+            }
+        });
+        for fence in held.into_iter().filter_map(|key| self.fences.at(key)) {
+            self.advance(&fence);
+        }
+        if let Presence::Shared(crew) = self.ledger.footprint().presence {
+            crew.reconsider();
+        }
+    }
 }
 
 impl Recorded {
@@ -110,7 +153,7 @@ impl Drop for Recorded {
             return;
         };
         let until = Instant::now() + self.settle_after;
-        keeper.add_lost(LostSession {
+        keeper.doubts.add_lost(LostSession {
             number,
             case: keeper.cases().open(session, until, self.settle_after),
             doubts: std::mem::take(&mut self.doubts),

@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::Keeper;
 use super::active::ActiveFence;
+use super::fences::Fences;
 use crate::base::TokenFormat;
 use crate::base::clock::wall_ms;
 use crate::decide::fence::Usage;
@@ -48,22 +49,20 @@ impl Sweeper {
         self.inbox.lock().is_stopped = true;
         self.changed.notify_one();
     }
-}
 
-impl Keeper {
     /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
-    pub(super) fn forget_by(self: &Arc<Self>, rules: &Arc<Forgetting>) {
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
+    pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<Forgetting>) {
+        if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
             // Only the store knows whether another gate uses a mark.
             return crew.forget_by(Arc::clone(rules));
         }
-        let mut inbox = self.sweeper.inbox.lock();
+        let mut inbox = self.inbox.lock();
         if inbox.rules == *rules {
             return;
         }
         inbox.rules = Arc::clone(rules);
         if !inbox.has_thread {
-            let (keeper, sweeper) = (Arc::downgrade(self), Arc::clone(&self.sweeper));
+            let (keeper, sweeper) = (Arc::downgrade(keeper), Arc::clone(self));
             let thread = std::thread::Builder::new().name("fencegate-forget".into());
             match thread.spawn(move || run(&keeper, &sweeper)) {
                 Ok(_) => inbox.has_thread = true,
@@ -73,7 +72,7 @@ impl Keeper {
                 }
             }
         }
-        self.sweeper.changed.notify_one();
+        self.changed.notify_one();
     }
 }
 
@@ -148,14 +147,14 @@ impl Sweep {
     }
 
     fn step(&mut self, keeper: &Keeper) -> Result<(), StoreError> {
-        keeper.forget(&[])?;
+        keeper.floor_writer.forget(&keeper.fences, &keeper.raises, &[])?;
         if !self.has_read_store {
             self.read_store(keeper)?;
             self.has_read_store = true;
         }
         for (after, group) in &mut self.groups {
             if group.looked_at.elapsed() >= *after / u32::from(LOOKS) {
-                let idle = group.look(keeper, &self.rules);
+                let idle = group.look(&keeper.fences, &self.rules);
                 group.looked_at = Instant::now();
                 group.forget(keeper, &self.rules, &idle)?;
             }
@@ -182,10 +181,10 @@ impl Sweep {
 
 impl Group {
     /// Looks at each mark. Returns those whose time is over, each with the floor that it needs.
-    fn look(&mut self, keeper: &Keeper, rules: &Forgetting) -> Vec<(Arc<str>, Floor)> {
+    fn look(&mut self, fences: &Fences, rules: &Forgetting) -> Vec<(Arc<str>, Floor)> {
         let (mut idle, raised_at_ms) = (Vec::new(), wall_ms());
         self.marks.retain(|name, watched| {
-            let token = match keeper.table.doze(keeper.table.key(name), ActiveFence::is_idle) {
+            let token = match fences.table.doze(fences.key(name), ActiveFence::is_idle) {
                 Usage::Absent => return false,
                 Usage::Used => {
                     watched.looks = 1;
@@ -227,7 +226,10 @@ impl Group {
             drop(inbox);
             let (batch, rest) = idle.split_at((BATCH_MIN + 2 * arrived).min(BATCH_MAX).min(idle.len()));
             idle = rest;
-            for name in keeper.forget(batch)? {
+            for name in keeper
+                .floor_writer
+                .forget(&keeper.fences, &keeper.raises, batch)?
+            {
                 self.marks.remove(&name);
                 keeper.note_forgotten(&name);
             }

@@ -95,13 +95,18 @@ fn run(keeper: &Weak<Keeper>) {
     while let Some(keeper) = keeper.upgrade() {
         if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
             keeper.close_cases();
-            keeper.leave_unused();
+            keeper.in_use.leave_unused(
+                &keeper.fences,
+                keeper.ledger.footprint().presence,
+                |key| keeper.doubts.is_held(key),
+                |key| keeper.doubts.share_sessions_of(key),
+            );
             tidied_at = keeper.clock.now();
         }
         match keeper.timer.next() {
             Next::Due(key) => {
                 // A fence that has left the table has nothing to continue.
-                if let Some(fence) = keeper.table.get(key) {
+                if let Some(fence) = keeper.fences.at(key) {
                     keeper.advance(&fence);
                 }
             }

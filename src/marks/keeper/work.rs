@@ -4,7 +4,7 @@
 //! Under steady load no count ever reaches zero. So work is counted in two *rounds*: new work enters the
 //! present round, and a stop can see when the round before has ended.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use crate::base::per_thread::PerThread;
 
@@ -38,10 +38,12 @@ pub(super) struct Counted {
 
 /// For each kind and round, two counts that only grow: the work that has begun, and the work that has ended.
 #[derive(Debug, Default)]
-pub(super) struct WorkCounter {
+pub(crate) struct WorkCounter {
     places: PerThread<[[Counts; 2]; Work::KINDS]>,
     /// The present round: 0 or 1.
     round: AtomicU8,
+    /// Set at the end of a stop: no write passes its commit point any more.
+    sealed: AtomicBool,
 }
 
 /// The counts of one thread.
@@ -51,13 +53,27 @@ struct Counts {
     ended: AtomicU64,
 }
 
+/// Work without a flight of its own. A stop sees it until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Busy<'k> {
+    counter: &'k WorkCounter,
+    counted: Counted,
+}
+
+impl Drop for Busy<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.counter.end(self.counted);
+    }
+}
+
 impl WorkCounter {
     #[inline]
     pub(super) fn begin(&self, work: Work) -> Counted {
         // Work that reads an old number is only waited for in another round.
         let round = self.round.load(Ordering::Relaxed);
         let counted = Counted { work, round };
-        // SeqCst: see `Keeper::seal`.
+        // SeqCst: see `seal`.
         self.mine(counted).begun.fetch_add(1, Ordering::SeqCst);
         counted
     }
@@ -81,13 +97,39 @@ impl WorkCounter {
     }
 
     /// The same for the round before the present one.
-    pub(super) fn count_earlier(&self, kinds: &[Work]) -> u64 {
+    fn count_earlier(&self, kinds: &[Work]) -> u64 {
         self.count_in(kinds, &[usize::from(self.round.load(Ordering::Relaxed) ^ 1)])
     }
 
     /// Makes the present round the earlier one. Work that is left of the earlier one counts as new.
-    pub(super) fn next_round(&self) {
+    pub(crate) fn next_round(&self) {
         self.round.fetch_xor(1, Ordering::Relaxed);
+    }
+
+    /// Counts work of this kind.
+    #[inline]
+    pub(crate) fn busy(&self, work: Work) -> Busy<'_> {
+        Busy {
+            counter: self,
+            counted: self.begin(work),
+        }
+    }
+
+    /// Whether work of these kinds is under way that began before the last [`WorkCounter::next_round`].
+    pub(crate) fn has_earlier(&self, kinds: &[Work]) -> bool {
+        self.count_earlier(kinds) > 0
+    }
+
+    #[inline]
+    pub(super) fn is_sealed(&self) -> bool {
+        self.sealed.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether it was sealed before.
+    pub(super) fn seal(&self) -> bool {
+        // A write is counted before it reads this flag, and a stop reads the counts after it has set the flag.
+        // All four operations are SeqCst, so either the stop sees the write, or the write sees the flag.
+        self.sealed.swap(true, Ordering::SeqCst)
     }
 
     fn count_in(&self, kinds: &[Work], rounds: &[usize]) -> u64 {

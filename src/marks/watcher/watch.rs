@@ -38,7 +38,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
             };
             tokio::select! {
                 () = watching => {}
-                () = read_marks_again(&service, &keeper), if keeper.is_one_of_several() => {}
+                () = read_marks_again(&service, &keeper), if keeper.fences.is_one_of_several => {}
             }
             // An instance that stands by doesn't watch, so nothing else would end this trouble.
             service.troubles.lock()[Task::Watch as usize] = None;

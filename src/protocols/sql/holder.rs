@@ -422,7 +422,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
     pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
         if is_at_rest == self.busy.is_some() {
-            self.busy = (!is_at_rest).then(|| self.keeper.busy(Work::Transaction));
+            self.busy = (!is_at_rest).then(|| self.keeper.work.busy(Work::Transaction));
         }
         if self.open.poll_outdated(cx).is_ready() {
             return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));

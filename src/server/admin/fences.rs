@@ -48,7 +48,8 @@ impl Fence {
                 "an answer was lost at this gate, and its write may take effect until settle_after is over",
             ),
         };
-        let waits_for = keeper.why_waiting(&view.resource).or(here.map(str::to_owned));
+        let awaited = keeper.awaited(&view.resource);
+        let waits_for = awaited.map(|(_, why)| why).or(here.map(str::to_owned));
         if let Some(Want::Raise(level)) = pending.as_ref().map(|pending| pending.want) {
             view.highest = view.highest.max(Some(level.token));
         }

@@ -20,7 +20,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Result<Json<Value>, Prob
     let keeper = admin.keeper();
     check_owner(&keeper)?;
     Ok(Json(
-        json!({ "floors": keeper.floors().all().iter().map(shown).collect::<Value>() }),
+        json!({ "floors": keeper.fences.floors().all().iter().map(shown).collect::<Value>() }),
     ))
 }
 
@@ -73,7 +73,7 @@ fn check_owner(keeper: &Keeper) -> Result<(), Problem> {
 }
 
 fn chosen(keeper: &Keeper, order: &Order) -> Result<Floor, Problem> {
-    let (floors, format) = (keeper.floors(), order.format.map(TokenFormat::from));
+    let (floors, format) = (keeper.fences.floors(), order.format.map(TokenFormat::from));
     let mut named = floors.all().iter().filter(|floor| {
         floor.pattern.as_str() == order.pattern && format.is_none_or(|format| format == floor.mark.format)
     });

@@ -219,7 +219,7 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
         owner: keeper.is_owner(),
         dropped_lines: admin.log.dropped(),
     };
-    let floors = i64::try_from(keeper.floors().all().len()).unwrap_or(i64::MAX);
+    let floors = i64::try_from(keeper.fences.floors().all().len()).unwrap_or(i64::MAX);
     admin.metrics.forgetting.floors.set(floors);
     let format = wanted(&headers);
     let kind = [(header::CONTENT_TYPE, format.content_type())];

@@ -40,7 +40,7 @@ pub(super) async fn raise(State(admin): State<Admin>, request: Request) -> Resul
     match tokio::time::timeout(wait_max, raising).await {
         Ok(Ok(())) => Ok(Json(after(&admin, resource, token, format).await)),
         Ok(Err(error)) => {
-            let is_floor = keeper.floor_of(&resource, format).is_some();
+            let is_floor = keeper.fences.floor_of(&resource, format).is_some();
             Err(refused(&error, &resource, format, is_floor).with_token(format.show(token).to_string()))
         }
         Err(_late) => Err(still_waits(&admin, &resource)),

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::decide::fence::Key;
-use crate::marks::keeper::Keeper;
 use crate::observe::paced;
 
 /// The latest reason of each resource, and the end of its doubt.
 #[derive(Debug, Default)]
-pub(super) struct Interrupted(Mutex<HashMap<Key, (Arc<str>, Instant)>>);
+pub(crate) struct Interrupted(Mutex<HashMap<Key, (Arc<str>, Instant)>>);
 
 impl Interrupted {
     pub(super) fn why(&self, key: Key, now: Instant) -> Option<String> {
@@ -20,14 +19,12 @@ impl Interrupted {
         let (why, _) = all.get(&key).filter(|(_, until)| now < *until)?;
         Some(format!("an answered write may still take effect: {why}"))
     }
-}
 
-impl Keeper {
     /// Tells operators why a write on these resources is in doubt for `settle_after`.
-    pub(crate) fn tell_interrupted<'r>(
+    pub(crate) fn tell(
         &self,
         listener: &str,
-        resources: impl Iterator<Item = &'r str>,
+        resources: impl Iterator<Item = Key>,
         settle_after: Duration,
         why: &Arc<str>,
     ) {
@@ -37,12 +34,12 @@ impl Keeper {
             why = &**why,
             "an answered write may still take effect: new holders wait for settle_after"
         );
-        let (mut all, now) = (self.doubts.interrupted.0.lock(), Instant::now());
-        for name in resources {
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        for key in resources {
             if all.len() == all.capacity() {
                 all.retain(|_, (_, until)| now < *until);
             }
-            all.insert(self.table.key(name), (Arc::clone(why), now + settle_after));
+            all.insert(key, (Arc::clone(why), now + settle_after));
         }
     }
 }

@@ -54,7 +54,7 @@ impl<'k> Watch<'k> {
             // missed.
             let mut slot = fence.active();
             let is_late = matches!(self.kind, WaiterKind::Uncommitted | WaiterKind::Exposed)
-                && self.keeper.is_some_and(|keeper| keeper.is_sealed());
+                && self.keeper.is_some_and(|keeper| keeper.work.is_sealed());
             if is_late || !fence_ref.is_open() {
                 return Poll::Ready(());
             }

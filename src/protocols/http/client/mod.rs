@@ -145,7 +145,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             drop(flight);
             return self.grant(facts, plan.rule).await;
         }
-        let _busy = (!flight.is_fenced_write()).then(|| keeper.0.busy(Work::Request));
+        let _busy = (!flight.is_fenced_write()).then(|| keeper.0.work.busy(Work::Request));
         let mut at_hand = match self.space.own.take() {
             Some(mut own) => own.again().then_some(own),
             None if facts.connection_auth => None,

@@ -52,7 +52,7 @@ impl Used {
 
     /// Whether the connection has used a resource, and its present tokens are stale for all that it has used.
     pub(super) fn is_overtaken(&self, identity: &Identity, keeper: &Keeper) -> bool {
-        let is_stale = |resource: &Resource| keeper.has_overtaken(&resource.ask());
+        let is_stale = |resource: &Resource| keeper.fences.has_overtaken(&resource.ask());
         !self.has_more
             && !self.resources.is_empty()
             && identity.has_tokens_of(&self.identity)

@@ -76,7 +76,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// With this, a session without a token learns that this instance has stopped being the owner.
     pub(in crate::protocols::sql) fn lapse_waiter(&self) -> Option<LapseWaiter> {
-        self.keeper.lapse_waiter()
+        self.keeper.ownership.lapse_waiter()
     }
 
     pub(in crate::protocols::sql) fn not_owner(&self) -> End {

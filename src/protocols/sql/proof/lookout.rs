@@ -217,7 +217,7 @@ impl Lookout {
             return Ok(());
         }
         let cases = self.unresolved();
-        let is_held = |name: &String| self.keeper.why_waiting(name).is_some();
+        let is_held = |name: &String| self.keeper.awaited(name).is_some();
         let has_last_word = !cases.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
         self.look::<D>(line, cases, has_last_word).await?;
         (self.looked_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));

@@ -8,10 +8,12 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 
 use crate::base::per_thread::{Apart, PerThread};
+use crate::marks::ledger::Ledger;
 
-/// The wakers, and how often ownership has lapsed.
-#[derive(Debug)]
-pub struct LapseWaiters {
+/// Whether this instance owns the fences, how often that has lapsed, and the wakers.
+pub(crate) struct Ownership {
+    /// `None` if ownership can't lapse. Then it is never checked.
+    leased_from: Option<Arc<dyn Ledger>>,
     lapses: Arc<AtomicU64>,
     parts: PerThread<Arc<Apart<Part>>>,
 }
@@ -23,20 +25,7 @@ struct Part {
     wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-impl Default for LapseWaiters {
-    fn default() -> Self {
-        let lapses = Arc::default();
-        let parts = PerThread::new(|| {
-            Arc::new(Apart(Part {
-                lapses: Arc::clone(&lapses),
-                wakers: Mutex::default(),
-            }))
-        });
-        LapseWaiters { lapses, parts }
-    }
-}
-
-/// A place in the list of wakers, from [`LapseWaiters::enter`]. Dropping it frees the place.
+/// A place in the list of wakers. Dropping it frees the place.
 #[derive(Debug)]
 pub struct LapseWaiter {
     epoch: u64,
@@ -44,16 +33,49 @@ pub struct LapseWaiter {
     index: Option<usize>,
 }
 
-impl LapseWaiters {
-    /// How often ownership has lapsed so far. A lapse ends everything that began before it.
-    pub fn lapses(&self) -> u64 {
-        // Acquire: pairs with `wake_all`, so that a thread that sees the new number also sees what was done
-        // before it.
-        self.lapses.load(Ordering::Acquire)
+impl Ownership {
+    pub(super) fn new(ledger: &Arc<dyn Ledger>) -> Ownership {
+        let lapses = Arc::default();
+        let parts = PerThread::new(|| {
+            Arc::new(Apart(Part {
+                lapses: Arc::clone(&lapses),
+                wakers: Mutex::default(),
+            }))
+        });
+        Ownership {
+            leased_from: ledger.is_leased().then(|| Arc::clone(ledger)),
+            lapses,
+            parts,
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_leased(&self) -> bool {
+        self.leased_from.is_some()
+    }
+
+    #[inline]
+    pub(super) fn holds(&self) -> bool {
+        self.leased_from.as_ref().is_none_or(|ledger| ledger.owned())
+    }
+
+    /// How often ownership has lapsed so far; 0 if it can't. A lapse ends everything that began before it.
+    #[inline]
+    pub(super) fn lapses(&self) -> u64 {
+        match self.is_leased() {
+            // Pairs with `wake_all`, so that a thread that sees the new number also sees what was done before it.
+            true => self.lapses.load(Ordering::Acquire),
+            false => 0,
+        }
+    }
+
+    /// A waiter that is ready when ownership lapses. `None` if that can't happen.
+    pub(crate) fn lapse_waiter(&self) -> Option<LapseWaiter> {
+        self.is_leased().then(|| self.enter(self.lapses()))
     }
 
     /// A place for a request that began when there had been `epoch` lapses.
-    pub fn enter(&self, epoch: u64) -> LapseWaiter {
+    pub(super) fn enter(&self, epoch: u64) -> LapseWaiter {
         LapseWaiter {
             epoch,
             part: Arc::clone(self.parts.mine()),
@@ -62,7 +84,7 @@ impl LapseWaiters {
     }
 
     /// Counts a lapse, and wakes all requests.
-    pub fn wake_all(&self) {
+    pub(super) fn wake_all(&self) {
         // Before the wakers are taken, so that a request that registers afterwards sees the lapse.
         self.lapses.fetch_add(1, Ordering::AcqRel);
         for part in self.parts.iter() {
