@@ -104,7 +104,7 @@ impl FileLedger {
             .stands(&writer.disk)
             .map_err(|trouble| trouble.at(path))?;
         let shared = writer.shared.clone();
-        let left = Mutex::new(writer.journal_state.left().cloned());
+        let left = Mutex::new(writer.journal.left().cloned());
         let (jobs, coming) = channel();
         let writer = std::thread::Builder::new()
             .name("ledger".into())
@@ -236,15 +236,15 @@ fn begin(
     let (found, floors) = (store.left(&head)?, store.floors(&head)?);
     let marker = take_over(Some(found), settle_after).marker;
     let now = Instant::now();
-    let mut journal_state = JournalState::new(
+    let mut journal = JournalState::new(
         (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.vouches())),
         now,
     );
     if is_for_keeper {
-        journal_state.take(Note::Begin, now);
+        journal.take(Note::Begin, now);
     }
     let begun = match no_room {
-        None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal_state),
+        None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal),
         Some(trouble) => Err(Unfinished {
             trouble,
             attempted: None,
@@ -265,7 +265,7 @@ fn begin(
         down: None,
         witness_pending: false,
         slack: Slack::default(),
-        journal_state,
+        journal,
         notes_due: None,
         is_revoked: false,
         on_commit,
@@ -282,16 +282,11 @@ fn write_marker(
     folder: &mut Folder,
     store: &Store,
     head: &Head,
-    journal_state: &mut JournalState,
+    journal: &mut JournalState,
 ) -> Result<Head, Unfinished> {
-    let head = store.commit(
-        head,
-        std::iter::empty(),
-        None,
-        &journal_state.edit(Instant::now()),
-    )?;
+    let head = store.commit(head, std::iter::empty(), None, &journal.edit(Instant::now()))?;
     let disk = store.disk();
-    let declared = writer::declare(folder, &disk, &head, journal_state);
+    let declared = writer::declare(folder, &disk, &head, journal.has_begun());
     // Carries the witness of this commit to the disk.
     Unfinished::after(head, declared.and_then(|()| disk.sync()))
 }
@@ -315,7 +310,7 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), FileE
     let is_marked = is_enough && writer.folder.retract().is_ok() || disk.mark_unclean(marker).is_ok();
     writer.disk = disk.again()?;
     writer.is_revoked = is_marked;
-    writer.journal_state.has_failed(Instant::now());
+    writer.journal.has_failed(Instant::now());
     if is_marked {
         writer.shared.inbox.pending.lock().cover = Cover::Everything;
     }

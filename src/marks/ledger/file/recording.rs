@@ -31,7 +31,7 @@ impl Writer {
 
     /// When the journal needs a look although nobody waits.
     pub(super) fn journal_due(&self) -> Option<Instant> {
-        self.notes_due.into_iter().chain(self.journal_state.due()).min()
+        self.notes_due.into_iter().chain(self.journal.due()).min()
     }
 
     /// Takes the notes that nobody waits for. True if a commit is due.
@@ -41,37 +41,36 @@ impl Writer {
             let notes = std::mem::take(&mut self.shared.inbox.pending.lock().notes);
             for note in notes {
                 // They have waited long enough.
-                self.journal_state
-                    .take(note, due.checked_sub(DELAY_MIN).unwrap_or(due));
+                self.journal.take(note, due.checked_sub(DELAY_MIN).unwrap_or(due));
             }
             // A store that has just failed is left alone until the journal state is due.
             if !self.shared.failing.load(Ordering::Relaxed) {
                 return true;
             }
         }
-        self.journal_state.due().is_some_and(|due| due <= now)
+        self.journal.due().is_some_and(|due| due <= now)
     }
 
     /// Takes all notes, and the uses of these changes, for a commit.
     pub(super) fn begin_turn(&mut self, batch: &[(Change, Done)]) -> Turn {
-        let (now, did_overflow) = (Instant::now(), self.journal_state.overflows());
+        let (now, did_overflow) = (Instant::now(), self.journal.overflows());
         self.notes_due = None;
         let mut pending = self.shared.inbox.pending.lock();
         let is_request = |note: &Note| matches!(note, Note::Join(_) | Note::Record(..));
         let has_requests = !pending.waiting.is_empty() && pending.notes.iter().any(is_request);
         for note in std::mem::take(&mut pending.notes) {
-            self.journal_state.take(note, now);
+            self.journal.take(note, now);
         }
-        if self.journal_state.has_begun() {
+        if self.journal.has_begun() {
             for (change, _) in batch.iter().filter(|(change, _)| !change.is_note()) {
-                self.journal_state.add_use(NameId::of(change.name()));
+                self.journal.add_use(NameId::of(change.name()));
             }
         }
-        let edit = self.journal_state.edit(now);
+        let edit = self.journal.edit(now);
         pending.cover = pending.cover.min(self.cover_of_journal());
         let waiting = std::mem::take(&mut pending.waiting);
         drop(pending);
-        match (did_overflow, self.journal_state.overflows()) {
+        match (did_overflow, self.journal.overflows()) {
             (false, true) => tracing::info!("very many resources are in use: after a crash, all would wait"),
             (true, false) => tracing::info!("the resources in use are recorded one by one again"),
             _ => {}
@@ -86,10 +85,10 @@ impl Writer {
     /// Answers the callers of a turn whose commit had this result.
     pub(super) fn end_turn(&mut self, waiting: Vec<Done>, result: &Result<(), StoreError>) {
         let cover = if result.is_ok() {
-            self.journal_state.is_stored();
+            self.journal.is_stored();
             self.cover_of_journal()
         } else {
-            self.journal_state.has_failed(Instant::now());
+            self.journal.has_failed(Instant::now());
             self.is_revoked = self.is_revoked || !waiting.is_empty() && self.revoke();
             if self.is_revoked {
                 Cover::Everything
@@ -117,7 +116,7 @@ impl Writer {
     }
 
     fn cover_of_journal(&self) -> Cover {
-        if self.journal_state.overflows() {
+        if self.journal.overflows() {
             Cover::Uses
         } else {
             Cover::Nothing

@@ -270,17 +270,17 @@ fn with_too_many_resources_joins_need_no_commit_and_sessions_are_still_recorded(
 #[test]
 fn the_record_is_exact_below_the_rate_and_again_after_the_load() {
     let mut now = Instant::now();
-    let mut journal_state = JournalState::new(None, now);
+    let mut journal = JournalState::new(None, now);
     let mut join_each = |pause_ms: u64, count: u32| {
         for n in 0..count {
             now += Duration::from_millis(pause_ms);
             let id = NameId::of(&n.to_string());
-            journal_state.take(Note::Join(id), now);
-            let edit = journal_state.edit(now);
-            assert!(journal_state.overflows() || !matches!(edit, Edit::Keep));
-            journal_state.take(Note::Leave(id), now);
+            journal.take(Note::Join(id), now);
+            let edit = journal.edit(now);
+            assert!(journal.overflows() || !matches!(edit, Edit::Keep));
+            journal.take(Note::Leave(id), now);
         }
-        journal_state.overflows()
+        journal.overflows()
     };
     assert!(!join_each(40, 4 * JOIN_BURST));
     assert!(!join_each(0, JOIN_BURST - 1));

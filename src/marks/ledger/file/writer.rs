@@ -82,7 +82,7 @@ pub(super) struct Writer {
     /// Whether the latest commit's witness is written and not yet synced.
     pub(super) witness_pending: bool,
     pub(super) slack: Slack,
-    pub(super) journal_state: JournalState,
+    pub(super) journal: JournalState,
     /// When the notes are taken that nobody waits for.
     pub(super) notes_due: Option<Instant>,
     /// Whether it is durable that the journal is not declared.
@@ -214,7 +214,7 @@ impl Writer {
                     old.abandon(&FileError::Broken("replaced by a new file".into()));
                 }
                 // That commit declares the journal in the new file.
-                self.journal_state.rewrite_soon(Instant::now());
+                self.journal.rewrite_soon(Instant::now());
             }
             Err((trouble, true)) => {
                 tracing::warn!(%trouble, "the store's file could not be made smaller, and stays as it is");
@@ -309,7 +309,7 @@ impl Writer {
             let stands = self.folder.stands(&self.disk);
             self.is_revoked &= stands.is_err();
             let declared =
-                stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, &self.journal_state));
+                stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, self.journal.has_begun()));
             Unfinished::after(next, declared)
         });
         self.head = result.map_err(|unfinished| self.go_down(unfinished))?;
@@ -475,14 +475,9 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
     Ok(made)
 }
 
-/// Brings our page and the folder in line with a commit that is durable.
-pub(super) fn declare(
-    folder: &mut Folder,
-    disk: &Disk,
-    head: &Head,
-    journal_state: &JournalState,
-) -> Result<(), FileError> {
-    let counts = journal_state.has_begun() && head.journal.is_some() && !head.clean;
+/// Brings our page and the folder in line with a commit that is durable. `begun` is [`JournalState::has_begun`].
+pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, begun: bool) -> Result<(), FileError> {
+    let counts = begun && head.journal.is_some() && !head.clean;
     folder.vouch(counts);
     match counts {
         true => disk.declare(head.settle_ms),
