@@ -4,4 +4,5 @@ pub(crate) mod etcd;
 pub(crate) mod mysql;
 pub(crate) mod options;
 pub(crate) mod postgres;
+pub(crate) mod redis;
 pub(crate) mod tls;

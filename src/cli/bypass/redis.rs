@@ -3,28 +3,26 @@
 
 use std::io;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
-
 use super::{Probe, Verdict, in_time};
-use crate::net::dial;
-
-/// A connection for commands whose replies have one line.
-struct Connection(BufReader<TcpStream>);
+use crate::clients::redis::{Connection, NoReply};
+use crate::net::{Stream, dial};
+use crate::wire::resp::Value;
 
 pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
-    let mut connection = Connection(BufReader::new(in_time(dial(probe.url.address())).await??));
+    let socket = in_time(dial(probe.url.address())).await??;
+    let connection = &mut Connection::new(Stream::tcp(socket), REPLY_BYTES_MAX);
     // Only a gate knows this command. Without an argument it changes nothing.
-    let reply = connection.ask(&["FENCE"]).await?;
-    if code(&reply) == "FENCED" || reply.contains("wrong number of arguments") {
+    let reply = ask(connection, &["FENCE"]).await?;
+    let (error, text) = reply.error().unwrap_or_default();
+    if error == "FENCED" || text.contains("wrong number of arguments") {
         return Ok(Verdict::Gate);
     }
-    if code(&reply) == "DENIED" {
+    if error == "DENIED" {
         return Ok(Verdict::Closed(
             "Redis is in protected mode, and refuses this host".into(),
         ));
     }
-    let without_login = connection.write(probe, "without a login").await?;
+    let without_login = write(connection, probe, "without a login").await?;
     let password = probe.password(PASSWORD);
     if matches!(without_login, Verdict::Open(_)) {
         return Ok(without_login);
@@ -34,9 +32,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
         .into_iter()
         .chain(probe.url.user())
         .chain([password.as_deref().unwrap_or_default()]);
-    let reply = connection.ask(&login.collect::<Vec<_>>()).await?;
-    let with_login = match code(&reply) {
-        "OK" => connection.write(probe, "with the job's login").await?,
+    let reply = ask(connection, &login.collect::<Vec<_>>()).await?;
+    let with_login = match &*code(&reply) {
+        "OK" => write(connection, probe, "with the job's login").await?,
         "WRONGPASS" if password.is_none() => probe.lacks_credentials(PASSWORD),
         "WRONGPASS" => Verdict::Closed("Redis wants a login, and refuses that of the job".into()),
         _ if password.is_none() && matches!(without_login, Verdict::Unknown(_)) => return Ok(without_login),
@@ -48,55 +46,49 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
     })
 }
 
-impl Connection {
-    async fn write(&mut self, probe: &Probe<'_>, how: &str) -> io::Result<Verdict> {
-        if !probe.url.path().is_empty() {
-            // If this is refused, the write goes to database 0.
-            self.ask(&["SELECT", probe.url.path()]).await?;
-        }
-        let key = format!("{}{}", probe.prefix, probe.name);
-        Ok(
-            match code(&self.ask(&["SET", &key, "", "NX", "EX", "10"]).await?) {
-                "OK" => {
-                    let is_removed = self
-                        .ask(&["DEL", &key])
-                        .await
-                        .is_ok_and(|reply| reply.starts_with(':'));
-                    let end = if is_removed {
-                        "was removed again"
-                    } else {
-                        "expires in 10 seconds"
-                    };
-                    Verdict::Open(format!("Redis took a write {how}. The key {key} {end}"))
-                }
-                "NOAUTH" => Verdict::Closed(format!("Redis refuses a write {how}")),
-                "NOPERM" => Verdict::Unknown(format!(
-                    "Redis refuses to set {key} {how}, but it may allow other keys or commands. \
-                Name the beginning of the job's keys with --prefix, or look at ACL LIST"
-                )),
-                "READONLY" => Verdict::Unknown("this server is a replica; name the primary".into()),
-                other => unexpected("SET", other),
-            },
-        )
+async fn write(connection: &mut Connection, probe: &Probe<'_>, how: &str) -> io::Result<Verdict> {
+    if !probe.url.path().is_empty() {
+        // If this is refused, the write goes to database 0.
+        ask(connection, &["SELECT", probe.url.path()]).await?;
     }
-
-    async fn ask(&mut self, words: &[&str]) -> io::Result<String> {
-        let command = ::redis::Cmd::new().arg(words).get_packed_command();
-        self.0.write_all(&command).await?;
-        let mut reply = String::new();
-        in_time((&mut self.0).take(REPLY_BYTES_MAX).read_line(&mut reply)).await??;
-        match reply.starts_with(['+', '-', ':']) && reply.ends_with('\n') {
-            true => Ok(reply),
-            false => Err(io::Error::other(
-                "the server doesn't answer like Redis without TLS",
-            )),
+    let key = format!("{}{}", probe.prefix, probe.name);
+    let reply = ask(connection, &["SET", &key, "", "NX", "EX", "10"]).await?;
+    Ok(match &*code(&reply) {
+        "OK" => {
+            let end = match ask(connection, &["DEL", &key]).await {
+                Ok(Value::Integer(_)) => "was removed again",
+                _ => "expires in 10 seconds",
+            };
+            Verdict::Open(format!("Redis took a write {how}. The key {key} {end}"))
         }
+        "NOAUTH" => Verdict::Closed(format!("Redis refuses a write {how}")),
+        "NOPERM" => Verdict::Unknown(format!(
+            "Redis refuses to set {key} {how}, but it may allow other keys or commands. \
+                Name the beginning of the job's keys with --prefix, or look at ACL LIST"
+        )),
+        "READONLY" => Verdict::Unknown("this server is a replica; name the primary".into()),
+        other => unexpected("SET", other),
+    })
+}
+
+async fn ask(connection: &mut Connection, words: &[&str]) -> io::Result<Value> {
+    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+    match in_time(connection.ask(&words)).await? {
+        Ok(reply @ (Value::Text(_) | Value::Error(_) | Value::Integer(_))) => Ok(reply),
+        Err(NoReply::Io(error)) => Err(error),
+        Ok(_) | Err(_) => Err(io::Error::other(
+            "the server doesn't answer like Redis without TLS",
+        )),
     }
 }
 
 /// The first word of a reply. The rest is never shown, because an error may repeat the password.
-fn code(reply: &str) -> &str {
-    reply[1..].split_whitespace().next().unwrap_or_default()
+fn code(reply: &Value) -> String {
+    let line = match reply {
+        Value::Text(line) | Value::Error(line) => String::from_utf8_lossy(line),
+        other => return other.integer().unwrap_or_default().to_string(),
+    };
+    line.split_whitespace().next().unwrap_or_default().to_owned()
 }
 
 fn unexpected(command: &str, code: &str) -> Verdict {
@@ -104,4 +96,4 @@ fn unexpected(command: &str, code: &str) -> Verdict {
 }
 
 const PASSWORD: &str = "REDISCLI_AUTH";
-const REPLY_BYTES_MAX: u64 = 4096;
+const REPLY_BYTES_MAX: usize = 4096;

@@ -1,24 +1,13 @@
 //! What the errors of a server mean: a refusal with its cure, or a state that passes.
 
-use ::redis::Value;
-
 use crate::locks::Trouble;
-
-/// The code and the text of a reply that is an error.
-pub(super) fn error_in(reply: &Value) -> Option<(&str, &str)> {
-    match reply {
-        Value::ServerError(error) => Some((error.code(), error.details().unwrap_or_default())),
-        _ => None,
-    }
-}
-
-pub(super) fn has_code(reply: &Value, wanted: &str) -> bool {
-    error_in(reply).is_some_and(|(code, _)| code == wanted)
-}
+use crate::wire::resp::Value;
 
 /// Fails if the reply is an error.
 pub(super) fn check(address: &str, reply: &Value) -> Result<(), Trouble> {
-    error_in(reply).map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
+    reply
+        .error()
+        .map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
 }
 
 pub(super) fn meaning(address: &str, code: &str, text: &str) -> Trouble {

@@ -3,10 +3,9 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use ::redis::{Cmd, Value, cmd};
-
-use super::link::texts;
+use super::link::{Command, command};
 use crate::locks::random_id;
+use crate::wire::resp::Value;
 
 /// One client's claim to a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
 #[derive(Clone)]
@@ -52,28 +51,26 @@ impl Claim {
     }
 
     /// Keep and Release name only one key, so they also work while the key's slot moves to another node.
-    pub(super) fn command(&self, script: Script, is_cluster: bool, is_redlock: bool) -> Cmd {
+    pub(super) fn command(&self, script: Script, is_cluster: bool, is_redlock: bool) -> Command {
         let (text, keys, argument) = match script {
             Script::Take => (TAKE, 2, u64::from(is_redlock)),
             Script::Keep(number) => (KEEP, 1, number),
             Script::Spread(number) => (SPREAD, 2, number),
             Script::Release => (RELEASE, 1, 0),
         };
-        let mut command = cmd("EVAL");
-        command.arg(format!("{PRELUDE}{text}")).arg(keys).arg(&self.lock);
-        if keys == 2 {
-            command.arg(number_key(&self.lock, is_cluster));
-        }
-        command.arg((&self.id, self.ttl.as_millis().to_string(), argument));
-        command
+        let mut words = command(&["EVAL", &format!("{PRELUDE}{text}"), &keys.to_string(), &self.lock]);
+        words.extend((keys == 2).then(|| number_key(&self.lock, is_cluster)));
+        let ttl_ms = self.ttl.as_millis().to_string();
+        words.extend([self.id.clone(), ttl_ms, argument.to_string()]);
+        words
     }
 }
 
 impl Verdict {
     pub(super) fn read(answer: &Value) -> Option<Verdict> {
-        let words = texts(answer);
-        let number = || words.get(1)?.parse().ok();
-        match &**words.first()? {
+        let word = |at: usize| answer.list().get(at)?.as_str();
+        let number = || word(1)?.parse().ok();
+        match word(0)? {
             "yes" => number().map(Verdict::Yes),
             "forgetful" => number().map(Verdict::Forgetful),
             "joined" => Some(Verdict::Joined),

@@ -1,28 +1,30 @@
 //! One connection to one server: TLS, the login, and questions with their replies.
-//!
-//! The connections of the `redis` crate lose what a server says before it hangs up, such as that it runs in
-//! protected mode, and they hide the code of a refused login. So only its encoder and parser are used.
 
 use std::collections::HashMap;
-use std::io;
+use std::fmt::Display;
 use std::time::Duration;
 
-use ::redis::{Cmd, Value, cmd, parse_redis_value_async};
-use tokio::io::AsyncWriteExt;
+use rustls::AlertDescription as Alert;
 use tokio::time::{Instant, timeout};
 
-use super::errors::{check, error_in, has_code, meaning};
+use super::errors::{check, meaning};
 use super::target::{Access, Login};
-use crate::base::Buf;
+use crate::clients::redis::replies::info_fields;
+use crate::clients::redis::{Connection, NoReply};
 use crate::locks::Trouble;
-use crate::net::{ClientTls, Duplex, Stream, dial};
+use crate::net::{ClientTls, Stream, dial};
+use crate::wire::resp::Value;
 
 pub(super) struct Link {
     address: String,
-    stream: Duplex,
+    connection: Connection,
+    is_sentinel: bool,
     /// How long the server took for its first reply.
     pub(super) round_trip: Duration,
 }
+
+/// The words of a command.
+pub(super) type Command = Vec<String>;
 
 /// What a server says about itself, by the names that `INFO` has. A user may lack the right to ask.
 #[derive(Clone, Default)]
@@ -36,17 +38,17 @@ impl Link {
         access: &Access,
         tls: Option<&ClientTls>,
     ) -> Result<(Link, Facts), Trouble> {
-        let socket = in_time(address, dial(address)).await?;
+        let socket = in_time(address, dial(address), "", "").await?;
         let _only_faster = socket.set_nodelay(true);
         let stream = match tls {
-            Some(tls) => in_time(address, tls.connect(socket))
-                .await
-                .map_err(|trouble| with_hint(trouble, "a server without TLS needs redis://"))?,
+            Some(tls) => in_time(address, tls.connect(socket), LACKS_TLS, LACKS_TLS).await?,
             None => Stream::tcp(socket),
         };
         let mut link = Link {
             address: address.to_owned(),
-            stream: Duplex::new(stream, Buf::default()),
+            // The value of another holder's lock can have any size.
+            connection: Connection::new(stream, usize::MAX),
+            is_sentinel: access.is_sentinel,
             round_trip: Duration::ZERO,
         };
         let facts = link.log_in(access).await?;
@@ -60,7 +62,7 @@ impl Link {
             replies = self.greet(Some(&other), access).await?;
             login = Some(other);
         }
-        let info = replies.pop().unwrap_or_default();
+        let info = replies.pop().unwrap_or(Value::Null);
         let mut replies = replies.iter();
         if let Some((login, reply)) = login.as_ref().and_then(|login| Some((login, replies.next()?))) {
             self.check_login(login, reply)?;
@@ -70,47 +72,58 @@ impl Link {
             return Err(Trouble::Refused(format!("{}: {IS_SENTINEL}", self.address)));
         }
         replies.try_for_each(|selected| self.check_database(selected))?;
-        if !has_code(&info, "NOPERM") && !has_code(&info, "ERR") {
-            check(&self.address, &info)?;
+        match info.error() {
+            None | Some(("NOPERM" | "ERR", _)) => Ok(facts),
+            Some((code, text)) => Err(self.greeting_refused(code, text)),
         }
-        Ok(facts)
     }
 
     async fn greet(&mut self, login: Option<&Login>, access: &Access) -> Result<Vec<Value>, Trouble> {
-        let auth = login.map(|login| cmd("AUTH").arg(&login.user).arg(&login.password).clone());
-        let select = (access.database != 0).then(|| cmd("SELECT").arg(access.database).clone());
-        let commands: Vec<Cmd> = auth.into_iter().chain(select).chain([cmd("INFO")]).collect();
+        let auth = login.map(|Login { user, password }| match user {
+            Some(user) => command(&["AUTH", user, password]),
+            None => command(&["AUTH", password]),
+        });
+        let select = (access.database != 0).then(|| command(&["SELECT", &access.database.to_string()]));
+        let commands = Vec::from_iter(auth.into_iter().chain(select).chain([command(&["INFO"])]));
+        let hint = if access.tls.is_none() { NEEDS_TLS } else { "" };
         let began = Instant::now();
-        let replies = self.ask(&commands).await;
+        let replies = self.exchange(&commands, hint).await;
         self.round_trip = began.elapsed();
-        match access.tls {
-            None if self.round_trip < PATIENCE => {
-                replies.map_err(|trouble| with_hint(trouble, "a server with TLS needs rediss://"))
-            }
-            _ => replies,
-        }
+        replies
     }
 
     /// The text of an error about `AUTH` can repeat the password, so it is never shown.
     fn check_login(&self, login: &Login, reply: &Value) -> Result<(), Trouble> {
-        match error_in(reply) {
+        match reply.error() {
             None => Ok(()),
             // A user's name alone is no login for most clients, and they go on as the default user.
             Some(("ERR" | "WRONGPASS", _)) if login.password.is_empty() => Ok(()),
             Some(("ERR", text)) if text.contains("invalid password") => {
-                Err(meaning(&self.address, "WRONGPASS", ""))
+                Err(self.greeting_refused("WRONGPASS", ""))
             }
-            Some(("ERR", _)) => Err(Trouble::Refused(format!(
+            Some(("ERR", _)) => Err(self.login_refused(format!(
                 "{}: Redis refuses the login, probably because it has no password; leave the password out \
                  of the URL and of REDISCLI_AUTH",
                 self.address
             ))),
-            Some((code, _)) => Err(meaning(&self.address, code, "")),
+            Some((code, _)) => Err(self.greeting_refused(code, "")),
         }
     }
 
+    fn greeting_refused(&self, code: &str, text: &str) -> Trouble {
+        match (code, meaning(&self.address, code, text)) {
+            ("NOAUTH" | "WRONGPASS", why) => self.login_refused(why),
+            (_, trouble) => trouble,
+        }
+    }
+
+    fn login_refused(&self, why: impl Display) -> Trouble {
+        let cure = if self.is_sentinel { OWN_LOGIN } else { "" };
+        Trouble::Refused(format!("{why}{cure}"))
+    }
+
     fn check_database(&self, reply: &Value) -> Result<(), Trouble> {
-        match error_in(reply) {
+        match reply.error() {
             Some(("ERR", text)) => Err(Trouble::Refused(format!(
                 "{}: Redis refuses the database: {text}; name one that it has, in a Cluster only 0",
                 self.address
@@ -120,49 +133,64 @@ impl Link {
     }
 
     /// Sends the commands at once, and reads a reply for each.
-    pub(super) async fn ask(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Trouble> {
-        let mut replies = Vec::with_capacity(commands.len());
-        let outcome = in_time(&self.address, exchange(&mut self.stream, commands, &mut replies)).await;
-        // A server that sends its client away says why, and hangs up.
-        match replies.first().and_then(error_in) {
-            Some((code @ "DENIED", _)) => Err(meaning(&self.address, code, "")),
-            Some((code, text)) if text.starts_with("max number of clients") => {
-                Err(meaning(&self.address, code, text))
-            }
-            _ => outcome.map(|()| replies),
-        }
+    pub(super) async fn ask(&mut self, commands: &[Command]) -> Result<Vec<Value>, Trouble> {
+        self.exchange(commands, "").await
     }
-}
 
-async fn exchange(stream: &mut Duplex, commands: &[Cmd], replies: &mut Vec<Value>) -> io::Result<()> {
-    let bytes: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
-    // If this fails, reading fails too, but it may bring the reason first.
-    let _written = stream.write_all(&bytes).await.and(stream.flush().await);
-    let mut decoder = Default::default();
-    while replies.len() < commands.len() {
-        let reply = parse_redis_value_async(&mut decoder, stream).await;
-        replies.push(reply.map_err(io::Error::other)?);
+    async fn exchange(&mut self, commands: &[Command], hint: &str) -> Result<Vec<Value>, Trouble> {
+        let mut replies = Vec::with_capacity(commands.len());
+        let exchange = async {
+            // If this fails, reading fails too, but it may bring the reason first.
+            let _written = self.connection.send(commands).await;
+            while replies.len() < commands.len() {
+                replies.push(self.connection.reply().await?);
+            }
+            self.connection.discard_input();
+            Ok::<(), NoReply>(())
+        };
+        let outcome = in_time(&self.address, exchange, "", hint).await;
+        // A server that rejects its client says why, and closes the connection.
+        let (code, text) = match replies.first().and_then(Value::error) {
+            Some((code @ "DENIED", _)) => (code, ""),
+            Some((code, text)) if text.starts_with("max number of clients") => (code, text),
+            _ => return outcome.map(|()| replies),
+        };
+        Err(meaning(&self.address, code, text))
     }
-    Ok(())
 }
 
 /// Each step has its own limit, so that a far server is not taken for a silent one.
-async fn in_time<T>(address: &str, step: impl Future<Output = io::Result<T>>) -> Result<T, Trouble> {
-    let late = |_| Trouble::Away(format!("{address}: no answer within {PATIENCE:?}"));
-    timeout(PATIENCE, step).await.map_err(late)?.map_err(|error| {
-        // The parser keeps only the text of an error of TLS.
-        let said = error.to_string();
-        match said.to_ascii_lowercase().contains("certificate") || said.contains("UnknownCA") {
-            true => Trouble::Refused(format!("{address}: TLS fails: {said}; {TLS_CURE}")),
-            false => Trouble::Away(format!("{address}: {said}")),
+async fn in_time<T, E: Into<NoReply>>(
+    address: &str,
+    step: impl Future<Output = Result<T, E>>,
+    late_hint: &str,
+    broken_hint: &str,
+) -> Result<T, Trouble> {
+    let late = |_| Trouble::Away(format!("{address}: no answer within {PATIENCE:?}{late_hint}"));
+    let outcome = timeout(PATIENCE, step).await.map_err(late)?;
+    outcome.map_err(|error| match error.into() {
+        NoReply::Io(error) if is_about_certificate(&error) => {
+            Trouble::Refused(format!("{address}: TLS fails: {error}; {TLS_CURE}"))
         }
+        error => Trouble::Away(format!("{address}: {error}{broken_hint}")),
     })
 }
 
-fn with_hint(trouble: Trouble, hint: &str) -> Trouble {
-    match trouble {
-        Trouble::Away(what) if !what.contains("Redis") => Trouble::Away(format!("{what} ({hint})")),
-        other => other,
+/// Whether one side has refused the other's certificate, or has got none.
+fn is_about_certificate(error: &std::io::Error) -> bool {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => true,
+        Some(rustls::Error::AlertReceived(alert)) => matches!(
+            alert,
+            Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA
+        ),
+        _ => false,
     }
 }
 
@@ -170,7 +198,7 @@ impl Facts {
     /// Reads the reply to `INFO`.
     pub(super) fn of(info: &Value) -> Facts {
         let info = text(info).unwrap_or_default();
-        let pairs = info.lines().filter_map(|line| line.split_once(':'));
+        let pairs = info_fields(&info);
         Facts(pairs.map(|(name, value)| (name.into(), value.into())).collect())
     }
 
@@ -192,42 +220,21 @@ impl Facts {
     }
 }
 
-pub(super) fn command(words: &[&str]) -> Cmd {
-    let mut command = Cmd::new();
-    command.arg(words);
-    command
+pub(super) fn command(words: &[&str]) -> Command {
+    words.iter().map(|word| (*word).to_owned()).collect()
 }
 
 pub(super) fn text(reply: &Value) -> Option<String> {
-    match reply {
-        Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
-        _ => None,
-    }
-}
-
-/// The items of a reply that is a list.
-pub(super) fn items(reply: &Value) -> &[Value] {
-    match reply {
-        Value::Array(items) => items,
-        _ => &[],
-    }
-}
-
-pub(super) fn texts(reply: &Value) -> Vec<String> {
-    let each = items(reply).iter();
-    each.map(|item| text(item).unwrap_or_default()).collect()
-}
-
-/// Reads a list in which names and values take turns.
-pub(super) fn pairs(reply: &Value) -> Facts {
-    let texts = texts(reply);
-    let pairs = texts.chunks_exact(2);
-    Facts(pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    Some(String::from_utf8_lossy(reply.text()?).into_owned())
 }
 
 /// How long a client waits for one round trip.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+const LACKS_TLS: &str = " (a server without TLS needs redis://)";
+const NEEDS_TLS: &str = " (a server with TLS needs rediss://)";
 const TLS_CURE: &str = "name the server's authority with ssl_ca_certs=FILE or SSL_CERT_FILE, use a host name that \
     its certificate has, and give a client certificate with ssl_certfile=FILE&ssl_keyfile=FILE";
 const IS_SENTINEL: &str = "this is a sentinel, which keeps no locks; write --lock \
     redis+sentinel://HOST:PORT,HOST:PORT/MASTER_NAME --name NAME";
+const OWN_LOGIN: &str = ". If the sentinels have a login of their own, give it in REDIS_SENTINEL_PASSWORD, or with the \
+    options sentinel_username and sentinel_password";

@@ -4,17 +4,18 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::redis::{Cmd, Value};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::link::{Facts, Link, command, pairs, text};
+use super::link::{Command, Facts, Link, command, text};
 use super::target::Access;
 use super::views::own_id;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::Trouble;
 use crate::net::{ClientTls, Watched};
+use crate::wire::resp::Value;
+use crate::wire::resp::addresses::NodeLine;
 
 pub(super) struct Node {
     pub(super) address: String,
@@ -47,7 +48,7 @@ impl Node {
 
     /// Sends commands that do no harm if they run twice. If the reply is late, a new connection tries too:
     /// a firewall may have dropped the old one without a word. The first reply counts.
-    pub(super) async fn ask(&self, commands: &[Cmd]) -> Result<Answer, Trouble> {
+    pub(super) async fn ask(&self, commands: &[Command]) -> Result<Answer, Trouble> {
         let idle = self.idle.lock().take();
         let was_idle = idle.is_some();
         let usual = idle.as_ref().map_or(Duration::ZERO, |link| link.round_trip);
@@ -67,7 +68,7 @@ impl Node {
         }
     }
 
-    async fn ask_on(&self, idle: Option<Link>, commands: &[Cmd]) -> Result<Answer, Trouble> {
+    async fn ask_on(&self, idle: Option<Link>, commands: &[Command]) -> Result<Answer, Trouble> {
         let mut link = match idle {
             Some(link) => link,
             None => self.connect().await?,
@@ -136,8 +137,12 @@ async fn more_facts(link: &mut Link, facts: &Facts) -> Result<Facts, Trouble> {
     let nodes = (!facts.is("cluster_enabled", "0")).then(|| command(&["CLUSTER", "NODES"]));
     let mut more = Facts::default();
     for reply in link.ask(&settings.chain(nodes).collect::<Vec<_>>()).await? {
-        more.0.extend(pairs(&reply).0);
-        more.0.extend(text(&reply).map(|nodes| (NODES.to_owned(), nodes)));
+        for pair in reply.list().chunks_exact(2) {
+            more.0.extend(text(&pair[0]).zip(text(&pair[1])));
+        }
+        // A proxy may answer a command that it lacks with `OK`.
+        let nodes = text(&reply).filter(|text| text.lines().any(|line| NodeLine::read(line).is_some()));
+        more.0.extend(nodes.map(|nodes| (NODES.to_owned(), nodes)));
     }
     Ok(more)
 }

@@ -8,13 +8,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
-use ::redis::Value;
 use parking_lot::Mutex;
 
 use super::Servers;
-use super::errors::{check, has_code};
+use super::errors::check;
 use super::keys::{number_in, number_key, slot};
-use super::link::{Facts, command, items, text};
+use super::link::{Facts, command, text};
 use super::primary::{Outcome, Primary, Question};
 use super::redlock::Redlock;
 use super::settings::Risks;
@@ -23,6 +22,7 @@ use crate::locks::observer::{LockState, Observer, replica};
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
 use crate::locks::{Doing, Number, OBSERVER_TTL, Trouble};
+use crate::wire::resp::Value;
 
 pub(super) struct RedisObserver {
     servers: Servers,
@@ -171,19 +171,19 @@ fn seen(outcome: Outcome) -> Result<Seen, Trouble> {
     let (node, answer) = outcome?;
     let (values, exists) = (&answer.replies[0], &answer.replies[1]);
     check(&node.address, values)?;
-    match has_code(exists, "NOPERM") {
+    match exists.has_code("NOPERM") {
         true => warn(&format!("Redis at {} {NEEDS_EXISTS}", node.address)),
         false => check(&node.address, exists)?,
     }
-    let [value, last] = items(values) else {
+    let [value, last] = values.list() else {
         return Err(Trouble::Away(format!(
             "{}: the answer to MGET makes no sense",
             node.address
         )));
     };
     let key = match value {
-        Value::BulkString(value) => Key::Text(value.clone()),
-        _ if *exists == Value::Int(1) => Key::OtherType,
+        Value::Text(value) => Key::Text(value.clone()),
+        _ if *exists == Value::Integer(1) => Key::OtherType,
         _ => Key::Missing,
     };
     let last = text(last).and_then(|last| last.parse().ok());

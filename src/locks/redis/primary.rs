@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::redis::{Cmd, Value, cmd};
 use tokio::time::sleep;
 
-use super::errors::{check, error_in, has_code};
+use super::errors::check;
 use super::keys::{Claim, Script, Verdict, slot};
-use super::link::{Facts, command};
+use super::link::{Command, Facts, command};
 use super::node::{Answer, NODES, Node};
 use super::settings::{self, Risks};
 use super::target::{Access, Kind, Target};
@@ -21,6 +20,7 @@ use super::views::{View, named_by};
 use super::witnesses::{Finding, Witnesses};
 use crate::base::Moment;
 use crate::locks::Trouble;
+use crate::wire::resp::Value;
 
 pub(super) struct Primary {
     /// This is one of Redlock's servers.
@@ -46,7 +46,7 @@ pub(super) struct Primary {
 /// Commands about the keys of one slot.
 pub(super) struct Question {
     pub(super) slot: u16,
-    pub(super) commands: Vec<Cmd>,
+    pub(super) commands: Vec<Command>,
 }
 
 /// The server that has answered a question, and what it has said.
@@ -116,7 +116,7 @@ impl Primary {
             return Ok(None);
         }
         let is_replicated =
-            matches!(replies.get(1), Some(&Value::Int(count)) if count >= self.replicas as i64);
+            matches!(replies.get(1), Some(&Value::Integer(count)) if count >= self.replicas as i64);
         // The slot's primary has just sent the client to this node.
         let owner = self.owners.get(&slot).or(self.home.as_ref());
         let is_detour = owner.is_some_and(|owner| owner.address != node.address);
@@ -124,14 +124,11 @@ impl Primary {
         Ok(counts.then_some((verdict, sent_at)))
     }
 
-    fn commands(&self, script: Script, claim: &Claim, awaited: usize) -> Vec<Cmd> {
+    fn commands(&self, script: Script, claim: &Claim, awaited: usize) -> Vec<Command> {
         let mut commands = vec![claim.command(script, self.needs_one_slot, self.is_voter)];
         if awaited > 0 {
-            commands.push(
-                cmd("WAIT")
-                    .arg((awaited, self.access.hurry.as_millis().to_string()))
-                    .clone(),
-            );
+            let wait_ms = self.access.hurry.as_millis().to_string();
+            commands.push(command(&["WAIT", &awaited.to_string(), &wait_ms]));
         }
         if self.witnesses.exist() {
             commands.push(command(&["INFO", "replication"]));
@@ -155,7 +152,7 @@ impl Primary {
 
     /// Whether the reply shows for the first time that both keys of a lock must lie in one slot.
     pub(super) fn learns_of_slots(&mut self, reply: &Value) -> bool {
-        has_code(reply, "CROSSSLOT") && !std::mem::replace(&mut self.needs_one_slot, true)
+        reply.has_code("CROSSSLOT") && !std::mem::replace(&mut self.needs_one_slot, true)
     }
 
     /// False if another server has taken the place of `node`. The next question then goes there.
@@ -217,7 +214,7 @@ impl Primary {
         group: Vec<Open>,
         outcomes: &mut [Outcome],
     ) -> Vec<Open> {
-        let commands: Vec<Cmd> = group.iter().flat_map(|one| one.commands(questions)).collect();
+        let commands: Vec<Command> = group.iter().flat_map(|one| one.commands(questions)).collect();
         let (mut replies, sent_at) = match self.ask_node(node, questions[group[0].at].slot, &commands).await {
             Ok(Some(answer)) => (answer.replies.into_iter(), answer.sent_at),
             Ok(None) => {
@@ -241,7 +238,7 @@ impl Primary {
             let Question { slot, commands } = &questions[one.at];
             let skipped = usize::from(one.detour.is_some());
             let replies: Vec<Value> = commands.iter().filter_map(|_| replies.nth(skipped)).collect();
-            must_pause |= has_code(&replies[0], "TRYAGAIN");
+            must_pause |= replies[0].has_code("TRYAGAIN");
             again.extend(self.redirected(one.at, node, *slot, &replies[0]));
             outcomes[one.at] = Ok((Arc::clone(node), Answer { replies, sent_at }));
         }
@@ -253,7 +250,7 @@ impl Primary {
 
     /// The question anew, if the reply sends the client elsewhere or tells it to wait.
     fn redirected(&mut self, at: usize, node: &Node, slot: u16, reply: &Value) -> Option<Open> {
-        let (code, text) = error_in(reply)?;
+        let (code, text) = reply.error()?;
         let place = || named_by(&node.address, text.split(' ').nth(1)?);
         let detour = match code {
             "TRYAGAIN" => None,
@@ -274,7 +271,7 @@ impl Primary {
         &mut self,
         node: &Arc<Node>,
         slot: u16,
-        commands: &[Cmd],
+        commands: &[Command],
     ) -> Result<Option<Answer>, Trouble> {
         let answer = tokio::select! {
             biased;
@@ -291,15 +288,15 @@ impl Primary {
     /// Refuses the answer of a server that can't keep this lock, and learns from one that can.
     fn accept(&mut self, node: &Arc<Node>, slot: u16, answer: Answer) -> Result<Answer, Trouble> {
         let (facts, first) = (node.facts(), &answer.replies[0]);
-        let is_elsewhere = ["MOVED", "ASK"].iter().any(|code| has_code(first, code));
-        let is_replica = has_code(first, "READONLY") || facts.is("slave_read_only", "1");
+        let is_elsewhere = ["MOVED", "ASK"].iter().any(|code| first.has_code(code));
+        let is_replica = first.has_code("READONLY") || facts.is("slave_read_only", "1");
         if self.is_voter && (is_elsewhere || is_replica) {
             node.hang_up();
             return Err(Trouble::Refused(format!("{}: {NO_VOTER}", node.address)));
         }
         if ["READONLY", "MASTERDOWN", "CLUSTERDOWN"]
             .iter()
-            .any(|code| has_code(first, code))
+            .any(|code| first.has_code(code))
         {
             node.hang_up();
             check(&node.address, first)?;
@@ -390,8 +387,8 @@ struct Open {
 }
 
 impl Open {
-    fn commands(&self, questions: &[Question]) -> Vec<Cmd> {
-        let asking = || self.detour.as_ref().map(|_| cmd("ASKING")).into_iter();
+    fn commands(&self, questions: &[Question]) -> Vec<Command> {
+        let asking = || self.detour.as_ref().map(|_| command(&["ASKING"])).into_iter();
         let commands = questions[self.at].commands.iter();
         commands
             .flat_map(|command| asking().chain([command.clone()]))

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::redis::Value;
-
-use super::errors::error_in;
 use crate::base::url::{Host, Parts, is_secret};
 use crate::locks::url::{Form, Url, name_and_port};
 use crate::locks::variable;
 use crate::locks::warnings::warn;
 use crate::net::{ClientFiles, ClientTls};
+use crate::wire::resp::Value;
 
 pub(super) struct Target {
     pub(super) kind: Kind,
@@ -288,7 +286,7 @@ impl Access {
 
     /// The login to try after this first reply to the greeting.
     pub(super) fn other_login(&self, reply: &Value) -> Option<Login> {
-        match (&self.login, error_in(reply)?) {
+        match (&self.login, reply.error()?) {
             (None, ("NOAUTH", _)) => self.spare.clone(),
             // Redis 5 has no users.
             (Some(login), ("ERR", text)) if text.starts_with("wrong number of arguments") => Some(Login {

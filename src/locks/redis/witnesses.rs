@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-use super::errors::{check, error_in};
+use super::errors::check;
 use super::link::{command, text};
 use super::node::Node;
 use super::target::Access;
@@ -109,18 +109,9 @@ async fn ask_sentinel(node: &Node, master: &str) -> Result<View, Trouble> {
         command(&["SENTINEL", "sentinels", master]),
         command(&["SENTINEL", "myid"]),
     ];
-    let replies = node
-        .ask(&questions)
-        .await
-        .map_err(|trouble| match trouble {
-            Trouble::Refused(what) if what.contains("REDISCLI_AUTH") => {
-                Trouble::Refused(format!("{what}. {OWN_LOGIN}"))
-            }
-            other => other,
-        })?
-        .replies;
+    let replies = node.ask(&questions).await?.replies;
     let refused = |why: String| Trouble::Refused(format!("{}: {why}", node.address));
-    match error_in(&replies[0]) {
+    match replies[0].error() {
         Some(("ERR", _)) => Err(refused(
             "this is no sentinel; name the sentinels, usually on port 26379, or write redis://".into(),
         )),
@@ -147,6 +138,3 @@ async fn ask_cluster(node: &Node, slot: u16) -> Result<View, Trouble> {
     let view = text(&replies[0]).and_then(|nodes| View::of_cluster(&node.address, &nodes, slot));
     Ok(view.unwrap_or_else(alone))
 }
-
-const OWN_LOGIN: &str = "If the sentinels have a login of their own, give it in REDIS_SENTINEL_PASSWORD, or with the \
-    options sentinel_username and sentinel_password";

@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 use super::keys::Keys;
+use super::link::OwnUser;
 use super::tables;
 use super::{Settings, User};
 use crate::base::Buf;
-use crate::config::{Credentials, Listener};
+use crate::clients::redis::Decoder;
+use crate::config::Listener;
 use crate::decide::rules::redis::{Table, Touched};
 use crate::gate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
 use crate::marks::keeper::Flight;
-use crate::wire::resp::{Replies, Value, write_command};
+use crate::wire::resp::{Value, write_command};
 
 /// The control connection of one core to one server.
 #[derive(Debug)]
 pub struct Control {
     pool: Pool,
-    /// A user only for this connection. Without one, the connection uses `credentials`.
-    user: Option<Arc<User>>,
-    credentials: Option<Credentials<User>>,
+    user: OwnUser,
     patience: Duration,
     /// Taken out while a question is under way: see [`Control::in_time`].
     connection: Mutex<Option<OpenConnection>>,
@@ -109,8 +109,7 @@ impl Control {
             // It doesn't share the slots of the clients, because it must not wait until a client's connection
             // ends.
             pool: Pool::new(listener, Slots::new(1)),
-            user: settings.control_user.clone().map(Arc::new),
-            credentials: settings.credentials().cloned(),
+            user: OwnUser::of(settings),
             patience,
             connection: Mutex::new(None),
         }
@@ -261,8 +260,7 @@ impl Control {
 
     async fn logged_in(&self) -> Result<Conn, ControlError> {
         let mut conn = self.pool.connect(Use::Other, self.patience).await?;
-        let shared = || self.credentials.as_ref().map(Credentials::current);
-        if let Some(user) = self.user.clone().or_else(shared) {
+        if let Some(user) = self.user.current() {
             log_in(&mut conn, &user).await?;
         }
         Ok(conn)
@@ -319,21 +317,12 @@ async fn exchange(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Value> {
     write_command(outbox.end(), words.iter().copied());
     // The gate's questions change nothing that is fenced.
     conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
-    let (mut replies, mut read) = (Replies::default(), 0);
+    let mut decoder = Decoder::default();
     loop {
-        let (taken, ended) = replies
-            .read(&conn.inbox.filled()[read..])
-            .map_err(io::Error::other)?;
-        read += taken;
-        if ended {
-            let answer = Value::read(&conn.inbox.filled()[..read]).map_err(io::Error::other);
-            conn.inbox.consume(read);
-            return answer;
+        let taken = decoder.take(&mut conn.inbox, ANSWER_BYTES_MAX);
+        if let Some(answer) = taken.map_err(io::Error::other)? {
+            return Ok(answer);
         }
-        if read > ANSWER_BYTES_MAX {
-            return Err(io::Error::other("the answer is too large"));
-        }
-        conn.inbox.end().reserve(read);
         conn.read_more().await?;
     }
 }

@@ -47,6 +47,23 @@ impl Value {
         }
     }
 
+    /// The text, if this is one in UTF-8.
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        str::from_utf8(self.text()?).ok()
+    }
+
+    /// The code of an error and the text behind it, as far as they are UTF-8.
+    pub(crate) fn error(&self) -> Option<(&str, &str)> {
+        let Value::Error(line) = self else { return None };
+        let line = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        Some(line.split_once(' ').unwrap_or((line, "")))
+    }
+
+    /// Whether this is an error with this code.
+    pub(crate) fn has_code(&self, wanted: &str) -> bool {
+        self.error().is_some_and(|(code, _)| code == wanted)
+    }
+
     /// The integer, if this is one.
     #[must_use]
     pub fn integer(&self) -> Option<i64> {

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use self::Unconfirmed::{Disputed, OlderEpoch, Promoting, TooFew};
 use crate::config::Url;
 
 /// What one Sentinel says.
@@ -25,10 +26,27 @@ pub(super) struct View {
 pub(super) enum Choice {
     /// The Sentinels name this server.
     Named(Url),
-    /// They named this server last, and don't confirm it now. The text says why.
-    Kept(Url, &'static str),
-    /// No server may be used. The text says why.
-    Nobody(&'static str),
+    /// They named this server last, and don't confirm it now.
+    Kept(Url, Unconfirmed),
+    /// No server may be used.
+    Nobody(Unconfirmed),
+}
+
+/// Why the Sentinels confirm no server.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Unconfirmed {
+    #[error("a Sentinel is promoting a replica")]
+    Promoting,
+    #[error(
+        "too few Sentinels answer, and these may have missed a failover; a majority must run, and be named in upstream.url"
+    )]
+    TooFew,
+    #[error("the Sentinels that answer have an older epoch than a gate has seen")]
+    OlderEpoch,
+    #[error(
+        "the Sentinels name different primaries in one epoch; let all of them monitor the same address under this name"
+    )]
+    Disputed,
 }
 
 #[derive(Default)]
@@ -95,29 +113,25 @@ impl Memory {
             *known = epoch;
         }
         match self.chosen.clone() {
-            _ if !is_lower && views.iter().any(|view| view.is_promoting) => Choice::Nobody(PROMOTING),
-            None if !has_quorum => Choice::Nobody(TOO_FEW),
-            None if is_lower => Choice::Nobody(OLDER),
-            Some((_, chosen)) if chosen < *known && is_lower => Choice::Nobody(OLDER),
+            _ if !is_lower && views.iter().any(|view| view.is_promoting) => Choice::Nobody(Promoting),
+            None if !has_quorum => Choice::Nobody(TooFew),
+            None if is_lower => Choice::Nobody(OlderEpoch),
+            Some((_, chosen)) if chosen < *known && is_lower => Choice::Nobody(OlderEpoch),
             Some((primary, chosen)) if chosen >= epoch => {
                 match (
                     has_quorum,
                     chosen == epoch && (backed.is_some() || undisputed == Some(&primary)),
                 ) {
                     (true, true) => Choice::Named(primary),
-                    (false, _) => Choice::Kept(primary, TOO_FEW),
-                    (true, false) => Choice::Kept(primary, if is_lower { OLDER } else { DISPUTED }),
+                    (false, _) => Choice::Kept(primary, TooFew),
+                    (true, false) => Choice::Kept(primary, if is_lower { OlderEpoch } else { Disputed }),
                 }
             }
-            _ => Choice::Nobody(DISPUTED),
+            _ => Choice::Nobody(Disputed),
         }
     }
 }
 
-const PROMOTING: &str = "a Sentinel is promoting a replica";
-pub(super) const TOO_FEW: &str = "too few Sentinels answer, and these may have missed a failover; a majority must run, and be named in upstream.url";
-const OLDER: &str = "the Sentinels that answer have an older epoch than a gate has seen";
-const DISPUTED: &str = "the Sentinels name different primaries in one epoch; let all of them monitor the same address under this name";
 /// Sentinels tell each other their epochs every two seconds. A majority that keeps a lower one was set up anew.
 const OUTVOTED_MAX: Duration = Duration::from_secs(10);
 

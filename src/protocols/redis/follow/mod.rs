@@ -10,7 +10,7 @@ use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use self::choice::{Choice, Memory, TOO_FEW, View};
+use self::choice::{Choice, Memory, Unconfirmed, View};
 use self::sentinel::Sentinel;
 use self::server::Server;
 use super::credentials::User;
@@ -132,14 +132,14 @@ fn finding(
     let none = |why: String| Some(Finding::none([why].into_iter().chain(silent.clone())));
     let present = guide.route.server();
     let (url, doubt) = match choice {
-        Choice::Nobody(TOO_FEW) if !is_complete => return None,
+        Choice::Nobody(Unconfirmed::TooFew) if !is_complete => return None,
         // The gate had a reason to leave this server, so the Sentinels may have replaced it.
         Choice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
-            return none(why.to_owned()).filter(|_| is_complete);
+            return none(why.to_string()).filter(|_| is_complete);
         }
-        Choice::Nobody(why) => return none(why.to_owned()),
+        Choice::Nobody(why) => return none(why.to_string()),
         Choice::Named(url) => (url, None),
-        Choice::Kept(url, why) => (url, Some(why.to_owned())),
+        Choice::Kept(url, why) => (url, Some(why.to_string())),
     };
     let is_present = present.as_ref() == Some(&url);
     let doubt = match role {

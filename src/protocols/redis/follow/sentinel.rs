@@ -8,11 +8,12 @@ use tokio::time::{sleep, timeout};
 
 use super::choice::View;
 use super::server::refusal;
-use crate::base::url::Host;
+use crate::clients::redis::Connection;
+use crate::clients::redis::replies::{Instance, primary_address};
 use crate::config::{Upstream, Url};
 use crate::gate::upstream::{Member, Unheard};
 use crate::protocols::redis::credentials::User;
-use crate::protocols::redis::link::{Link, OwnUser};
+use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::wire::resp::Value;
 
 pub(super) struct Sentinel {
@@ -25,23 +26,23 @@ pub(super) struct Sentinel {
 }
 
 impl Member for Sentinel {
-    type Link = Link;
+    type Link = Connection;
     type Answer = View;
 
-    async fn open(&self) -> Result<Link, Unheard> {
-        let mut link = Link::open(&self.upstream).await?;
+    async fn open(&self) -> Result<Connection, Unheard> {
+        let mut link = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
-            link.log_in(user, KEYS).await?;
+            log_in(&mut link, user, KEYS).await?;
         } else if let Some(user) = self.spare.current()
             && matches!(link.ask(&[b"PING"]).await?, Value::Error(text) if text.starts_with(b"NOAUTH"))
         {
-            link.log_in(&user, KEYS).await?;
+            log_in(&mut link, &user, KEYS).await?;
         }
         Ok(link)
     }
 
     /// The epoch is asked for before the address, so that a new epoch never comes with an old address.
-    async fn ask(&self, link: &mut Link) -> Result<View, Unheard> {
+    async fn ask(&self, link: &mut Connection) -> Result<View, Unheard> {
         let name = self.name.as_bytes();
         let questions: [&[&[u8]]; 4] = [
             &[b"SENTINEL", b"MASTER", name],
@@ -59,7 +60,9 @@ impl Member for Sentinel {
             return Err(refusal("SENTINEL MASTER", &about, &cure));
         }
         let (address, quorum, id) = (link.reply().await?, link.reply().await?, link.reply().await?);
-        let id = text(&id).map_or_else(|| self.upstream.url.to_string(), str::to_owned);
+        let id = id
+            .as_str()
+            .map_or_else(|| self.upstream.url.to_string(), str::to_owned);
         view(id, &about, &address, &quorum).ok_or_else(|| {
             let cure = format!("check {KEYS}");
             refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &cure)
@@ -91,33 +94,24 @@ impl Sentinel {
 }
 
 fn view(id: String, about: &Value, address: &Value, quorum: &Value) -> Option<View> {
-    let field = |name: &str| about.get(name.as_bytes()).and_then(text);
-    let step = field("failover-state").unwrap_or_default();
+    let about = Instance::read(about);
+    let step = about.failover_state;
     // Until its failover has ended, a Sentinel names the new primary, and describes the old one.
-    let (name, port) = match (step, address.list()) {
-        ("reconf_slaves" | "update_config", [name, port]) => (text(name)?, text(port)?),
-        ("reconf_slaves" | "update_config", _) => return None,
-        _ => (field("ip")?, field("port")?),
+    let primary = match step {
+        "reconf_slaves" | "update_config" => primary_address(address)?,
+        _ => about.address?,
     };
-    let (name, port) = (name.to_owned(), port.parse().ok()?);
     // In `wait_start` a Sentinel waits for votes that it may never get. A forced failover needs none.
-    let is_forced = field("flags")?.contains("force_failover");
+    let is_forced = about.flags?.contains("force_failover");
     Some(View {
         id,
-        primary: Url::of_address(&Host { name, port: None }.address(port))?,
-        epoch: field("config-epoch")?.parse().ok()?,
-        voters: field("num-other-sentinels")?
-            .parse::<usize>()
-            .ok()?
-            .saturating_add(1),
+        primary: Url::of_address(&primary)?,
+        epoch: about.epoch?,
+        voters: about.voters?,
         reaches_majority: quorum.text().is_some_and(|said| said.starts_with(b"OK")),
         is_promoting: matches!(step, "select_slave" | "send_slaveof_noone" | "wait_promotion")
             || step == "wait_start" && is_forced,
     })
-}
-
-fn text(value: &Value) -> Option<&str> {
-    str::from_utf8(value.text()?).ok()
 }
 
 const KEYS: &str = "upstream.sentinel_username and upstream.sentinel_password_file";

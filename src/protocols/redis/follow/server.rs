@@ -1,8 +1,9 @@
 //! The question for a server's role.
 
+use crate::clients::redis::Connection;
 use crate::config::Upstream;
 use crate::gate::upstream::{Member, Standing, Unheard};
-use crate::protocols::redis::link::{Link, OwnUser};
+use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::wire::resp::Value;
 
 /// A server that has data.
@@ -12,20 +13,19 @@ pub(super) struct Server {
 }
 
 impl Member for Server {
-    type Link = Link;
+    type Link = Connection;
     type Answer = Standing;
 
-    async fn open(&self) -> Result<Link, Unheard> {
-        let mut link = Link::open(&self.upstream).await?;
+    async fn open(&self) -> Result<Connection, Unheard> {
+        let mut link = connect(&self.upstream).await?;
         if let Some(user) = self.user.current() {
-            link.log_in(&user, "upstream.username and upstream.password_file")
-                .await?;
+            log_in(&mut link, &user, "upstream.username and upstream.password_file").await?;
         }
         Ok(link)
     }
 
     /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
-    async fn ask(&self, link: &mut Link) -> Result<Standing, Unheard> {
+    async fn ask(&self, link: &mut Connection) -> Result<Standing, Unheard> {
         let hello = link.ask(&[b"HELLO", b"2"]).await?;
         let role = match hello.get(b"role") {
             Some(role) => role.clone(),

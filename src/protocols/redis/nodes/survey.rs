@@ -20,7 +20,7 @@ use crate::net::{ClientFiles, Session, Stream, dial};
 use crate::protocols::redis::control::Control;
 use crate::protocols::redis::settings::Settings;
 use crate::wire::resp::Value;
-use crate::wire::resp::addresses::{GATE_PROBE, Node, NodeLine, is_from_gate};
+use crate::wire::resp::addresses::{GATE_PROBE, Node, NodeLine, has_slot, is_from_gate};
 
 /// A Redis listener.
 #[derive(Debug)]
@@ -218,10 +218,7 @@ impl Member {
     }
 
     pub(super) fn has(&self, slot: u16) -> bool {
-        self.slots.iter().any(|range| {
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
-        })
+        has_slot(&self.slots, slot)
     }
 
     /// Whether this slot is on its way from this node to the other one.

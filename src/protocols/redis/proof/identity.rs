@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::clients::redis::replies::info_fields;
 use crate::config::{Target, Url};
 use crate::wire::resp::Value;
 
@@ -63,10 +64,8 @@ impl SessionId {
 
 /// The `run_id` in an answer to [`INFO`]. A proxy's answer may have several, or one that it has made up of zeros.
 pub(in crate::protocols::redis) fn run_id(info: &Value) -> Option<String> {
-    let mut all = text(info)?
-        .lines()
-        .filter_map(|line| line.strip_prefix("run_id:"));
-    let (run_id, None) = (all.next()?, all.next()) else {
+    let mut all = info_fields(info.as_str()?).filter(|(name, _)| *name == "run_id");
+    let ((_, run_id), None) = (all.next()?, all.next()) else {
         return None;
     };
     let is_random = (16..=64).contains(&run_id.len())
@@ -83,25 +82,11 @@ pub(in crate::protocols::redis) fn client_id(answer: &Value) -> Option<i64> {
 
 /// The client's address in an answer to `CLIENT INFO` or to `CLIENT LIST ID`. Clients at a Unix socket have none.
 pub(in crate::protocols::redis) fn client_address(answer: &Value) -> Option<&str> {
-    let address = text(answer)?
+    let address = answer
+        .as_str()?
         .split(' ')
         .find_map(|field| field.strip_prefix("addr="));
     address.filter(|address| !address.ends_with(":0"))
-}
-
-/// Whether the answer is an error with this code.
-pub(in crate::protocols::redis) fn is_error(answer: &Value, code: &str) -> bool {
-    matches!(answer, Value::Error(text) if text.split(|byte| *byte == b' ').next() == Some(code.as_bytes()))
-}
-
-/// The names and values in an answer to [`INFO`].
-pub(super) fn fields(info: &Value) -> impl Iterator<Item = (&str, &str)> {
-    let lines = text(info).unwrap_or_default().lines();
-    lines.filter_map(|line| line.split_once(':'))
-}
-
-fn text(answer: &Value) -> Option<&str> {
-    std::str::from_utf8(answer.text()?).ok()
 }
 
 #[cfg(test)]

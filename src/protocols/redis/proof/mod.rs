@@ -9,19 +9,19 @@ mod loans;
 pub(super) mod parts;
 mod survey;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use self::identity::{CLIENT_ID, INFO, SessionId, client_id, is_error, run_id};
+use self::identity::{CLIENT_ID, INFO, SessionId, client_id, run_id};
 pub(super) use self::loans::Loan;
 use self::loans::Login;
 use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::survey::{Survey, Surveyed};
-use super::link::{Link, OwnUser};
+use super::link::{OwnUser, connect, log_in};
 use super::settings::Settings;
+use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding};
 use crate::gate::upstream::{Route, Unheard};
@@ -121,8 +121,8 @@ impl From<Unheard> for Hindrance {
     }
 }
 
-impl From<io::Error> for Hindrance {
-    fn from(error: io::Error) -> Hindrance {
+impl From<NoReply> for Hindrance {
+    fn from(error: NoReply) -> Hindrance {
         Unheard::from(error).into()
     }
 }
@@ -130,10 +130,10 @@ impl From<io::Error> for Hindrance {
 impl Hindrance {
     /// For an answer that is not the expected one.
     fn of(question: &str, answer: &Value) -> Hindrance {
-        if is_error(answer, "BUSY") {
+        if answer.has_code("BUSY") {
             return Hindrance::Busy;
         }
-        if is_error(answer, "NOPERM") || is_error(answer, "NOAUTH") {
+        if answer.has_code("NOPERM") || answer.has_code("NOAUTH") {
             return Hindrance::Rights;
         }
         Hindrance::Other(match answer {
@@ -177,9 +177,9 @@ async fn look(
     cover: &Cover,
     sessions: &[SessionId],
 ) -> Result<Vec<Finding>, Hindrance> {
-    let mut link = Link::open(server).await?;
+    let mut link = connect(server).await?;
     if let Some(user) = login {
-        link.log_in(user, "upstream.username").await?;
+        log_in(&mut link, user, "upstream.username").await?;
     }
     let info = link.ask(INFO).await?;
     let run_id = run_id(&info).ok_or_else(|| Hindrance::of("INFO", &info))?;
@@ -228,7 +228,7 @@ async fn look(
 }
 
 /// Also says whether the first kill has found the session.
-async fn read_kills(link: &mut Link) -> Result<(Finding, bool), Hindrance> {
+async fn read_kills(link: &mut Connection) -> Result<(Finding, bool), Hindrance> {
     match (link.reply().await?, link.reply().await?) {
         (first, Value::Integer(0)) => Ok((Finding::Gone, first.integer() != Some(0))),
         (_, Value::Integer(1)) => Ok((Finding::Alive, true)),

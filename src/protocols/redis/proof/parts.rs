@@ -3,7 +3,7 @@
 //! A module can give a command to a thread. A script or a change of a key can start that too, so the modules of the
 //! server count, and not the commands of the session.
 
-use super::identity::fields;
+use crate::clients::redis::replies::info_fields;
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
 use crate::wire::resp::Value;
@@ -49,7 +49,7 @@ pub(in crate::protocols::redis) async fn ask_modules(control: &Control) -> Resul
 
 /// The product that has answered `INFO server`, unless it is known to run one command at a time.
 pub(in crate::protocols::redis) fn other_product(info: &Value) -> Option<String> {
-    fields(info).find_map(|(name, value)| match name.strip_suffix("_version") {
+    info_fields(info.as_str()?).find_map(|(name, value)| match name.strip_suffix("_version") {
         Some("redis" | "valkey" | "redict" | "gcc") => None,
         Some("rlec") => Some(ENTERPRISE.to_owned()),
         Some(product) => Some(product.to_owned()),

@@ -22,7 +22,7 @@ use crate::gate::upstream::Conn;
 use crate::marks::keeper::Recorded;
 use crate::observe::paced;
 use crate::protocols::redis::proof::identity::{
-    CLIENT_ID, INFO, SessionId, client_address, client_id, is_error, run_id,
+    CLIENT_ID, INFO, SessionId, client_address, client_id, run_id,
 };
 use crate::protocols::redis::proof::parts::other_product;
 use crate::protocols::redis::proof::{Loan, SHARED, Surveyed};
@@ -193,7 +193,7 @@ impl Session<'_> {
             Err(_) => return Ok(Learned::Never(NO_CONTROL)),
         };
         let [id, info] = self.ask_server([CLIENT_ID, INFO]).await?;
-        let has_error = |code| is_error(&id, code) || is_error(&info, code);
+        let has_error = |code| id.has_code(code) || info.has_code(code);
         if has_error("NOAUTH") {
             self.server.state.is_authenticated = Some(false);
             return Ok(Learned::NotYet);

@@ -6,22 +6,45 @@ use super::{Endpoint, Node, Route, Router, Withheld};
 /// A line of `CLUSTER NODES`: `ID IP:PORT@BUS[,NAME[,KEY=VALUE]…] FLAGS PRIMARY PING PONG EPOCH LINK SLOTS…`.
 pub(crate) struct NodeLine<'l> {
     pub(crate) node: Node,
+    pub(crate) id: &'l str,
+    /// Its host name, or else its IP address, and its port.
+    pub(crate) address: (&'l str, &'l str),
+    /// When the ping was sent that has no answer yet, or 0.
+    pub(crate) ping_at: Option<u64>,
+    pub(crate) pong_at: Option<u64>,
+    pub(crate) epoch: Option<u64>,
     words: Vec<&'l str>,
 }
 
 impl<'l> NodeLine<'l> {
     pub(crate) fn read(line: &'l str) -> Option<NodeLine<'l>> {
         let words: Vec<&str> = line.split(' ').collect();
-        let [id, address, flags, ..] = words[..] else {
+        let [id, address, _flags, ..] = words[..] else {
             return None;
         };
         let mut parts = address.split(',');
         let (ip, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
-        let node = Node {
-            is_myself: flags.split(',').any(|flag| flag == "myself"),
-            ..Node::new(&[ip, parts.next().unwrap_or_default()], &[port]).with_id(id)
+        let name = parts.next().unwrap_or_default();
+        let number = |at: usize| words.get(at)?.parse::<u64>().ok();
+        let mut line = NodeLine {
+            node: Node::new(&[ip, name], &[port]).with_id(id),
+            id,
+            address: (if name.is_empty() { ip } else { name }, port),
+            ping_at: number(4),
+            pong_at: number(5),
+            epoch: number(6),
+            words,
         };
-        Some(NodeLine { node, words })
+        line.node.is_myself = line.is("myself");
+        Some(line)
+    }
+
+    pub(crate) fn is(&self, flag: &str) -> bool {
+        self.words[2].split(',').any(|set| set == flag)
+    }
+
+    pub(crate) fn is_replica_of(&self, id: &str) -> bool {
+        self.words.get(3) == Some(&id)
     }
 
     /// Each is `7`, `7-9`, `[7->-ID]` for a slot that leaves, or `[7-<-ID]` for one that comes.
@@ -44,6 +67,14 @@ impl<'l> NodeLine<'l> {
         }
         [&[self.words[0], &address], &self.words[2..]].concat().join(" ")
     }
+}
+
+/// Whether a node with these [`NodeLine::slots`] owns the slot.
+pub(crate) fn has_slot(slots: &[impl AsRef<str>], slot: u16) -> bool {
+    slots.iter().map(AsRef::as_ref).any(|range: &str| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
+    })
 }
 
 /// A text with a line for each node, or a list of such lines.

@@ -13,7 +13,7 @@ mod tree;
 
 use std::fmt;
 
-pub(crate) use self::cluster::NodeLine;
+pub(crate) use self::cluster::{NodeLine, has_slot};
 pub(crate) use self::sieve::{Awaited, Piece, Sieve};
 use self::tree::Tree;
 
