@@ -7,9 +7,9 @@ use super::link::{Command, command};
 use crate::locks::random_id;
 use crate::wire::resp::Value;
 
-/// One client's claim to a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
+/// One client that wants a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
 #[derive(Clone)]
-pub(super) struct Claim {
+pub(super) struct Locker {
     pub(super) lock: String,
     pub(super) ttl: Duration,
     id: String,
@@ -26,19 +26,19 @@ pub(super) enum Script {
 
 /// What a script answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(super) enum Reply {
     /// The lock has this number.
     Yes(u64),
     /// The same, from a Redlock server that may have forgotten another's lock when it was restarted.
-    Forgetful(u64),
+    Restarted(u64),
     /// The key was missing, and [`Script::Spread`] has set it.
     Joined,
     No,
 }
 
-impl Claim {
-    pub(super) fn new(lock: &str, ttl: Duration) -> Claim {
-        Claim {
+impl Locker {
+    pub(super) fn new(lock: &str, ttl: Duration) -> Locker {
+        Locker {
             lock: lock.to_owned(),
             ttl,
             id: new_id(),
@@ -66,27 +66,27 @@ impl Claim {
     }
 }
 
-impl Verdict {
-    pub(super) fn read(answer: &Value) -> Option<Verdict> {
+impl Reply {
+    pub(super) fn read(answer: &Value) -> Option<Reply> {
         let word = |at: usize| answer.list().get(at)?.as_str();
         let number = || word(1)?.parse().ok();
         match word(0)? {
-            "yes" => number().map(Verdict::Yes),
-            "forgetful" => number().map(Verdict::Forgetful),
-            "joined" => Some(Verdict::Joined),
-            "no" => Some(Verdict::No),
+            "yes" => number().map(Reply::Yes),
+            "forgetful" => number().map(Reply::Restarted),
+            "joined" => Some(Reply::Joined),
+            "no" => Some(Reply::No),
             _ => None,
         }
     }
 }
 
 fn new_id() -> String {
-    format!("{MARK}{}:", random_id())
+    format!("{VALUE_PREFIX}{}:", random_id())
 }
 
-/// The number in the value of a lock's key, if a [`Claim`] has written it.
+/// The number in the value of a lock's key, if a [`Locker`] has written it.
 pub(super) fn number_in(value: &[u8]) -> Option<u64> {
-    let after_mark = str::from_utf8(value).ok()?.strip_prefix(MARK)?;
+    let after_mark = str::from_utf8(value).ok()?.strip_prefix(VALUE_PREFIX)?;
     after_mark.split_once(':')?.1.parse().ok()
 }
 
@@ -126,7 +126,7 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     tags
 });
 const SLOTS: u16 = 16384;
-const MARK: &str = "fencegate:";
+const VALUE_PREFIX: &str = "fencegate:";
 
 /// All scripts begin so. A key of another type, such as Redisson's hash, is another holder's lock.
 const PRELUDE: &str = "

@@ -28,7 +28,7 @@ pub(super) type Command = Vec<String>;
 
 /// What a server says about itself, by the names that `INFO` has. A user may lack the right to ask.
 #[derive(Clone, Default)]
-pub(super) struct Facts(pub(super) HashMap<String, String>);
+pub(super) struct Info(pub(super) HashMap<String, String>);
 
 impl Link {
     /// Connects, logs in, and selects the database. Nothing else is sent before that has worked: it would
@@ -37,7 +37,7 @@ impl Link {
         address: &str,
         access: &Access,
         tls: Option<&ClientTls>,
-    ) -> Result<(Link, Facts), Trouble> {
+    ) -> Result<(Link, Info), Trouble> {
         let socket = in_time(address, dial(address), "", "").await?;
         let _only_faster = socket.set_nodelay(true);
         let stream = match tls {
@@ -55,7 +55,7 @@ impl Link {
         Ok((link, facts))
     }
 
-    async fn log_in(&mut self, access: &Access) -> Result<Facts, Trouble> {
+    async fn log_in(&mut self, access: &Access) -> Result<Info, Trouble> {
         let mut login = access.login.clone();
         let mut replies = self.greet(login.as_ref(), access).await?;
         if let Some(other) = access.other_login(&replies[0]) {
@@ -67,7 +67,7 @@ impl Link {
         if let Some((login, reply)) = login.as_ref().and_then(|login| Some((login, replies.next()?))) {
             self.check_login(login, reply)?;
         }
-        let facts = Facts::of(&info);
+        let facts = Info::of(&info);
         if facts.is_sentinel() && !access.is_sentinel {
             return Err(Trouble::Refused(format!("{}: {IS_SENTINEL}", self.address)));
         }
@@ -166,8 +166,8 @@ async fn in_time<T, E: Into<NoReply>>(
     late_hint: &str,
     broken_hint: &str,
 ) -> Result<T, Trouble> {
-    let late = |_| Trouble::Away(format!("{address}: no answer within {PATIENCE:?}{late_hint}"));
-    let outcome = timeout(PATIENCE, step).await.map_err(late)?;
+    let late = |_| Trouble::Away(format!("{address}: no answer within {STEP_TIMEOUT:?}{late_hint}"));
+    let outcome = timeout(STEP_TIMEOUT, step).await.map_err(late)?;
     outcome.map_err(|error| match error.into() {
         NoReply::Io(error) if is_about_certificate(&error) => {
             Trouble::Refused(format!("{address}: TLS fails: {error}; {TLS_CURE}"))
@@ -194,12 +194,12 @@ fn is_about_certificate(error: &std::io::Error) -> bool {
     }
 }
 
-impl Facts {
+impl Info {
     /// Reads the reply to `INFO`.
-    pub(super) fn of(info: &Value) -> Facts {
+    pub(super) fn of(info: &Value) -> Info {
         let info = text(info).unwrap_or_default();
         let pairs = info_fields(&info);
-        Facts(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+        Info(pairs.map(|(name, value)| (name.into(), value.into())).collect())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -229,7 +229,7 @@ pub(super) fn text(reply: &Value) -> Option<String> {
 }
 
 /// How long a client waits for one round trip.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 const LACKS_TLS: &str = " (a server without TLS needs redis://)";
 const NEEDS_TLS: &str = " (a server with TLS needs rediss://)";
 const TLS_CURE: &str = "name the server's authority with ssl_ca_certs=FILE or SSL_CERT_FILE, use a host name that \

@@ -6,24 +6,24 @@
 //! far as the servers' clocks agree.
 
 mod errors;
+mod fan_out;
 mod keys;
 mod link;
+mod monitors;
 mod node;
 mod observer;
 mod primary;
 mod redlock;
 mod settings;
 mod target;
-mod together;
 mod views;
-mod witnesses;
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use self::keys::{Claim, Script, Verdict};
+use self::keys::{Locker, Reply, Script};
 use self::observer::RedisObserver;
 use self::primary::Primary;
 use self::redlock::Redlock;
@@ -61,7 +61,7 @@ pub(super) const SERVICE: Service = Service {
 
 struct RedisLock {
     servers: Servers,
-    claim: Claim,
+    locker: Locker,
     /// 0 until the lock is taken.
     number: u64,
 }
@@ -75,8 +75,8 @@ enum Servers {
 impl Servers {
     fn new(url: &Url, ttl: Duration) -> Result<Servers, String> {
         // A renewal has less than a third of the ttl, and must fit a second try into that.
-        let hurry = (ttl / 20).clamp(HURRY_MIN, HURRY_MAX);
-        let target = Target::read(url, hurry)?;
+        let hedge_delay = (ttl / 20).clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX);
+        let target = Target::read(url, hedge_delay)?;
         Ok(match target.kind {
             Kind::Redlock => Servers::Most(Redlock::new(&target)),
             _ => Servers::One(Box::new(Primary::new(&target, &target.hosts))),
@@ -88,7 +88,7 @@ impl RedisLock {
     fn new(url: &Url, ttl: Duration) -> Result<RedisLock, String> {
         Ok(RedisLock {
             servers: Servers::new(url, ttl)?,
-            claim: Claim::new(&url.name, ttl),
+            locker: Locker::new(&url.name, ttl),
             number: 0,
         })
     }
@@ -96,10 +96,10 @@ impl RedisLock {
     /// `None` if another holder has the lock.
     async fn try_it(&mut self) -> Result<Option<(u64, Moment)>, Trouble> {
         match &mut self.servers {
-            Servers::Most(redlock) => redlock.take(&mut self.claim).await,
-            Servers::One(primary) => Ok(match primary.run(Script::Take, &self.claim).await? {
-                (Verdict::Yes(number) | Verdict::Forgetful(number), sent_at) => Some((number, sent_at)),
-                (Verdict::No | Verdict::Joined, _) => None,
+            Servers::Most(redlock) => redlock.take(&mut self.locker).await,
+            Servers::One(primary) => Ok(match primary.run(Script::Take, &self.locker).await? {
+                (Reply::Yes(number) | Reply::Restarted(number), sent_at) => Some((number, sent_at)),
+                (Reply::No | Reply::Joined, _) => None,
             }),
         }
     }
@@ -134,9 +134,9 @@ impl LockClient for RedisLock {
     async fn keep(&mut self) -> Result<Moment, Trouble> {
         self.warn_of(Risks::All);
         let renewed = match &mut self.servers {
-            Servers::Most(redlock) => redlock.keep(&self.claim, self.number).await?,
-            Servers::One(primary) => match primary.run(Script::Keep(self.number), &self.claim).await? {
-                (Verdict::Yes(_), sent_at) => Some(sent_at),
+            Servers::Most(redlock) => redlock.keep(&self.locker, self.number).await?,
+            Servers::One(primary) => match primary.run(Script::Keep(self.number), &self.locker).await? {
+                (Reply::Yes(_), sent_at) => Some(sent_at),
                 _ => None,
             },
         };
@@ -145,20 +145,20 @@ impl LockClient for RedisLock {
 
     async fn release(&mut self) -> Result<(), Trouble> {
         match &mut self.servers {
-            Servers::Most(redlock) => redlock.release(&self.claim).await?,
-            Servers::One(primary) => primary.run(Script::Release, &self.claim).await.map(drop)?,
+            Servers::Most(redlock) => redlock.release(&self.locker).await?,
+            Servers::One(primary) => primary.run(Script::Release, &self.locker).await.map(drop)?,
         }
-        self.claim.change_id();
+        self.locker.change_id();
         Ok(())
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let seen = observer::look(&mut self.servers, std::slice::from_ref(&self.claim.lock)).await?;
+        let seen = observer::look(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
         Ok(seen.into_iter().flatten().find_map(|seen| seen.proven_number()))
     }
 }
 
 /// The pause between two tries, while another client has the lock.
 const PAUSE: Duration = Duration::from_millis(200);
-const HURRY_MIN: Duration = Duration::from_millis(100);
-const HURRY_MAX: Duration = Duration::from_millis(500);
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
+const HEDGE_DELAY_MAX: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::link::{Command, Facts, Link, command, text};
+use super::link::{Command, Info, Link, command, text};
 use super::target::Access;
 use super::views::own_id;
 use crate::base::Moment;
@@ -23,9 +23,9 @@ pub(super) struct Node {
     tls: OnceLock<ClientTls>,
     idle: Arc<Mutex<Option<Link>>>,
     /// From the last new connection.
-    facts: Mutex<Arc<Facts>>,
+    facts: Mutex<Arc<Info>>,
     /// What `INFO` doesn't tell. It costs a round trip, so only the first connection asks for it.
-    more_facts: OnceLock<Facts>,
+    more_facts: OnceLock<Info>,
 }
 
 pub(super) struct Answer {
@@ -53,7 +53,7 @@ impl Node {
         let was_idle = idle.is_some();
         let usual = idle.as_ref().map_or(Duration::ZERO, |link| link.round_trip);
         let mut first = pin!(self.ask_on(idle, commands));
-        match timeout(usual + self.access.hurry * 3 / 2, &mut first).await {
+        match timeout(usual + self.access.hedge_delay * 3 / 2, &mut first).await {
             Ok(Err(_closed)) if was_idle => return self.ask_on(None, commands).await,
             Ok(answer) => return answer,
             Err(_late) => {}
@@ -106,7 +106,7 @@ impl Node {
         Ok(loaded.map(|tls| self.tls.get_or_init(|| tls)))
     }
 
-    pub(super) fn facts(&self) -> Arc<Facts> {
+    pub(super) fn facts(&self) -> Arc<Info> {
         Arc::clone(&self.facts.lock())
     }
 
@@ -121,13 +121,13 @@ impl Node {
     }
 
     /// The next question gets a new connection, and new facts.
-    pub(super) fn hang_up(&self) {
+    pub(super) fn disconnect(&self) {
         self.idle.lock().take();
     }
 }
 
 /// The settings that `INFO` has not shown, and the nodes of a cluster. The server may refuse each question.
-async fn more_facts(link: &mut Link, facts: &Facts) -> Result<Facts, Trouble> {
+async fn more_facts(link: &mut Link, facts: &Info) -> Result<Info, Trouble> {
     let settings: &[&str] = match facts.get("aof_enabled") {
         None => &["maxmemory", "maxmemory-policy", "appendonly", "appendfsync"],
         Some("1") => &["appendfsync"],
@@ -135,7 +135,7 @@ async fn more_facts(link: &mut Link, facts: &Facts) -> Result<Facts, Trouble> {
     };
     let settings = settings.iter().map(|name| command(&["CONFIG", "GET", name]));
     let nodes = (!facts.is("cluster_enabled", "0")).then(|| command(&["CLUSTER", "NODES"]));
-    let mut more = Facts::default();
+    let mut more = Info::default();
     for reply in link.ask(&settings.chain(nodes).collect::<Vec<_>>()).await? {
         for pair in reply.list().chunks_exact(2) {
             more.0.extend(text(&pair[0]).zip(text(&pair[1])));

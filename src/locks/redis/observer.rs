@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 
 use super::Servers;
 use super::errors::check;
+use super::fan_out::{Unneeded, ask_each};
 use super::keys::{number_in, number_key, slot};
-use super::link::{Facts, command, text};
+use super::link::{Info, command, text};
 use super::primary::{Outcome, Primary, Question};
 use super::redlock::Redlock;
 use super::settings::Risks;
-use super::together::{Unneeded, ask_each};
 use crate::locks::observer::{LockState, Observer, replica};
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
@@ -158,7 +158,7 @@ fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
 async fn is_from_primary(primary: &mut Primary, role: Outcome) -> Result<bool, Trouble> {
     let (node, answer) = role?;
     check(&node.address, &answer.replies[0])?;
-    let facts = Facts::of(&answer.replies[0]);
+    let facts = Info::of(&answer.replies[0]);
     let is_replica = facts.is("role", "slave");
     primary.note_replicas(&facts);
     if is_replica && !primary.is_replaced(&node, 0).await {
@@ -204,7 +204,7 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
             Err(trouble) => troubles.push(trouble),
         }
         if all.len() >= redlock.majority() {
-            answers.hurry(redlock.hurry / 2);
+            answers.limit_wait(redlock.hedge_delay / 2);
         }
     }
     if all.len() < redlock.majority() {

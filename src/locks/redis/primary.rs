@@ -2,7 +2,7 @@
 //! of a cluster that has the key's slot.
 //!
 //! A primary that is cut off still answers, while one of its replicas takes its place. So where a failover can
-//! happen, a lease counts only if all replicas have it, or if the witnesses are certain of the primary.
+//! happen, a lease counts only if all replicas have it, or if the monitors are certain of the primary.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::errors::check;
-use super::keys::{Claim, Script, Verdict, slot};
-use super::link::{Command, Facts, command};
+use super::keys::{Locker, Reply, Script, slot};
+use super::link::{Command, Info, command};
+use super::monitors::{Consensus, Monitors};
 use super::node::{Answer, NODES, Node};
 use super::settings::{self, Risks};
 use super::target::{Access, Kind, Target};
 use super::views::{View, named_by};
-use super::witnesses::{Finding, Witnesses};
 use crate::base::Moment;
 use crate::locks::Trouble;
 use crate::wire::resp::Value;
@@ -26,9 +26,9 @@ pub(super) struct Primary {
     /// This is one of Redlock's servers.
     is_voter: bool,
     access: Arc<Access>,
-    witnesses: Witnesses,
+    monitors: Monitors,
     nodes: HashMap<String, Arc<Node>>,
-    /// The server that is asked, unless `owners` knows better. `None` until the witnesses have named one.
+    /// The server that is asked, unless `owners` knows better. `None` until the monitors have named one.
     home: Option<Arc<Node>>,
     owners: HashMap<u16, Arc<Node>>,
     /// The server that has answered last.
@@ -54,16 +54,16 @@ pub(super) type Outcome = Result<(Arc<Node>, Answer), Trouble>;
 
 impl Primary {
     pub(super) fn new(target: &Target, hosts: &[String]) -> Primary {
-        let (witnesses, home) = match &target.kind {
-            Kind::Sentinel(master, access) => (Witnesses::new(Some(master), hosts, access), None),
-            Kind::Cluster => (Witnesses::new(None, hosts, &target.access), None),
-            Kind::Single | Kind::Redlock => (Witnesses::new(None, &[], &target.access), hosts.first()),
+        let (monitors, home) = match &target.kind {
+            Kind::Sentinel(master, access) => (Monitors::new(Some(master), hosts, access), None),
+            Kind::Cluster => (Monitors::new(None, hosts, &target.access), None),
+            Kind::Single | Kind::Redlock => (Monitors::new(None, &[], &target.access), hosts.first()),
         };
         let home = home.map(|address| Node::new(address, &target.access));
         Primary {
             is_voter: matches!(target.kind, Kind::Redlock),
             access: Arc::clone(&target.access),
-            witnesses,
+            monitors,
             nodes: home
                 .iter()
                 .map(|node| (node.address.clone(), Arc::clone(node)))
@@ -79,13 +79,13 @@ impl Primary {
     }
 
     /// Runs a script. Returns what it says, and when it was sent.
-    pub(super) async fn run(&mut self, script: Script, claim: &Claim) -> Result<(Verdict, Moment), Trouble> {
+    pub(super) async fn run(&mut self, script: Script, locker: &Locker) -> Result<(Reply, Moment), Trouble> {
         if script == Script::Release && !self.may_hold {
-            return Ok((Verdict::No, Moment(0)));
+            return Ok((Reply::No, Moment(0)));
         }
         self.may_hold = true;
         for _ in 0..HOPS_MAX {
-            if let Some(done) = self.run_once(script, claim).await? {
+            if let Some(done) = self.run_once(script, locker).await? {
                 self.may_hold = script != Script::Release;
                 return Ok(done);
             }
@@ -97,21 +97,21 @@ impl Primary {
     async fn run_once(
         &mut self,
         script: Script,
-        claim: &Claim,
-    ) -> Result<Option<(Verdict, Moment)>, Trouble> {
-        let (slot, awaited) = (slot(&claim.lock), self.replicas_to_await(script));
-        let commands = self.commands(script, claim, awaited);
+        locker: &Locker,
+    ) -> Result<Option<(Reply, Moment)>, Trouble> {
+        let (slot, awaited) = (slot(&locker.lock), self.replicas_to_await(script));
+        let commands = self.commands(script, locker, awaited);
         let (node, Answer { replies, sent_at }) = self.ask(&[Question { slot, commands }]).await.remove(0)?;
         if self.learns_of_slots(&replies[0]) {
             return Ok(None);
         }
         check(&node.address, &replies[0])?;
         let strange = || Trouble::Away(format!("{}: the script's answer makes no sense", node.address));
-        let verdict = Verdict::read(&replies[0]).ok_or_else(strange)?;
-        if verdict == Verdict::No {
-            return Ok(Some((verdict, sent_at)));
+        let reply = Reply::read(&replies[0]).ok_or_else(strange)?;
+        if reply == Reply::No {
+            return Ok(Some((reply, sent_at)));
         }
-        self.note_replicas(&Facts::of(&replies[replies.len() - 1]));
+        self.note_replicas(&Info::of(&replies[replies.len() - 1]));
         if awaited == 0 && self.replicas_to_await(script) > 0 {
             return Ok(None);
         }
@@ -119,34 +119,34 @@ impl Primary {
             matches!(replies.get(1), Some(&Value::Integer(count)) if count >= self.replicas as i64);
         // The slot's primary has just sent the client to this node.
         let owner = self.owners.get(&slot).or(self.home.as_ref());
-        let is_detour = owner.is_some_and(|owner| owner.address != node.address);
-        let counts = is_replicated || is_detour || self.is_still_primary(&node, slot).await?;
-        Ok(counts.then_some((verdict, sent_at)))
+        let is_asking = owner.is_some_and(|owner| owner.address != node.address);
+        let counts = is_replicated || is_asking || self.is_still_primary(&node, slot).await?;
+        Ok(counts.then_some((reply, sent_at)))
     }
 
-    fn commands(&self, script: Script, claim: &Claim, awaited: usize) -> Vec<Command> {
-        let mut commands = vec![claim.command(script, self.needs_one_slot, self.is_voter)];
+    fn commands(&self, script: Script, locker: &Locker, awaited: usize) -> Vec<Command> {
+        let mut commands = vec![locker.command(script, self.needs_one_slot, self.is_voter)];
         if awaited > 0 {
-            let wait_ms = self.access.hurry.as_millis().to_string();
+            let wait_ms = self.access.hedge_delay.as_millis().to_string();
             commands.push(command(&["WAIT", &awaited.to_string(), &wait_ms]));
         }
-        if self.witnesses.exist() {
+        if self.monitors.exist() {
             commands.push(command(&["INFO", "replication"]));
         }
         commands
     }
 
-    /// Without witnesses, a missing replica changes nothing. A job then only gives the replicas a moment to
+    /// Without monitors, a missing replica changes nothing. A job then only gives the replicas a moment to
     /// get its lock before it begins.
     fn replicas_to_await(&self, script: Script) -> usize {
         match script {
             Script::Take if !self.is_voter => self.replicas,
-            Script::Keep(_) if self.witnesses.exist() => self.replicas,
+            Script::Keep(_) if self.monitors.exist() => self.replicas,
             _ => 0,
         }
     }
 
-    pub(super) fn note_replicas(&mut self, facts: &Facts) {
+    pub(super) fn note_replicas(&mut self, facts: &Info) {
         self.replicas = self.replicas.max(facts.replicas());
     }
 
@@ -157,14 +157,14 @@ impl Primary {
 
     /// False if another server has taken the place of `node`. The next question then goes there.
     pub(super) async fn is_still_primary(&mut self, node: &Arc<Node>, slot: u16) -> Result<bool, Trouble> {
-        if self.replicas == 0 || !self.witnesses.exist() {
+        if self.replicas == 0 || !self.monitors.exist() {
             return Ok(true);
         }
-        let finding = self.witnesses.find(slot).await?;
+        let finding = self.monitors.find(slot).await?;
         if self.follow(&finding, node) {
             return Ok(false);
         }
-        // A user who may not ask for the nodes of a cluster gets no primary's id, and has no witnesses.
+        // A user who may not ask for the nodes of a cluster gets no primary's id, and has no monitors.
         if finding.is_certain && is_named(node, &finding.view) || finding.view.primary_id.is_empty() {
             self.replicas = finding.view.replicas;
             return Ok(true);
@@ -183,7 +183,7 @@ impl Primary {
             ))
         };
         let mut outcomes: Vec<Outcome> = questions.iter().map(|_| lost()).collect();
-        let mut open: Vec<Open> = (0..questions.len()).map(|at| Open { at, detour: None }).collect();
+        let mut open: Vec<Open> = (0..questions.len()).map(|at| Open { at, asking: None }).collect();
         for _ in 0..HOPS_MAX {
             let Some(first) = open.first() else { break };
             let home = match self.home(questions[first.at].slot).await {
@@ -192,7 +192,7 @@ impl Primary {
             };
             let mut groups = BTreeMap::<String, Vec<Open>>::new();
             for one in open.drain(..) {
-                let node = one.detour.as_ref().or(self.owners.get(&questions[one.at].slot));
+                let node = one.asking.as_ref().or(self.owners.get(&questions[one.at].slot));
                 groups
                     .entry(node.unwrap_or(&home).address.clone())
                     .or_default()
@@ -222,7 +222,7 @@ impl Primary {
                     .iter()
                     .map(|one| Open {
                         at: one.at,
-                        detour: None,
+                        asking: None,
                     })
                     .collect();
             }
@@ -236,7 +236,7 @@ impl Primary {
         let (mut again, mut must_pause) = (Vec::new(), false);
         for one in group {
             let Question { slot, commands } = &questions[one.at];
-            let skipped = usize::from(one.detour.is_some());
+            let skipped = usize::from(one.asking.is_some());
             let replies: Vec<Value> = commands.iter().filter_map(|_| replies.nth(skipped)).collect();
             must_pause |= replies[0].has_code("TRYAGAIN");
             again.extend(self.redirected(one.at, node, *slot, &replies[0]));
@@ -252,7 +252,7 @@ impl Primary {
     fn redirected(&mut self, at: usize, node: &Node, slot: u16, reply: &Value) -> Option<Open> {
         let (code, text) = reply.error()?;
         let place = || named_by(&node.address, text.split(' ').nth(1)?);
-        let detour = match code {
+        let asking = match code {
             "TRYAGAIN" => None,
             "ASK" => Some(self.node(&place()?)),
             "MOVED" => {
@@ -263,7 +263,7 @@ impl Primary {
             }
             _ => return None,
         };
-        Some(Open { at, detour })
+        Some(Open { at, asking })
     }
 
     /// `None` if another server has taken the place of this one.
@@ -291,14 +291,14 @@ impl Primary {
         let is_elsewhere = ["MOVED", "ASK"].iter().any(|code| first.has_code(code));
         let is_replica = first.has_code("READONLY") || facts.is("slave_read_only", "1");
         if self.is_voter && (is_elsewhere || is_replica) {
-            node.hang_up();
+            node.disconnect();
             return Err(Trouble::Refused(format!("{}: {NO_VOTER}", node.address)));
         }
         if ["READONLY", "MASTERDOWN", "CLUSTERDOWN"]
             .iter()
             .any(|code| first.has_code(code))
         {
-            node.hang_up();
+            node.disconnect();
             check(&node.address, first)?;
         }
         let is_new = self
@@ -306,7 +306,7 @@ impl Primary {
             .replace(Arc::clone(node))
             .is_none_or(|last| !Arc::ptr_eq(&last, node));
         if is_new {
-            self.meet(node, slot, &facts);
+            self.learn_from(node, slot, &facts);
         }
         if is_new && !is_elsewhere {
             settings::warn_of(node, Risks::WhileUp);
@@ -314,19 +314,19 @@ impl Primary {
         Ok(answer)
     }
 
-    fn meet(&mut self, node: &Node, slot: u16, facts: &Facts) {
+    fn learn_from(&mut self, node: &Node, slot: u16, facts: &Info) {
         self.note_replicas(facts);
         let nodes = facts.get(NODES).filter(|_| !self.is_voter);
         if let Some(view) = nodes.and_then(|nodes| View::of_cluster(&node.address, nodes, slot)) {
             self.replicas = self.replicas.max(view.replicas);
-            self.witnesses.learn(&view.witnesses);
+            self.monitors.learn(&view.monitors);
         }
     }
 
     /// A frozen primary never says that it has been replaced.
     async fn until_replaced(&mut self, node: &Arc<Node>, slot: u16) {
         loop {
-            sleep(self.access.hurry * 3 / 2).await;
+            sleep(self.access.hedge_delay * 3 / 2).await;
             if self.is_replaced(node, slot).await {
                 return;
             }
@@ -334,13 +334,13 @@ impl Primary {
     }
 
     pub(super) async fn is_replaced(&mut self, node: &Arc<Node>, slot: u16) -> bool {
-        let finding = self.witnesses.find(slot).await;
+        let finding = self.monitors.find(slot).await;
         finding.is_ok_and(|finding| self.follow(&finding, node))
     }
 
-    /// Turns from `node` to the server that the witnesses name, if that is another one. A single witness that
+    /// Turns from `node` to the server that the monitors name, if that is another one. A single monitor that
     /// has missed a failover can't lead the client back.
-    fn follow(&mut self, Finding { view, is_certain }: &Finding, node: &Arc<Node>) -> bool {
+    fn follow(&mut self, Consensus { view, is_certain }: &Consensus, node: &Arc<Node>) -> bool {
         let is_unreached = self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(last, node));
         let is_believed =
             *is_certain || view.epoch > self.epoch || view.primary_id.is_empty() && is_unreached;
@@ -349,7 +349,7 @@ impl Primary {
         }
         self.owners.retain(|_, owner| !Arc::ptr_eq(owner, node));
         self.nodes.remove(&node.address);
-        self.settle_at(view);
+        self.switch_to(view);
         true
     }
 
@@ -357,11 +357,11 @@ impl Primary {
         if let Some(home) = &self.home {
             return Ok(Arc::clone(home));
         }
-        let finding = self.witnesses.find(slot).await?;
-        Ok(self.settle_at(&finding.view))
+        let finding = self.monitors.find(slot).await?;
+        Ok(self.switch_to(&finding.view))
     }
 
-    fn settle_at(&mut self, view: &View) -> Arc<Node> {
+    fn switch_to(&mut self, view: &View) -> Arc<Node> {
         (self.epoch, self.replicas) = (view.epoch, view.replicas);
         let node = self.node(&view.primary);
         Arc::clone(self.home.insert(node))
@@ -383,12 +383,12 @@ impl Primary {
 struct Open {
     at: usize,
     /// The node to which the slot is moving, if the keys are there already.
-    detour: Option<Arc<Node>>,
+    asking: Option<Arc<Node>>,
 }
 
 impl Open {
     fn commands(&self, questions: &[Question]) -> Vec<Command> {
-        let asking = || self.detour.as_ref().map(|_| command(&["ASKING"])).into_iter();
+        let asking = || self.asking.as_ref().map(|_| command(&["ASKING"])).into_iter();
         let commands = questions[self.at].commands.iter();
         commands
             .flat_map(|command| asking().chain([command.clone()]))

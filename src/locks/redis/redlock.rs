@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use super::keys::{Claim, Script, Verdict};
+use super::fan_out::{Answers, Unneeded, ask_each};
+use super::keys::{Locker, Reply, Script};
 use super::primary::Primary;
 use super::target::Target;
-use super::together::{Answers, Unneeded, ask_each};
 use crate::base::Moment;
 use crate::locks::Trouble;
 use crate::locks::warnings::warn;
 
 pub(super) struct Redlock {
     pub(super) servers: Vec<Arc<Mutex<Primary>>>,
-    pub(super) hurry: Duration,
+    pub(super) hedge_delay: Duration,
 }
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ struct Votes {
     /// Each number, and when it was asked for.
     yes: Vec<(u64, Moment)>,
     /// How many of `yes` come from servers that may have forgotten a lock when they were restarted.
-    forgetful: usize,
+    restarted: usize,
     no: usize,
     troubles: Vec<Trouble>,
 }
@@ -38,7 +38,7 @@ impl Redlock {
         let server = |host| Arc::new(Mutex::new(Primary::new(target, host)));
         Redlock {
             servers: target.hosts.chunks(1).map(server).collect(),
-            hurry: target.access.hurry,
+            hedge_delay: target.access.hedge_delay,
         }
     }
 
@@ -47,26 +47,26 @@ impl Redlock {
     }
 
     /// The number and the start of the lease, or `None` if another holder has the lock.
-    pub(super) async fn take(&self, claim: &mut Claim) -> Result<Option<(u64, Moment)>, Trouble> {
-        let taken = self.try_it(claim).await;
+    pub(super) async fn take(&self, locker: &mut Locker) -> Result<Option<(u64, Moment)>, Trouble> {
+        let taken = self.try_it(locker).await;
         if !matches!(taken, Ok(Some(_))) {
             // Some servers may have given the lock.
-            let mut released = self.ask_all(Script::Release, claim);
-            claim.change_id();
-            released.hurry(self.hurry);
+            let mut released = self.ask_all(Script::Release, locker);
+            locker.change_id();
+            released.limit_wait(self.hedge_delay);
             while released.next().await.is_some() {}
         }
         taken
     }
 
-    async fn try_it(&self, claim: &Claim) -> Result<Option<(u64, Moment)>, Trouble> {
-        let votes = self.vote(Script::Take, claim).await;
-        if votes.yes.len() == self.servers.len() || votes.yes.len() - votes.forgetful >= self.majority() {
+    async fn try_it(&self, locker: &Locker) -> Result<Option<(u64, Moment)>, Trouble> {
+        let votes = self.vote(Script::Take, locker).await;
+        if votes.yes.len() == self.servers.len() || votes.yes.len() - votes.restarted >= self.majority() {
             let number = votes.yes.iter().map(|(number, _)| *number).max().unwrap_or(0);
-            return Ok(self.keep(claim, number).await?.map(|sent_at| (number, sent_at)));
+            return Ok(self.keep(locker, number).await?.map(|sent_at| (number, sent_at)));
         }
         if votes.yes.len() >= self.majority() {
-            let ttl = claim.ttl.max(Duration::from_secs(60));
+            let ttl = locker.ttl.max(Duration::from_secs(60));
             return Err(Trouble::Away(format!(
                 "a server was started less than {ttl:?} ago and may have forgotten a lock, and not all others agree"
             )));
@@ -78,13 +78,13 @@ impl Redlock {
     }
 
     /// The start of the new lease, or `None` if the lock is lost.
-    pub(super) async fn keep(&self, claim: &Claim, number: u64) -> Result<Option<Moment>, Trouble> {
-        let mut votes = self.vote(Script::Spread(number), claim).await;
+    pub(super) async fn keep(&self, locker: &Locker, number: u64) -> Result<Option<Moment>, Trouble> {
+        let mut votes = self.vote(Script::Spread(number), locker).await;
         if votes.yes.len() < self.majority() && (1..=self.servers.len() - self.majority()).contains(&votes.no)
         {
             // A server that has just got the key counts the second time. The last lease still runs, so no
             // other holder can have had a majority in between.
-            votes = self.vote(Script::Spread(number), claim).await;
+            votes = self.vote(Script::Spread(number), locker).await;
         }
         match votes.yes.len() >= self.majority() {
             true => Ok(votes.yes.iter().map(|(_, sent_at)| *sent_at).min()),
@@ -94,8 +94,8 @@ impl Redlock {
     }
 
     /// The lock is free once most servers have deleted it.
-    pub(super) async fn release(&self, claim: &Claim) -> Result<(), Trouble> {
-        let mut answers = self.ask_all(Script::Release, claim);
+    pub(super) async fn release(&self, locker: &Locker) -> Result<(), Trouble> {
+        let mut answers = self.ask_all(Script::Release, locker);
         let (mut done, mut troubles) = (0, Vec::new());
         while let Some(answer) = answers.next().await {
             match answer {
@@ -103,7 +103,7 @@ impl Redlock {
                 Err(trouble) => troubles.push(trouble),
             }
             if done >= self.majority() {
-                answers.hurry(self.hurry);
+                answers.limit_wait(self.hedge_delay);
             }
         }
         match done >= self.majority() {
@@ -113,16 +113,16 @@ impl Redlock {
     }
 
     /// Runs a script on all servers, until most have said the same, or the rest is late.
-    async fn vote(&self, script: Script, claim: &Claim) -> Votes {
-        let mut answers = self.ask_all(script, claim);
+    async fn vote(&self, script: Script, locker: &Locker) -> Votes {
+        let mut answers = self.ask_all(script, locker);
         let mut votes = Votes::default();
         while let Some(answer) = answers.next().await {
             votes.add(answer);
-            if votes.yes.len() - votes.forgetful >= self.majority() || votes.no >= self.majority() {
+            if votes.yes.len() - votes.restarted >= self.majority() || votes.no >= self.majority() {
                 break;
             }
             if votes.no > 0 && votes.yes.len() + votes.no >= self.majority() {
-                answers.hurry(self.hurry);
+                answers.limit_wait(self.hedge_delay);
             }
         }
         if votes.yes.len() + votes.no >= self.majority() {
@@ -135,14 +135,14 @@ impl Redlock {
         votes
     }
 
-    fn ask_all(&self, script: Script, claim: &Claim) -> Answers<Result<(Verdict, Moment), Trouble>> {
+    fn ask_all(&self, script: Script, locker: &Locker) -> Answers<Result<(Reply, Moment), Trouble>> {
         let unneeded = match script {
             Script::Take => Unneeded::Dropped,
             Script::Keep(_) | Script::Spread(_) | Script::Release => Unneeded::Sent,
         };
-        let claim = claim.clone();
+        let locker = locker.clone();
         ask_each(&self.servers, unneeded, move |mut server| async move {
-            server.run(script, &claim).await
+            server.run(script, &locker).await
         })
     }
 
@@ -164,14 +164,14 @@ impl Redlock {
 }
 
 impl Votes {
-    fn add(&mut self, answer: Result<(Verdict, Moment), Trouble>) {
+    fn add(&mut self, answer: Result<(Reply, Moment), Trouble>) {
         match answer {
-            Ok((Verdict::Yes(number), sent_at)) => self.yes.push((number, sent_at)),
-            Ok((Verdict::Forgetful(number), sent_at)) => {
+            Ok((Reply::Yes(number), sent_at)) => self.yes.push((number, sent_at)),
+            Ok((Reply::Restarted(number), sent_at)) => {
                 self.yes.push((number, sent_at));
-                self.forgetful += 1;
+                self.restarted += 1;
             }
-            Ok((Verdict::No | Verdict::Joined, _)) => self.no += 1,
+            Ok((Reply::No | Reply::Joined, _)) => self.no += 1,
             Err(trouble) => self.troubles.push(trouble),
         }
     }

@@ -1,7 +1,7 @@
 //! Warns of the settings with which a server can lose a lock. The number needs no warning of its own: the
 //! server's time replaces one that is lost.
 
-use super::link::Facts;
+use super::link::Info;
 use super::node::Node;
 use crate::locks::warnings::warn;
 
@@ -23,7 +23,7 @@ pub(super) fn warn_of(node: &Node, risks: Risks) {
     }
 }
 
-fn eviction(facts: &Facts) -> Option<String> {
+fn eviction(facts: &Info) -> Option<String> {
     let policy = facts.get("maxmemory_policy").or(facts.get("maxmemory-policy"))?;
     if policy == "noeviction" || facts.is("maxmemory", "0") {
         return None;
@@ -38,7 +38,7 @@ fn eviction(facts: &Facts) -> Option<String> {
     ))
 }
 
-fn replication(facts: &Facts) -> Option<&'static str> {
+fn replication(facts: &Info) -> Option<&'static str> {
     if facts.is("slave_read_only", "0") {
         return Some(
             "is a replica with replica-read-only no, and its primary doesn't know its locks; use the primary",
@@ -51,7 +51,7 @@ fn replication(facts: &Facts) -> Option<&'static str> {
     )
 }
 
-fn restart(facts: &Facts) -> Option<String> {
+fn restart(facts: &Info) -> Option<String> {
     if facts.is("aof_enabled", "0") || facts.is("appendonly", "no") {
         return Some("has appendonly no and forgets a lock when it restarts; set appendonly yes and appendfsync always".into());
     }

@@ -32,12 +32,12 @@ pub(super) enum Kind {
 pub(super) struct Access {
     pub(super) login: Option<Login>,
     /// The login for a server that asks for one although `login` is `None`.
-    spare: Option<Login>,
+    fallback: Option<Login>,
     pub(super) database: u32,
     pub(super) tls: Option<ClientFiles>,
     pub(super) is_sentinel: bool,
     /// After so long a wait, the client tries another way as well.
-    pub(super) hurry: Duration,
+    pub(super) hedge_delay: Duration,
 }
 
 #[derive(Clone)]
@@ -50,18 +50,18 @@ pub(super) struct Login {
 struct Options(Vec<(String, String)>);
 
 impl Target {
-    pub(super) fn read(url: &Url, hurry: Duration) -> Result<Target, String> {
+    pub(super) fn read(url: &Url, hedge_delay: Duration) -> Result<Target, String> {
         let scheme = Scheme::read(&url.scheme)?;
         let (mut options, mut path) = (Options(url.options.clone()), url.database.clone());
         let master = master_name(&scheme, &mut path, &mut options)?;
         let hosts = hosts(url, master.is_some(), &mut options)?;
         let mut access = Access {
             login: None,
-            spare: None,
+            fallback: None,
             database: database(&path, &mut options)?,
             tls: tls_files(scheme.has_tls, &mut options)?,
             is_sentinel: false,
-            hurry,
+            hedge_delay,
         };
         access.tls_for(&hosts[0])?;
         let own_login = login_in_options(&mut options, ["username", "user"], "password")?;
@@ -273,11 +273,11 @@ impl Access {
         let of_primary = login(of_primary.0, of_primary.1, PASSWORD);
         match scheme.is_sentinel {
             true => self.login.clone_from(&of_primary),
-            false => self.spare.clone_from(&of_primary),
+            false => self.fallback.clone_from(&of_primary),
         }
         Ok(Access {
             login: login(of_sentinels.0, of_sentinels.1, "REDIS_SENTINEL_PASSWORD"),
-            spare: of_primary,
+            fallback: of_primary,
             database: 0,
             is_sentinel: true,
             ..self.clone()
@@ -287,7 +287,7 @@ impl Access {
     /// The login to try after this first reply to the greeting.
     pub(super) fn other_login(&self, reply: &Value) -> Option<Login> {
         match (&self.login, reply.error()?) {
-            (None, ("NOAUTH", _)) => self.spare.clone(),
+            (None, ("NOAUTH", _)) => self.fallback.clone(),
             // Redis 5 has no users.
             (Some(login), ("ERR", text)) if text.starts_with("wrong number of arguments") => Some(Login {
                 user: None,

@@ -9,11 +9,11 @@ use crate::wire::resp::addresses::{NodeLine, has_slot};
 #[derive(Clone, Default, Debug)]
 pub(super) struct View {
     /// Who says it. One server can have several addresses.
-    pub(super) witness: String,
+    pub(super) monitor: String,
     /// How many servers elect a new primary.
     pub(super) voters: usize,
-    /// The addresses of all witnesses that it knows, with its own.
-    pub(super) witnesses: Vec<String>,
+    /// The addresses of all monitors that it knows, with its own.
+    pub(super) monitors: Vec<String>,
     pub(super) primary: String,
     /// The primary's id in a cluster, else its address.
     pub(super) primary_id: String,
@@ -21,8 +21,8 @@ pub(super) struct View {
     pub(super) epoch: u64,
     /// How many servers could take the primary's place.
     pub(super) replicas: usize,
-    /// The witness is a voter, and has just heard from the primary.
-    pub(super) vouches: bool,
+    /// The monitor is a voter, and has just heard from the primary.
+    pub(super) confirms: bool,
 }
 
 impl View {
@@ -39,14 +39,14 @@ impl View {
         // Until its failover has ended, a sentinel names the new primary, and describes the old one.
         let has_promoted = about.address.is_some_and(|described| described != primary);
         Some(View {
-            witness: text(id).unwrap_or_else(|| address.to_owned()),
+            monitor: text(id).unwrap_or_else(|| address.to_owned()),
             voters: about.voters.unwrap_or(1),
-            witnesses: others.chain([address.to_owned()]).collect(),
+            monitors: others.chain([address.to_owned()]).collect(),
             primary_id: primary.clone(),
             primary,
             epoch: about.epoch.unwrap_or(0),
             replicas: about.replicas,
-            vouches: has_promoted || !is_down && about.unanswered_ms <= UNANSWERED_MAX_MS,
+            confirms: has_promoted || !is_down && about.unanswered_ms <= UNANSWERED_MAX_MS,
         })
     }
 
@@ -66,14 +66,14 @@ impl View {
         // A slot in brackets is on its way from one node to another.
         let is_voter = |line: &NodeLine<'_>| line.slots().iter().any(|slots| !slots.starts_with('['));
         Some(View {
-            witness: own.id.to_owned(),
+            monitor: own.id.to_owned(),
             voters: lines.iter().filter(|line| is_voter(line)).count(),
-            witnesses: lines.iter().filter_map(address_of).collect(),
+            monitors: lines.iter().filter_map(address_of).collect(),
             primary: address_of(primary)?,
             primary_id: primary.id.to_owned(),
             epoch: primary.epoch?,
             replicas: lines.iter().filter(|line| line.is_replica_of(primary.id)).count(),
-            vouches: is_voter(own) && !is_silent && !primary.is("fail") && !primary.is("fail?"),
+            confirms: is_voter(own) && !is_silent && !primary.is("fail") && !primary.is("fail?"),
         })
     }
 }
@@ -97,7 +97,7 @@ pub(super) fn named_by(asked: &str, place: &str) -> Option<String> {
     }
 }
 
-/// A witness whose ping has waited for longer may be about to replace the primary.
+/// A monitor whose ping has waited for longer may be about to replace the primary.
 const UNANSWERED_MAX_MS: u64 = 500;
 
 #[cfg(test)]
@@ -112,11 +112,11 @@ mod tests {
     #[test]
     fn a_node_does_not_vouch_for_a_primary_that_leaves_its_ping_unanswered() {
         let own = View::of_cluster("seed:1", NODES, 7).unwrap();
-        assert_eq!((&*own.primary, own.replicas, own.vouches), ("seed:1", 0, true));
-        assert_eq!(own.witnesses, ["seed:1", "[::1]:2", "c.example:3"]);
+        assert_eq!((&*own.primary, own.replicas, own.confirms), ("seed:1", 0, true));
+        assert_eq!(own.monitors, ["seed:1", "[::1]:2", "c.example:3"]);
         let silent = View::of_cluster("seed:1", NODES, 100).unwrap();
         assert_eq!(
-            (&*silent.primary, silent.replicas, silent.vouches),
+            (&*silent.primary, silent.replicas, silent.confirms),
             ("[::1]:2", 1, false)
         );
         assert!(View::of_cluster("seed:1", NODES, 101).is_none());

@@ -1,7 +1,7 @@
 //! The control connection: the gate's own connection to the server. The gate uses it to read the server's
 //! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
 //!
-//! Each core has one. The command table is thrown away with the connection, because a server that was
+//! Each core has one. The command table is discarded with the connection, because a server that was
 //! restarted may have other commands.
 
 use std::future::Future;

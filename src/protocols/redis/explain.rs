@@ -9,7 +9,7 @@ use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
 use super::sentinel::{NO_SENTINEL, asks_for_addresses};
-use super::{Settings, control_for_people};
+use super::{Settings, interactive_control};
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::redis::{Act, Carrier, Identity, Notes, Place, RedisRules, Table, Touched, Unread};
 use crate::decide::rules::verdict::{Claims, Verdict};
@@ -154,7 +154,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
         let search = |guide| Some(super::follow::search(guide, settings));
         let following = Following::start(&Arc::new(listener.clone()), None, None, search);
         following.primary().await.map_err(std::io::Error::other)?;
-        let control = control_for_people(listener, settings).along(Some(following.route()));
+        let control = interactive_control(listener, settings).along(Some(following.route()));
         let table = control.table().await?;
         let command = table.find(words[0], words.get(1).copied());
         let keys = match command.map(|command| command.touched(words, words.len())) {

@@ -135,7 +135,7 @@ impl Protocol for Redis {
 
     async fn probe(gate: &Gate) -> Result<(), Amiss> {
         gate.primary().await?;
-        let control = control_for_people(&gate.listener, &gate.settings).along(gate.route());
+        let control = interactive_control(&gate.listener, &gate.settings).along(gate.route());
         let table = control.table().await;
         control.close();
         match table {
@@ -228,7 +228,7 @@ impl Gate {
 
 /// A control connection for commands such as `fencegate explain`. A person waits for the answer, so it gives
 /// up earlier.
-fn control_for_people(listener: &Listener, settings: &Settings) -> Control {
+fn interactive_control(listener: &Listener, settings: &Settings) -> Control {
     let patience = settings.keys.upstream.response_timeout.min(ANSWER_MAX);
     Control::new(listener, settings, patience)
 }

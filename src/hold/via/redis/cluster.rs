@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::hold::via::Port;
 use crate::hold::via::opening::{self, NotOpened};
 use crate::wire::resp::addresses::{
-    Awaited, Endpoint, GATE_PROBE, Listing, Piece, Route, Sieve, Withheld, is_from_gate, rewrite,
+    Awaited, Endpoint, Extractor, GATE_PROBE, Listing, Piece, Route, Withheld, is_from_gate, rewrite,
 };
 use crate::wire::resp::{ProtocolError, Replies, write_error};
 
@@ -17,7 +17,7 @@ use crate::wire::resp::{ProtocolError, Replies, write_error};
 #[derive(Default)]
 pub(super) struct Addresses {
     parser: Replies,
-    sieve: Sieve,
+    extractor: Extractor,
 }
 
 impl Addresses {
@@ -34,7 +34,9 @@ impl Addresses {
             (Some(out), Piece::Listing(listing, value)) => translate(listing, &value, port, out),
             (None, _) => {}
         };
-        self.sieve.read(&mut self.parser, bytes, awaited, give).map(drop)
+        self.extractor
+            .read(&mut self.parser, bytes, awaited, give)
+            .map(drop)
     }
 }
 

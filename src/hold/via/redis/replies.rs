@@ -14,8 +14,8 @@ pub(super) struct Reader {
     /// The first bytes of the present reply. They wait here until it is known what the reply is.
     start: Vec<u8>,
     /// Set when that is known.
-    fate: Option<Fate>,
-    /// The kind of the present reply's command, once its fate is known.
+    disposition: Option<Disposition>,
+    /// The kind of the present reply's command, once its disposition is known.
     kind: Option<Kind>,
     addresses: Addresses,
     /// The subscriptions in RESP2, where a message looks like a reply: channels and patterns, and shard channels.
@@ -27,7 +27,7 @@ pub(super) struct Reader {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Disposition {
     Passes,
     Muted,
     /// It passes, and ends with the number of subscriptions of this kind.
@@ -54,21 +54,21 @@ impl Reader {
             };
             self.start.extend_from_slice(&bytes[at..at + len]);
             at += len;
-            if self.fate.is_none() && (ends || self.start.len() > START_BYTES) {
-                self.fate = Some(self.judge(session));
+            if self.disposition.is_none() && (ends || self.start.len() > START_BYTES) {
+                self.disposition = Some(self.judge(session));
             }
-            if let Some(fate) = self.fate {
+            if let Some(disposition) = self.disposition {
                 let awaited = match self.kind {
                     Some(Kind::Listing(listing)) => Awaited::Listing(listing),
                     Some(Kind::Multi) => Awaited::Multi,
                     Some(Kind::Exec) => Awaited::Exec,
                     _ => Awaited::Other,
                 };
-                let out = (fate != Fate::Muted).then_some(&mut *out);
+                let out = (disposition != Disposition::Muted).then_some(&mut *out);
                 self.addresses.pass(&self.start, awaited, session.port, out)?;
                 self.start.clear();
             }
-            if ends && let Some(Fate::Confirms(kind)) = self.fate.take() {
+            if ends && let Some(Disposition::Confirms(kind)) = self.disposition.take() {
                 self.subscribed[kind] = self.replies.frame().integer().unwrap_or_default();
             }
         }
@@ -81,11 +81,11 @@ impl Reader {
     }
 
     /// Decides about a reply whose start has come.
-    fn judge(&mut self, session: &Session<'_, Note>) -> Fate {
+    fn judge(&mut self, session: &Session<'_, Note>) -> Disposition {
         self.kind = None;
         let frame = self.replies.frame();
-        if let Some(fate) = self.unasked(frame, session) {
-            return fate;
+        if let Some(disposition) = self.unasked(frame, session) {
+            return disposition;
         }
         let is_fine = !frame.is_error();
         let note = session.look_at_first(|first| first.note);
@@ -101,13 +101,13 @@ impl Reader {
             None => drop(session.answered()),
         }
         match note {
-            Some(Note { is_muted: true, .. }) => Fate::Muted,
-            Some(_) | None => Fate::Passes,
+            Some(Note { is_muted: true, .. }) => Disposition::Muted,
+            Some(_) | None => Disposition::Passes,
         }
     }
 
     /// `Some` for a message, a confirmation or another push.
-    fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Fate> {
+    fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Disposition> {
         let word = frame.word().unwrap_or_default();
         let awaited = session.look_at_first(|first| first.note.kind);
         let is_awaited = matches!(awaited, Some(Kind::Subscription(name, _)) if name.as_bytes() == word);
@@ -121,11 +121,11 @@ impl Reader {
         let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
         if is_subscribed && let Some(at) = SUBSCRIPTIONS.iter().position(|name| name.as_bytes() == word) {
             // The last two are for shard channels.
-            return Some(Fate::Confirms(at / 4));
+            return Some(Disposition::Confirms(at / 4));
         }
         let is_message = is_subscribed && matches!(word, b"message" | b"pmessage" | b"smessage");
         let is_monitored = self.is_monitor && matches!(self.start[..], [b'+', b'0'..=b'9', ..]);
-        (frame.is_push() || is_message || is_monitored).then_some(Fate::Passes)
+        (frame.is_push() || is_message || is_monitored).then_some(Disposition::Passes)
     }
 
     /// The reason and the detail, if the gate has refused the command.

@@ -65,7 +65,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 .login
                 .clone()
                 .map(|(username, password)| User { username, password }),
-            spare: user.clone(),
+            fallback: user.clone(),
         };
         tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())));
     }
@@ -115,10 +115,10 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
 }
 
 async fn watch(sentinel: Sentinel, rhythm: Rhythm, answers: (usize, mpsc::Sender<(usize, Heard<View>)>)) {
-    let hurry = Notify::new();
+    let wake = Notify::new();
     tokio::join!(
-        keep_asking(&sentinel, rhythm, &hurry, answers),
-        sentinel.listen(&hurry)
+        keep_asking(&sentinel, rhythm, &wake, answers),
+        sentinel.listen(&wake)
     );
 }
 
@@ -131,7 +131,7 @@ fn finding(
 ) -> Option<Finding> {
     let none = |why: String| Some(Finding::none([why].into_iter().chain(silent.clone())));
     let present = guide.route.server();
-    let (url, doubt) = match choice {
+    let (url, warning) = match choice {
         Choice::Nobody(Unconfirmed::TooFew) if !is_complete => return None,
         // The gate had a reason to leave this server, so the Sentinels may have replaced it.
         Choice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
@@ -142,10 +142,10 @@ fn finding(
         Choice::Kept(url, why) => (url, Some(why.to_string())),
     };
     let is_present = present.as_ref() == Some(&url);
-    let doubt = match role {
+    let warning = match role {
         None if is_present || present.is_none() => return None,
         None => return none(format!("the Sentinels name {url}, which has not answered yet")),
-        Some(Ok(Standing { replica: None, .. })) => doubt,
+        Some(Ok(Standing { replica: None, .. })) => warning,
         Some(Ok(Standing {
             replica: Some(sign), ..
         })) => {
@@ -157,10 +157,10 @@ fn finding(
         Some(Err(unheard)) if is_present && *unheard != Unheard::Down => Some(unheard.of(&url)),
         Some(Err(unheard)) => return none(format!("the Sentinels name {}", unheard.of(&url))),
     };
-    let state = match doubt {
+    let state = match warning {
         None => UpstreamState::Primary,
         Some(_) if is_present && !is_complete => return None,
         Some(_) => UpstreamState::Unconfirmed,
     };
-    Some(Finding::of(state, Some(&url), doubt.into_iter().chain(silent)))
+    Some(Finding::of(state, Some(&url), warning.into_iter().chain(silent)))
 }

@@ -22,7 +22,7 @@ pub(super) struct Sentinel {
     pub(super) name: String,
     pub(super) user: Option<User>,
     /// For a Sentinel that asks for a login although `user` is `None`.
-    pub(super) spare: OwnUser,
+    pub(super) fallback: OwnUser,
 }
 
 impl Member for Sentinel {
@@ -33,7 +33,7 @@ impl Member for Sentinel {
         let mut link = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
             log_in(&mut link, user, KEYS).await?;
-        } else if let Some(user) = self.spare.current()
+        } else if let Some(user) = self.fallback.current()
             && matches!(link.ask(&[b"PING"]).await?, Value::Error(text) if text.starts_with(b"NOAUTH"))
         {
             log_in(&mut link, &user, KEYS).await?;
@@ -71,24 +71,24 @@ impl Member for Sentinel {
 }
 
 impl Sentinel {
-    /// Notifies `hurry` of each step of a failover, for ever.
-    pub(super) async fn listen(&self, hurry: &Notify) {
+    /// Notifies `wake` of each step of a failover, for ever.
+    pub(super) async fn listen(&self, wake: &Notify) {
         loop {
             // A subscription is silent, so the gate would not notice that its connection is dead.
-            if timeout(SUBSCRIPTION_MAX, self.subscribe(hurry)).await.is_ok() {
+            if timeout(SUBSCRIPTION_MAX, self.subscribe(wake)).await.is_ok() {
                 sleep(SUBSCRIPTION_PAUSE).await;
             }
         }
     }
 
-    async fn subscribe(&self, hurry: &Notify) -> Result<(), Unheard> {
+    async fn subscribe(&self, wake: &Notify) -> Result<(), Unheard> {
         let mut link = self.open().await?;
         let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
         link.send(&[&words]).await?;
         loop {
             // After an error nothing comes, and the gate only polls.
             link.reply().await?;
-            hurry.notify_one();
+            wake.notify_one();
         }
     }
 }

@@ -4,8 +4,8 @@
 //! runs, and none will. Only the run that gave the id is asked to end it. `parts.rs` finds the servers for which
 //! this doesn't hold.
 
+mod client_logins;
 pub(super) mod identity;
-mod loans;
 pub(super) mod parts;
 mod survey;
 
@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::client_logins::ClientLogin;
+use self::client_logins::Login;
 use self::identity::{CLIENT_ID, INFO, SessionId, client_id, run_id};
-pub(super) use self::loans::Loan;
-use self::loans::Login;
 use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::survey::{Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
@@ -34,7 +34,7 @@ pub(super) async fn prove(
     settings: &Settings,
     cases: &[Arc<Case>],
 ) -> Vec<Finding> {
-    let deadline = Instant::now() + LOOK_MAX;
+    let deadline = Instant::now() + CHECK_MAX;
     let (logins, cover) = (logins(upstream, settings), settings.cover());
     let present = route.and_then(|route| route.server());
     let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
@@ -45,22 +45,26 @@ pub(super) async fn prove(
         let is_former = present.as_ref().is_some_and(|present| *present != server);
         let (places, sessions): (Vec<usize>, Vec<SessionId>) = sessions.into_iter().unzip();
         let deadline = match is_former {
-            true => deadline.min(Instant::now() + FORMER_LOOK_MAX),
+            true => deadline.min(Instant::now() + FORMER_CHECK_MAX),
             false => deadline,
         };
         let server = match upstream.url.names_several() {
             true => upstream.at(&server),
             false => upstream.clone(),
         };
-        let looked = timeout_at(deadline, look_as_anyone(&server, &logins, &cover, &sessions)).await;
+        let checked = timeout_at(
+            deadline,
+            check_with_any_login(&server, &logins, &cover, &sessions),
+        )
+        .await;
         let for_all = |finding| vec![finding; sessions.len()];
-        let found = match looked {
+        let found = match checked {
             Ok(Ok(found)) => found,
             // The script may be the old session's, and the server doesn't say.
-            Ok(Err(Hindrance::Busy)) if !is_former => for_all(Finding::Alive),
-            Ok(Err(Hindrance::Busy)) => for_all(unprovable("the former primary is busy with a script")),
-            Ok(Err(Hindrance::Rights)) => for_all(unprovable(NO_RIGHTS)),
-            Ok(Err(Hindrance::Other(why))) => for_all(unprovable(&why)),
+            Ok(Err(CheckError::Busy)) if !is_former => for_all(Finding::Alive),
+            Ok(Err(CheckError::Busy)) => for_all(unprovable("the former primary is busy with a script")),
+            Ok(Err(CheckError::Rights)) => for_all(unprovable(NO_RIGHTS)),
+            Ok(Err(CheckError::Other(why))) => for_all(unprovable(&why)),
             Err(_elapsed) => for_all(unprovable("the session's server doesn't answer")),
         };
         for (place, finding) in places.into_iter().zip(found) {
@@ -94,7 +98,11 @@ fn by_server(upstream: &Upstream, cases: &[Arc<Case>]) -> Vec<(Url, Vec<(usize, 
 fn logins(upstream: &Upstream, settings: &Settings) -> Vec<Login> {
     let mut logins = vec![OwnUser::of(settings).current()];
     let shared = settings.credentials().map(Credentials::current);
-    for login in shared.map(Some).into_iter().chain(loans::lent(&upstream.url)) {
+    for login in shared
+        .map(Some)
+        .into_iter()
+        .chain(client_logins::available(&upstream.url))
+    {
         if logins.len() < LOGINS_MAX && !logins.contains(&login) {
             logins.push(login);
         }
@@ -103,40 +111,40 @@ fn logins(upstream: &Upstream, settings: &Settings) -> Vec<Login> {
 }
 
 /// Why a server has said nothing about the sessions.
-enum Hindrance {
+enum CheckError {
     Rights,
     Busy,
     Other(String),
 }
 
-impl From<Unheard> for Hindrance {
-    fn from(unheard: Unheard) -> Hindrance {
+impl From<Unheard> for CheckError {
+    fn from(unheard: Unheard) -> CheckError {
         match unheard {
             Unheard::Down => {
-                Hindrance::Other("nothing listens at the address of the session's server".into())
+                CheckError::Other("nothing listens at the address of the session's server".into())
             }
-            Unheard::Refuses(_) => Hindrance::Rights,
-            Unheard::Silent(why) => Hindrance::Other(format!("the session's server can't be asked: {why}")),
+            Unheard::Refuses(_) => CheckError::Rights,
+            Unheard::Silent(why) => CheckError::Other(format!("the session's server can't be asked: {why}")),
         }
     }
 }
 
-impl From<NoReply> for Hindrance {
-    fn from(error: NoReply) -> Hindrance {
+impl From<NoReply> for CheckError {
+    fn from(error: NoReply) -> CheckError {
         Unheard::from(error).into()
     }
 }
 
-impl Hindrance {
+impl CheckError {
     /// For an answer that is not the expected one.
-    fn of(question: &str, answer: &Value) -> Hindrance {
+    fn of(question: &str, answer: &Value) -> CheckError {
         if answer.has_code("BUSY") {
-            return Hindrance::Busy;
+            return CheckError::Busy;
         }
         if answer.has_code("NOPERM") || answer.has_code("NOAUTH") {
-            return Hindrance::Rights;
+            return CheckError::Rights;
         }
-        Hindrance::Other(match answer {
+        CheckError::Other(match answer {
             Value::Error(text) => {
                 // The rest may repeat the session's id.
                 let text = text
@@ -155,34 +163,34 @@ impl Hindrance {
     }
 }
 
-async fn look_as_anyone(
+async fn check_with_any_login(
     server: &Upstream,
     logins: &[Login],
     cover: &Cover,
     sessions: &[SessionId],
-) -> Result<Vec<Finding>, Hindrance> {
+) -> Result<Vec<Finding>, CheckError> {
     for login in logins {
-        match look(server, login, cover, sessions).await {
-            Err(Hindrance::Rights) => {}
-            looked => return looked,
+        match check(server, login, cover, sessions).await {
+            Err(CheckError::Rights) => {}
+            checked => return checked,
         }
     }
-    Err(Hindrance::Rights)
+    Err(CheckError::Rights)
 }
 
 /// All questions go over one connection, so the run that has named itself is the one that ends the sessions.
-async fn look(
+async fn check(
     server: &Upstream,
     login: &Login,
     cover: &Cover,
     sessions: &[SessionId],
-) -> Result<Vec<Finding>, Hindrance> {
+) -> Result<Vec<Finding>, CheckError> {
     let mut link = connect(server).await?;
     if let Some(user) = login {
         log_in(&mut link, user, "upstream.username").await?;
     }
     let info = link.ask(INFO).await?;
-    let run_id = run_id(&info).ok_or_else(|| Hindrance::of("INFO", &info))?;
+    let run_id = run_id(&info).ok_or_else(|| CheckError::of("INFO", &info))?;
     let mut parts = Vec::from_iter(other_product(&info));
     // Each of its proxies counts its own clients, so a kill could hit another one.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
@@ -228,11 +236,11 @@ async fn look(
 }
 
 /// Also says whether the first kill has found the session.
-async fn read_kills(link: &mut Connection) -> Result<(Finding, bool), Hindrance> {
+async fn read_kills(link: &mut Connection) -> Result<(Finding, bool), CheckError> {
     match (link.reply().await?, link.reply().await?) {
         (first, Value::Integer(0)) => Ok((Finding::Gone, first.integer() != Some(0))),
         (_, Value::Integer(1)) => Ok((Finding::Alive, true)),
-        (_, answer) => Err(Hindrance::of("CLIENT KILL", &answer)),
+        (_, answer) => Err(CheckError::of("CLIENT KILL", &answer)),
     }
 }
 
@@ -241,9 +249,9 @@ fn unprovable(why: &str) -> Finding {
 }
 
 /// Longer than the 5 s for which a server with a running script is silent by default, and below `PROOF_MAX`.
-const LOOK_MAX: Duration = Duration::from_secs(8);
-const FORMER_LOOK_MAX: Duration = Duration::from_millis(500);
-/// Further users are not tried in one look.
+const CHECK_MAX: Duration = Duration::from_secs(8);
+const FORMER_CHECK_MAX: Duration = Duration::from_millis(500);
+/// Further users are not tried in one check.
 const LOGINS_MAX: usize = 8;
 /// So many sessions are ended before the answers are read.
 const KILLS_MAX: usize = 256;

@@ -69,7 +69,7 @@ struct Raise {
 }
 
 /// Follows the connection through commands that are not taken yet.
-struct Scout<'s, 'a> {
+struct Lookahead<'s, 'a> {
     session: &'s Session<'a>,
     table: &'s Table,
     identity: Identity,
@@ -127,7 +127,7 @@ impl Session<'_> {
         let Some(table) = &self.server.table else {
             return Vec::new();
         };
-        let mut scout = Scout {
+        let mut lookahead = Lookahead {
             session: self,
             table,
             identity: self.profile.identity.clone(),
@@ -138,17 +138,17 @@ impl Session<'_> {
             raises: Vec::new(),
         };
         // In a transaction, only its `EXEC` waits.
-        scout.identity.end_transaction();
+        lookahead.identity.end_transaction();
         for resource in resources {
-            scout.presented.agrees(&resource.ask());
+            lookahead.presented.agrees(&resource.ask());
         }
         let (mut parser, room) = (Requests::default(), self.gate.wait_limit.free());
-        while scout.raises.len() < room {
+        while lookahead.raises.len() < room {
             let len = match parser.read(behind) {
                 Ok(Read::Nothing(len)) => len,
                 Ok(Read::Command(len)) => {
                     let words: Words<'_> = parser.words(behind).collect();
-                    if scout.follow(&words).is_none() {
+                    if lookahead.follow(&words).is_none() {
                         break;
                     }
                     len
@@ -157,11 +157,11 @@ impl Session<'_> {
             };
             behind = &behind[len..];
         }
-        scout.raises
+        lookahead.raises
     }
 }
 
-impl Scout<'_, '_> {
+impl Lookahead<'_, '_> {
     /// Follows one command. `None` if nothing behind it is certain.
     fn follow(&mut self, words: &[&[u8]]) -> Option<()> {
         self.number += 1;

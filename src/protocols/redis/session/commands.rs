@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::client::{Fate, Progress, ReceivedCommand};
+use super::client::{Disposition, Progress, ReceivedCommand};
 use super::pending::ReplyKind;
 use super::resource::Resources;
 use super::{End, RULES_CHANGED, Session};
@@ -112,18 +112,18 @@ impl<'a> Session<'a> {
         let words = command.words();
         let decided = self.decide(&words, command.count(), command.behind()).await;
         drop(words);
-        let fate = match decided {
+        let disposition = match decided {
             Ok(decision) => self.carry_out(decision, &command),
             Err(not_sent) => self.hold_back(not_sent, &command)?,
         };
         if command.is_large() {
             self.notes = Notes::default();
         }
-        self.client.input.take_back(command, fate);
-        if fate == Fate::Postponed {
+        self.client.input.take_back(command, disposition);
+        if disposition == Disposition::Postponed {
             self.ask_for_auth().await?;
         }
-        let is_taken = matches!(fate, Fate::Sent | Fate::Answered);
+        let is_taken = matches!(disposition, Disposition::Sent | Disposition::Answered);
         if is_taken {
             self.ahead.next_command();
         }
@@ -219,7 +219,7 @@ impl<'a> Session<'a> {
         Ok(Decision::Done)
     }
 
-    fn carry_out(&mut self, decision: Decision<'a>, command: &ReceivedCommand) -> Fate {
+    fn carry_out(&mut self, decision: Decision<'a>, command: &ReceivedCommand) -> Disposition {
         let (kind, flight, resources) = match decision {
             Decision::Send(kind, flight, resources) => (kind, flight, resources),
             Decision::Replace(kind, request) => {
@@ -227,13 +227,13 @@ impl<'a> Session<'a> {
                 if let Some(reply) = self.send(kind, Flight::unfenced(), |out| out.extend(request)) {
                     reply.muted = muted;
                 }
-                return Fate::Sent;
+                return Disposition::Sent;
             }
             Decision::Answer(answer) => {
                 self.answer(answer);
-                return Fate::Answered;
+                return Disposition::Answered;
             }
-            Decision::Done => return Fate::Answered,
+            Decision::Done => return Disposition::Answered,
         };
         let muted = self.profile.mutes(&kind);
         // The reply to the PING shows that all confirmations have come.
@@ -250,17 +250,17 @@ impl<'a> Session<'a> {
                 reply.request.ends = u64::MAX;
             }
         }
-        Fate::Sent
+        Disposition::Sent
     }
 
-    fn hold_back(&mut self, not_sent: NotSent, command: &ReceivedCommand) -> Result<Fate, End> {
+    fn hold_back(&mut self, not_sent: NotSent, command: &ReceivedCommand) -> Result<Disposition, End> {
         match not_sent {
             NotSent::Refused(error) => self.refuse(&error),
             NotSent::Error(text) => self.answer_error(&text),
-            NotSent::AwaitsAuth => return Ok(Fate::Postponed),
+            NotSent::AwaitsAuth => return Ok(Disposition::Postponed),
             NotSent::NeedsMore => match self.server.state.is_authenticated {
-                None => return Ok(Fate::Postponed),
-                Some(true) if command.may_grow() => return Ok(Fate::NeedsMore),
+                None => return Ok(Disposition::Postponed),
+                Some(true) if command.may_grow() => return Ok(Disposition::NeedsMore),
                 Some(true) => {
                     let detail = "the command's keys are not all within its first 16 MiB; split it";
                     self.refuse(&ErrorReply::new(Reason::BadRequest, detail));
@@ -270,12 +270,12 @@ impl<'a> Session<'a> {
                     // memory.
                     self.answer_error("ERR Protocol error: unauthenticated multibulk length");
                     self.is_ending = true;
-                    return Ok(Fate::NeedsMore);
+                    return Ok(Disposition::NeedsMore);
                 }
             },
             NotSent::End(end) => return Err(end),
         }
-        Ok(Fate::Answered)
+        Ok(Disposition::Answered)
     }
 
     /// Answers with an error, as the server would write it.
@@ -304,7 +304,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Takes more of a large command, and sends it to the server or throws it away.
+    /// Takes more of a large command, and sends it to the server or discards it.
     fn take_piece(&mut self) -> bool {
         if self.cut_if_stale() && self.is_ending {
             return true;

@@ -54,21 +54,21 @@ impl<'a> Session<'a> {
         self.give_own_answers();
     }
 
-    /// Gives the transaction up, and has the server throw its commands away.
+    /// Gives the transaction up, and has the server discard its commands.
     pub(super) fn end_transaction(&mut self) {
         self.profile.end_transaction();
         self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
     }
 
     /// Tells the client why the gate has had its blocking command ended.
-    pub(super) fn tell_why_unblocked(&mut self, reply: &PendingReply<'a>, may_run_on: bool) {
+    pub(super) fn tell_why_unblocked(&mut self, reply: &PendingReply<'a>, may_still_run: bool) {
         if reply.muted || self.client.is_gone {
             return;
         }
         let flight = &reply.request.flight;
         let answer = match flight.is_current() {
             // A refusal would say that the command had no effect.
-            _ if may_run_on => {
+            _ if may_still_run => {
                 let detail = "the gate has unblocked the command, and its module may still carry it out";
                 let error = ErrorReply::new(Reason::UpstreamFailed, detail);
                 reply

@@ -9,7 +9,7 @@ use crate::decide::rules::{BY_LOCK, Scope};
 use crate::protocols::redis::error_reply::ErrorReply;
 
 /// Why the arguments of a `FENCE` present nothing.
-pub(super) enum Unfit<'w> {
+pub(super) enum BadArguments<'w> {
     Empty,
     /// The words behind the token are wrong. This is the error.
     Words(&'static str),
@@ -18,18 +18,18 @@ pub(super) enum Unfit<'w> {
 }
 
 /// Reads the arguments of a `FENCE`.
-pub(super) fn read<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Change, Unfit<'w>> {
+pub(super) fn read<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Change, BadArguments<'w>> {
     let (text, rest) = match arguments {
-        [] => return Err(Unfit::Empty),
+        [] => return Err(BadArguments::Empty),
         [first, _, ..] if first.eq_ignore_ascii_case(b"tokens") => (BY_LOCK.as_bytes(), arguments),
         [token, rest @ ..] => (*token, rest),
     };
-    let labels = Labels::read(rest.iter().copied()).ok_or(Unfit::Words(match rest.len() % 2 {
+    let labels = Labels::read(rest.iter().copied()).ok_or(BadArguments::Words(match rest.len() % 2 {
         1 => WRONG_COUNT,
         _ => WRONG_WORDS,
     }))?;
     let change = rules.read_labelled(Carrier::Fence, text, labels);
-    change.map_err(|unread| Unfit::Text(text, unread))
+    change.map_err(|unread| BadArguments::Text(text, unread))
 }
 
 impl<'a> Session<'a> {
@@ -58,18 +58,18 @@ impl<'a> Session<'a> {
             .map_or(Place::Outside, Transaction::place);
         // After a malformed token the connection has none, unless that token was meant for a transaction.
         let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
-        let change = read(rules, arguments).map_err(|unfit| match unfit {
-            Unfit::Empty => NotSent::Error(WRONG_COUNT.into()),
-            Unfit::Words(error) => {
+        let change = read(rules, arguments).map_err(|bad| match bad {
+            BadArguments::Empty => NotSent::Error(WRONG_COUNT.into()),
+            BadArguments::Words(error) => {
                 if is_for_connection {
                     self.profile.identity.fail(Carrier::Fence);
                 }
                 NotSent::Error(error.into())
             }
-            Unfit::Text(text, unread) if is_for_connection => {
+            BadArguments::Text(text, unread) if is_for_connection => {
                 self.refuse_token(Carrier::Fence, text, unread).into()
             }
-            Unfit::Text(text, unread) => {
+            BadArguments::Text(text, unread) => {
                 ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
             }
         })?;

@@ -2,14 +2,15 @@
 //!
 //! A session has three parts: `client/` reads the client's commands, `pending.rs` holds the replies that the
 //! client still has to get, and `server/` sends requests and reads replies. [`Session::run`] connects them.
-//! `commands.rs` takes a command, `connection.rs` and `judge.rs` decide about it, `replies.rs` handles its
+//! `commands.rs` takes a command, `connection.rs` and `admit.rs` decide about it, `replies.rs` handles its
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
-//! one step for the usual commands, and `calm.rs` is the loop around that step. `ahead.rs` starts the
+//! one step for the usual commands, and `steady.rs` is the loop around that step. `ahead.rs` starts the
 //! raises of a pipeline together. `room.rs` lets a new holder in while all connections are in use.
 //! `record.rs` records the connection before its first fenced write.
 
+mod admit;
 mod ahead;
-mod calm;
+mod background;
 mod client;
 mod cluster;
 mod commands;
@@ -17,15 +18,14 @@ mod connection;
 mod cut;
 mod fast_path;
 mod fence;
-mod judge;
 mod login;
 mod pending;
 mod record;
 mod replies;
 mod resource;
 mod room;
-mod running_on;
 mod server;
+mod steady;
 #[cfg(test)]
 mod tests;
 mod used;
@@ -145,7 +145,7 @@ impl<'a> Session<'a> {
     ) -> Self {
         let rules = &serving.gate.settings.rules;
         connection.profile.identity.read_again(rules);
-        connection.record.come_under(&serving.gate.settings);
+        connection.record.adopt_settings(&serving.gate.settings);
         Session {
             current_gate,
             serving,
@@ -238,8 +238,8 @@ impl<'a> Session<'a> {
             if self.pending.is_unblocking() {
                 self.unblock().await?;
             } else if !(took_commands || relayed && self.may_go_on()) {
-                match self.is_calm() {
-                    true => self.serve_calm().await?,
+                match self.is_steady() {
+                    true => self.serve_steady().await?,
                     false => self.wait().await?,
                 }
                 busy_turns = 0;
@@ -300,7 +300,7 @@ impl<'a> Session<'a> {
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
         if self.room.is_spare() {
-            self.look_after_spare()?;
+            self.release_spare()?;
         }
         let input = &self.client.input;
         let ends = self.is_ending || input.has_ended && input.is_idle();

@@ -110,7 +110,7 @@ impl<'a> PendingReplies<'a> {
     }
 
     /// Whether all requests were sent, and none of them blocks or changes the connection.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_steady(&self) -> bool {
         self.sent == self.row.len() && !self.ends_with_barrier()
     }
 

@@ -25,7 +25,7 @@ use crate::protocols::redis::proof::identity::{
     CLIENT_ID, INFO, SessionId, client_address, client_id, run_id,
 };
 use crate::protocols::redis::proof::parts::other_product;
-use crate::protocols::redis::proof::{Loan, SHARED, Surveyed};
+use crate::protocols::redis::proof::{ClientLogin, SHARED, Surveyed};
 use crate::protocols::redis::{Settings, User};
 use crate::wire::resp::Value;
 
@@ -63,7 +63,7 @@ impl Record {
     }
 
     /// The connection goes on under these settings, which may have another name for its upstream.
-    pub(super) fn come_under(&mut self, settings: &Settings) {
+    pub(super) fn adopt_settings(&mut self, settings: &Settings) {
         self.is_done = !settings.keys.upstream.proof;
     }
 
@@ -274,7 +274,7 @@ impl Session<'_> {
     /// The login in an `AUTH` or a `HELLO`, if the gate may need it.
     pub(super) fn login_in(&self, words: &[&[u8]]) -> Option<Arc<User>> {
         let (username, password) = match words {
-            _ if !self.lends_logins() => return None,
+            _ if !self.shares_logins() => return None,
             [first, password] if first.eq_ignore_ascii_case(b"auth") => (None, password),
             [first, username, password] if first.eq_ignore_ascii_case(b"auth") => (Some(username), password),
             [_, _, option, username, password, ..] | [_, _, _, _, option, username, password]
@@ -292,7 +292,7 @@ impl Session<'_> {
     }
 
     /// The client comes to a fence. Its login may see old sessions that the gate has not seen.
-    pub(super) fn demand_look(&mut self) {
+    pub(super) fn demand_check(&mut self) {
         let registry = self.keeper.cases();
         if std::mem::replace(&mut self.record.demanded_at, registry.count()) != registry.count() {
             registry.demand(&self.gate.listener.upstream.to_string());
@@ -300,17 +300,19 @@ impl Session<'_> {
     }
 
     /// The client waits at a fence. Until the result is dropped, the gate may end old sessions with its login.
-    pub(super) fn lend_login(&self) -> Option<Arc<Loan>> {
+    pub(super) fn share_login(&self) -> Option<Arc<ClientLogin>> {
         let (url, login) = (&self.gate.listener.upstream.url, &self.server.state.login);
-        let loan = self.lends_logins().then(|| Loan::new(url, login.clone()))?;
+        let shared = self
+            .shares_logins()
+            .then(|| ClientLogin::new(url, login.clone()))?;
         let registry = self.keeper.cases();
         if !registry.unresolved().is_empty() {
             registry.opened.notify_waiters();
         }
-        Some(loan)
+        Some(shared)
     }
 
-    fn lends_logins(&self) -> bool {
+    fn shares_logins(&self) -> bool {
         let settings = &self.gate.settings;
         settings.keys.upstream.proof && settings.credentials().is_none()
     }

@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
             }
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
-                self.tell_why_unblocked(&reply, self.may_run_on(&reply, frame));
+                self.tell_why_unblocked(&reply, self.may_still_run(&reply, frame));
             }
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
             ReplyKind::Discard if fine => self.profile.end_transaction(),
@@ -167,7 +167,7 @@ impl<'a> Session<'a> {
             // Other commands, and those that have failed, change nothing.
             _ => {}
         }
-        match self.may_run_on(&reply, frame) {
+        match self.may_still_run(&reply, frame) {
             true => self.leave_running(reply),
             false => reply.request.flight.settle(),
         }

@@ -98,7 +98,7 @@ impl Session<'_> {
 
     /// Gives a spare connection back: by taking a place that is free, or by ending the session.
     #[cold]
-    pub(super) fn look_after_spare(&mut self) -> Result<(), End> {
+    pub(super) fn release_spare(&mut self) -> Result<(), End> {
         let Some(spare) = self.room.spare else {
             return Ok(());
         };
@@ -166,13 +166,13 @@ impl Session<'_> {
         write: bool,
         drain_timeout: Duration,
     ) -> Result<bool, NotSent> {
-        self.demand_look();
+        self.demand_check();
         let (gate, keeper, pool) = (self.gate, self.keeper, &self.core.pool);
         let (asks, stated, mut alarm) = (asks(resources), self.profile.stated(), Alarm::default());
         let admission = keeper.admit(&asks, &gate.wait_limit, write, Actor::Client(self.peer.ip));
         let admission = admission.described(&stated, |index| resources[index].access());
         let admission = admission::wait(keeper, admission, &asks, drain_timeout, &mut alarm, pending());
-        let _loan = self.lend_login();
+        let _shared = self.share_login();
         let raised = match self.drive(WakeOn::Hangup, admission).await?.ok_or(End::Gone)? {
             Ok(admitted) => admitted.raised,
             Err(refusal) => return Err(error_reply(refusal, resources).into()),
@@ -203,18 +203,18 @@ impl Session<'_> {
     /// Whether this session, which has nothing under way, has to end for a new holder. If not, its task is woken when
     /// the next one comes.
     #[inline]
-    pub(super) fn has_to_make_way(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn must_be_evicted(&mut self, cx: &Context<'_>) -> bool {
         let watch = &mut self.room.watch;
         let watch = watch.get_or_insert_with(|| self.core.pool.demand().watch(cx));
-        watch.is_anyone_waiting() && self.makes_way()
+        watch.is_anyone_waiting() && self.is_evicted()
     }
 
     #[cold]
-    fn makes_way(&self) -> bool {
-        let makes_way = self.profile.transaction.is_none()
+    fn is_evicted(&self) -> bool {
+        let is_evicted = self.profile.transaction.is_none()
             && !self.server.state.subscriptions.is_any()
             && self.room.used.is_overtaken(&self.profile.identity, self.keeper);
-        if makes_way {
+        if is_evicted {
             paced!(
                 info,
                 listener = &*self.gate.listener.name,
@@ -223,6 +223,6 @@ impl Session<'_> {
                 "a connection is closed"
             );
         }
-        makes_way
+        is_evicted
     }
 }

@@ -75,7 +75,7 @@ impl Session<'_> {
             Woken::GoOn => Ok(()),
             Woken::Late => Err(End::Order),
             Woken::Ready(()) if !is_blocked || !gate.phase.is_closed() => Ok(()),
-            // The gate closes. No command is behind a blocked one, and an unfenced one leaves no doubt.
+            // The gate closes. No command is behind a blocked one, and an unfenced one is never in doubt.
             Woken::Ready(()) if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
                 Err(End::Order)
             }

@@ -1,12 +1,12 @@
 //! The addresses of servers in replies, by which a client finds other servers.
 //!
-//! A [`Sieve`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
+//! An [`Extractor`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
 //! addresses in one of them. A value counts only if it is an error, or the reply to a command that lists servers.
 //! So stored data is never changed.
 
 mod cluster;
+mod extractor;
 mod replication;
-mod sieve;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -14,7 +14,7 @@ mod tree;
 use std::fmt;
 
 pub(crate) use self::cluster::{NodeLine, has_slot};
-pub(crate) use self::sieve::{Awaited, Piece, Sieve};
+pub(crate) use self::extractor::{Awaited, Extractor, Piece};
 use self::tree::Tree;
 
 /// A kind of value with addresses.

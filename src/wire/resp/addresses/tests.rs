@@ -50,11 +50,11 @@ fn resp(text: &str) -> String {
 #[track_caller]
 fn assert_rewritten(exchanges: &[(Awaited, &str, &str)]) {
     for size in [1, 2, 7, usize::MAX] {
-        let (mut sieve, mut parser) = (Sieve::default(), Replies::default());
+        let (mut extractor, mut parser) = (Extractor::default(), Replies::default());
         for (awaited, reply, wanted) in exchanges {
             let mut out = Vec::new();
             for chunk in resp(reply).as_bytes().chunks(size) {
-                let read = sieve.read(&mut parser, chunk, *awaited, |piece| match piece {
+                let read = extractor.read(&mut parser, chunk, *awaited, |piece| match piece {
                     Piece::Plain(bytes) => out.extend_from_slice(bytes),
                     Piece::Listing(listing, value) => {
                         out.extend(match rewrite(listing, &value, &mut route) {

@@ -73,7 +73,7 @@ pub struct ReceivedCommand {
 
 /// What the caller has done with a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum Disposition {
     /// It is sent to the server.
     Sent,
     /// It was answered, and is not sent.
@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// Whether the client is still there, and no byte from it or for it waits.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_steady(&self) -> bool {
         let input = &self.input;
         input.is_empty() && input.is_idle() && !input.has_ended && self.has_all_replies() && !self.is_gone
     }
@@ -256,25 +256,25 @@ impl Input {
     }
 
     /// Takes the bytes of a command back. The next bytes are the command after it, or the rest of it.
-    pub fn take_back(&mut self, command: ReceivedCommand, fate: Fate) {
+    pub fn take_back(&mut self, command: ReceivedCommand, disposition: Disposition) {
         let (whole, held) = (command.len, command.held());
         (self.bytes, self.parser, self.is_deciding) = (command.bytes, command.parser, false);
-        match (fate, whole) {
-            (Fate::Postponed, _) => return,
-            (Fate::NeedsMore, _) => {
+        match (disposition, whole) {
+            (Disposition::Postponed, _) => return,
+            (Disposition::NeedsMore, _) => {
                 self.next_look_at = (2 * held).min(HELD_BYTES_MAX);
                 self.needs_more = true;
                 return;
             }
-            (Fate::Sent | Fate::Answered, Some(len)) => {
+            (Disposition::Sent | Disposition::Answered, Some(len)) => {
                 self.consume(len);
                 if len > STREAM_AT {
                     // The list of its words needs memory, and the client may never send as many again.
                     self.parser = Requests::default();
                 }
             }
-            (Fate::Sent, None) => self.progress = Progress::Streaming,
-            (Fate::Answered, None) => self.progress = Progress::Skipping,
+            (Disposition::Sent, None) => self.progress = Progress::Streaming,
+            (Disposition::Answered, None) => self.progress = Progress::Skipping,
         }
         self.next_look_at = 0;
     }
@@ -294,7 +294,7 @@ impl Input {
         Ok((&self.bytes.filled()[..passed.len], passed.ends))
     }
 
-    /// The rest of the large command is thrown away as it comes.
+    /// The rest of the large command is discarded as it comes.
     pub fn skip_rest(&mut self) {
         debug_assert_eq!(self.progress, Progress::Streaming);
         self.progress = Progress::Skipping;
@@ -423,11 +423,11 @@ mod tests {
     #[test]
     fn a_command_stays_until_it_is_decided() {
         let mut input = input(b"\r\n*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nQU");
-        for fate in [Fate::Postponed, Fate::Answered] {
+        for disposition in [Disposition::Postponed, Disposition::Answered] {
             let command = next(&mut input).unwrap();
             assert!(command.is_whole() && !input.is_idle());
             assert_eq!(command.words()[..], [b"PING"]);
-            input.take_back(command, fate);
+            input.take_back(command, disposition);
         }
         assert!(next(&mut input).is_none());
         assert!(input.is_idle(), "half a command has not begun");
@@ -445,7 +445,7 @@ mod tests {
         let command = next(&mut input).unwrap();
         assert!(!command.is_whole());
         assert_eq!((command.words().len(), command.count()), (2, 3));
-        input.take_back(command, Fate::Sent);
+        input.take_back(command, Disposition::Sent);
         assert_eq!(input.progress, Progress::Streaming);
         let (piece, ends) = input.next_piece().unwrap();
         let len = piece.len();
@@ -463,7 +463,7 @@ mod tests {
         let mut input = input(&[b"*100000\r\n", &words[..]].concat());
         let command = next(&mut input).unwrap();
         assert!(command.may_grow());
-        input.take_back(command, Fate::NeedsMore);
+        input.take_back(command, Disposition::NeedsMore);
         input.bytes.end().extend_from_slice(&words[..70]);
         assert!(next(&mut input).is_none());
     }

@@ -19,7 +19,7 @@ use crate::decide::rules::redis::Table;
 use crate::gate::upstream::{Conn, QueuedRequest, Sent, Slot};
 use crate::protocols::redis::User;
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::wire::resp::addresses::{Awaited, Piece, Sieve};
+use crate::wire::resp::addresses::{Awaited, Extractor, Piece};
 use crate::wire::resp::{Frame, ProtocolError, Replies};
 
 /// The connection to the server that belongs to one client.
@@ -32,7 +32,7 @@ pub struct Server {
     /// No request can be queued any more.
     has_ended: bool,
     parser: Replies,
-    sieve: Sieve,
+    extractor: Extractor,
     /// The recipient of the reply that is being read.
     recipient: Option<Recipient>,
     pub state: ConnectionState,
@@ -106,7 +106,7 @@ impl Server {
     }
 
     /// Whether the connection is open, and no byte from it or for it waits.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_steady(&self) -> bool {
         self.plain_replies().is_some_and(<[u8]>::is_empty) && !self.has_requests()
     }
 
@@ -207,7 +207,7 @@ impl Server {
         self.has_ended = true;
     }
 
-    /// The same, but the requests that wait are thrown away.
+    /// The same, but the requests that wait are discarded.
     pub fn drop_requests(&mut self) {
         self.end_requests();
         self.outbox.clear();
@@ -262,7 +262,7 @@ impl Server {
         };
         let asked = first.filter(|_| recipient != Recipient::Unasked);
         let awaited = asked.map_or(Awaited::Other, |first| first.kind.awaited());
-        let (taken, ended) = self.sieve.read(&mut self.parser, bytes, awaited, |piece| {
+        let (taken, ended) = self.extractor.read(&mut self.parser, bytes, awaited, |piece| {
             if recipient != Recipient::Nobody {
                 give(piece);
             }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use super::background::is_built_in;
 use super::client::Transaction;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
 use super::resource::{Resource, Resources, asks, error_reply};
-use super::running_on::is_built_in;
 use super::wait::WakeOn;
 use super::{RULES_CHANGED, Session};
 use crate::base::Reason;
@@ -234,7 +234,7 @@ impl<'a> Session<'a> {
             flight
         } else {
             self.check_login()?;
-            self.demand_look();
+            self.demand_check();
             let (mut alarm, stated) = (Alarm::default(), self.profile.stated());
             // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
             let own_place = (has_raised && gate.wait_limit.free() == 0).then(|| WaitLimit::new(1));
@@ -248,7 +248,7 @@ impl<'a> Session<'a> {
             let outcome = match self.arrive_with_next(admission.as_mut(), &resources, behind) {
                 Poll::Ready(outcome) => Some(outcome),
                 Poll::Pending => {
-                    let _loan = self.lend_login();
+                    let _shared = self.share_login();
                     self.drive(WakeOn::Hangup, admission).await?
                 }
             };

@@ -1,6 +1,6 @@
-//! A session is *calm* while no byte waits in the gate, and only plain replies are to come. That is nearly
+//! A session is *steady* while no byte waits in the gate, and only plain replies are to come. That is nearly
 //! always so. Then no fence needs to be watched, and one short loop serves the usual commands
-//! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the calm, and the session's main loop takes over.
+//! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the steady state, and the session's main loop takes over.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,18 +11,18 @@ use crate::base::Reason;
 
 impl Session<'_> {
     #[inline]
-    pub(super) fn is_calm(&self) -> bool {
-        self.client.is_calm()
-            && self.server.is_calm()
-            && self.pending.is_calm()
+    pub(super) fn is_steady(&self) -> bool {
+        self.client.is_steady()
+            && self.server.is_steady()
+            && self.pending.is_steady()
             && !self.is_ending
             && !self.room.is_spare()
             && !self.serving.is_replaced()
             && !self.gate.phase.is_closed()
     }
 
-    /// Serves the session for as long as it is calm.
-    pub(super) async fn serve_calm(&mut self) -> Result<(), End> {
+    /// Serves the session for as long as it is steady.
+    pub(super) async fn serve_steady(&mut self) -> Result<(), End> {
         let mut is_resting = false;
         let mut idle_until = self.idle_deadline();
         poll_fn(|cx| {
@@ -36,7 +36,7 @@ impl Session<'_> {
                 if self.pending.poll_lapsed(cx).is_ready() {
                     return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
                 }
-                if self.open.poll_outdated(cx).is_ready() || !self.is_calm() {
+                if self.open.poll_outdated(cx).is_ready() || !self.is_steady() {
                     return Poll::Ready(Ok(()));
                 }
                 // A socket that was not ready will wake this task, so it is not asked again.
@@ -48,7 +48,7 @@ impl Session<'_> {
                 idle_until = self.idle_deadline();
             }
             is_resting = self.pending.is_empty();
-            if is_resting && self.has_to_make_way(cx) {
+            if is_resting && self.must_be_evicted(cx) {
                 return Poll::Ready(Err(End::Order));
             }
             let (deadline, end) = match is_resting {

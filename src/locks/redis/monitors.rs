@@ -1,5 +1,5 @@
-//! The servers that know which one is the primary, and that would replace it: the sentinels, or the nodes of a
-//! cluster.
+//! The monitors: the servers that know which one is the primary, and that would replace it. These are the sentinels,
+//! or the nodes of a cluster.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 use super::errors::check;
+use super::fan_out::{Unneeded, ask_each};
 use super::link::{command, text};
 use super::node::Node;
 use super::target::Access;
-use super::together::{Unneeded, ask_each};
 use super::views::View;
 use crate::locks::Trouble;
 
-pub(super) struct Witnesses {
+pub(super) struct Monitors {
     /// The name by which sentinels know the primary. `None` in a cluster.
     master: Option<Arc<str>>,
     access: Arc<Access>,
@@ -23,31 +23,31 @@ pub(super) struct Witnesses {
     all: HashMap<String, Arc<Mutex<Arc<Node>>>>,
 }
 
-/// What the witnesses say together.
-pub(super) struct Finding {
+/// What the monitors say together.
+pub(super) struct Consensus {
     /// The view with the latest epoch.
     pub(super) view: View,
     /// So many voters have just heard from this primary that the others can't replace it.
     pub(super) is_certain: bool,
 }
 
-impl Witnesses {
-    pub(super) fn new(master: Option<&str>, seeds: &[String], access: &Arc<Access>) -> Witnesses {
-        let mut witnesses = Witnesses {
+impl Monitors {
+    pub(super) fn new(master: Option<&str>, seeds: &[String], access: &Arc<Access>) -> Monitors {
+        let mut monitors = Monitors {
             master: master.map(Arc::from),
             access: Arc::clone(access),
             seeds: seeds.to_vec(),
             all: HashMap::new(),
         };
-        witnesses.learn(&[]);
-        witnesses
+        monitors.learn(&[]);
+        monitors
     }
 
     pub(super) fn exist(&self) -> bool {
         !self.all.is_empty()
     }
 
-    /// From here on, the witnesses are the seeds and these.
+    /// From here on, the monitors are the seeds and these.
     pub(super) fn learn(&mut self, others: &[String]) {
         let mut before = std::mem::take(&mut self.all);
         for address in self.seeds.iter().chain(others) {
@@ -58,7 +58,7 @@ impl Witnesses {
     }
 
     /// Asks all for the primary of this slot, until it is certain or the rest is silent.
-    pub(super) async fn find(&mut self, slot: u16) -> Result<Finding, Trouble> {
+    pub(super) async fn find(&mut self, slot: u16) -> Result<Consensus, Trouble> {
         let (all, master): (Vec<_>, _) = (self.all.values().cloned().collect(), self.master.clone());
         let mut answers = ask_each(&all, Unneeded::Dropped, move |node| async move {
             match master {
@@ -71,35 +71,35 @@ impl Witnesses {
             match answer {
                 Ok(view) => views.push(view),
                 Err(refused @ Trouble::Refused(_)) => trouble = Some(refused),
-                Err(away) => trouble = trouble.or(Some(away)),
+                Err(unreachable) => trouble = trouble.or(Some(unreachable)),
             }
-            match together(&views) {
+            match consensus(&views) {
                 Some(finding) if finding.is_certain => break,
-                Some(_) => answers.hurry(self.access.hurry),
+                Some(_) => answers.limit_wait(self.access.hedge_delay),
                 None => {}
             }
         }
         let silence = || Trouble::Away("no server says which one is the primary".into());
-        let finding = together(&views).ok_or_else(|| trouble.unwrap_or_else(silence))?;
+        let finding = consensus(&views).ok_or_else(|| trouble.unwrap_or_else(silence))?;
         self.learn(
             &views
                 .into_iter()
-                .flat_map(|view| view.witnesses)
+                .flat_map(|view| view.monitors)
                 .collect::<Vec<_>>(),
         );
         Ok(finding)
     }
 }
 
-fn together(views: &[View]) -> Option<Finding> {
+fn consensus(views: &[View]) -> Option<Consensus> {
     let view = views.iter().max_by_key(|view| view.epoch)?.clone();
-    let vouching = views
+    let confirming = views
         .iter()
-        .filter(|other| other.vouches && other.primary_id == view.primary_id);
-    let vouching: HashSet<&str> = vouching.map(|view| &*view.witness).collect();
+        .filter(|other| other.confirms && other.primary_id == view.primary_id);
+    let confirming: HashSet<&str> = confirming.map(|view| &*view.monitor).collect();
     let voters = views.iter().map(|view| view.voters).max()?;
-    let is_certain = vouching.len() >= voters.div_ceil(2);
-    Some(Finding { view, is_certain })
+    let is_certain = confirming.len() >= voters.div_ceil(2);
+    Some(Consensus { view, is_certain })
 }
 
 async fn ask_sentinel(node: &Node, master: &str) -> Result<View, Trouble> {

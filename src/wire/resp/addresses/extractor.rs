@@ -5,7 +5,7 @@ use crate::wire::resp::{ProtocolError, Replies};
 
 /// Follows the replies of one connection. It has to see the replies to `MULTI` and to all queued commands.
 #[derive(Debug, Default)]
-pub(crate) struct Sieve {
+pub(crate) struct Extractor {
     held: Option<Held>,
     /// How many commands the server has queued.
     queued: usize,
@@ -48,7 +48,7 @@ const ERROR_START_BYTES: usize = 64;
 /// A cluster in which each slot is a range of its own needs about half of this.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-impl Sieve {
+impl Extractor {
     /// As [`Replies::read`]. `give` gets the pieces in their order.
     ///
     /// # Errors

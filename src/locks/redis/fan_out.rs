@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::link::PATIENCE;
+use super::link::STEP_TIMEOUT;
 
 /// The answers, in the order in which they come.
 pub(super) struct Answers<T> {
@@ -38,7 +38,7 @@ where
         tokio::spawn(async move {
             let turn = tokio::select! {
                 biased;
-                turn = timeout(PATIENCE, server.lock_owned()) => turn.ok(),
+                turn = timeout(STEP_TIMEOUT, server.lock_owned()) => turn.ok(),
                 () = answers.closed(), if unneeded == Unneeded::Dropped => None,
             };
             if let Some(server) = turn {
@@ -62,9 +62,9 @@ impl<T> Answers<T> {
         }
     }
 
-    /// The caller can do without the missing answers. They get `hurry`, and as long again as the others took.
-    pub(super) fn hurry(&mut self, hurry: Duration) {
-        let more = hurry + self.began.elapsed().min(PATIENCE / 3);
+    /// The caller can do without the missing answers. They get `hedge_delay`, and as long again as the others took.
+    pub(super) fn limit_wait(&mut self, hedge_delay: Duration) {
+        let more = hedge_delay + self.began.elapsed().min(STEP_TIMEOUT / 3);
         self.until.get_or_insert(Instant::now() + more);
     }
 }

@@ -8,7 +8,7 @@ use crate::wire::resp::Frame;
 impl<'a> Session<'a> {
     /// Whether a command may still take effect after this reply.
     #[inline]
-    pub(super) fn may_run_on(&self, reply: &PendingReply<'a>, frame: &Frame) -> bool {
+    pub(super) fn may_still_run(&self, reply: &PendingReply<'a>, frame: &Frame) -> bool {
         frame.is_broken_off()
             && reply.is_fenced_write()
             && (self.blocks_in_module || !matches!(reply.kind, ReplyKind::Blocking { .. }))
