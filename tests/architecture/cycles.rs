@@ -1,43 +1,42 @@
-//! Finds import cycles: two files that import from each other can only be understood together. Imports
+//! Finds import cycles: two files or folders that import from each other can only be understood together. Imports
 //! between a module and the files below it don't count, because they belong together anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The module of one file, for example `rules::judge`, and its code.
-pub struct Module<'s> {
-    pub name: String,
-    pub code: &'s str,
+use super::paths::{mentioned, module_of};
+
+/// The module of one file, for example `decide::rules::named`, and the paths that it mentions.
+pub struct Module {
+    name: String,
+    paths: Vec<String>,
 }
 
-impl<'s> Module<'s> {
+impl Module {
     /// `path` is relative to `src/`.
-    pub fn new(path: &str, code: &'s str) -> Module<'s> {
-        let name = path
-            .trim_end_matches(".rs")
-            .trim_end_matches("/mod")
-            .replace('/', "::");
+    pub fn new(path: &str, code: &str) -> Module {
+        let name = module_of(path);
         // Tests are at the end of a file, and may import from everywhere.
-        let code = code.split("#[cfg(test)]\nmod tests").next().unwrap_or(code);
-        Module { name, code }
+        let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or(code);
+        let paths = mentioned(&name, code);
+        Module { name, paths }
     }
 }
 
 /// Each cycle as a list of its modules.
-pub fn import_cycles(modules: &[Module<'_>]) -> Vec<String> {
-    let names: BTreeSet<&str> = modules.iter().map(|module| &*module.name).collect();
-    let exports: BTreeMap<&str, Vec<String>> = modules
-        .iter()
-        .map(|module| (&*module.name, imports(module, "pub use ")))
-        .collect();
+pub fn import_cycles(modules: &[Module]) -> Vec<String> {
+    let by_name: BTreeMap<&str, &Module> = modules.iter().map(|module| (&*module.name, module)).collect();
     let mut imported_by: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for module in modules {
-        let found = imports(module, "use ").into_iter();
-        let found = found.filter_map(|path| defining_module(&path, &names, &exports, 0));
-        let others = found.filter(|other| !one_contains_the_other(&module.name, other));
-        imported_by.insert(&module.name, others.collect());
+        let others = module
+            .paths
+            .iter()
+            .filter_map(|path| defining_module(path, &by_name, 0));
+        for (from, to) in others.filter_map(|other| siblings(&module.name, other)) {
+            imported_by.entry(from).or_default().insert(to);
+        }
     }
-    let reached: BTreeMap<&str, BTreeSet<&str>> = names
-        .iter()
+    let reached: BTreeMap<&str, BTreeSet<&str>> = imported_by
+        .keys()
         .map(|name| (*name, reached_from(name, &imported_by)))
         .collect();
     let mut found = BTreeSet::new();
@@ -45,7 +44,7 @@ pub fn import_cycles(modules: &[Module<'_>]) -> Vec<String> {
         let cycle: Vec<&str> = all
             .iter()
             .copied()
-            .filter(|other| reached[other].contains(name))
+            .filter(|other| reached.get(other).is_some_and(|its| its.contains(name)))
             .collect();
         found.insert(cycle.join(" <-> "));
     }
@@ -62,91 +61,26 @@ fn reached_from<'m>(from: &'m str, imported_by: &BTreeMap<&'m str, BTreeSet<&'m 
     seen
 }
 
-fn one_contains_the_other(a: &str, b: &str) -> bool {
-    let is_below = |inner: &str, outer: &str| {
-        inner
-            .strip_prefix(outer)
-            .is_some_and(|rest| rest.starts_with("::"))
+/// The two files or folders, side by side, that hold these modules. `None` if one module holds the other.
+fn siblings<'m>(a: &'m str, b: &'m str) -> Option<(&'m str, &'m str)> {
+    from_the_root(a).zip(from_the_root(b)).find(|(a, b)| a != b)
+}
+
+/// For `a::b::c` these are `a`, `a::b` and `a::b::c`.
+fn from_the_root(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices("::").map(|(at, _)| &path[..at]).chain([path])
+}
+
+/// The module that defines the item in `path`. It follows the `use` lines of the modules on the way.
+fn defining_module<'m>(path: &str, modules: &BTreeMap<&str, &'m Module>, depth: usize) -> Option<&'m str> {
+    let module = *from_the_root(path).filter_map(|name| modules.get(name)).last()?;
+    let item = path[module.name.len()..].split("::").nth(1);
+    let is_source = |other: &&String| {
+        let (above, name) = other.rsplit_once("::").unwrap_or_default();
+        Some(name) == item && modules.contains_key(above)
     };
-    a == b || is_below(a, b) || is_below(b, a)
-}
-
-/// The module that defines the name at the end of `path`. It follows the `pub use` lines of the modules
-/// above.
-fn defining_module<'m>(
-    path: &str,
-    names: &BTreeSet<&'m str>,
-    exports: &BTreeMap<&str, Vec<String>>,
-    depth: usize,
-) -> Option<&'m str> {
-    if let Some(module) = names.get(path) {
-        return Some(module);
+    match module.paths.iter().find(is_source) {
+        Some(source) if depth < 8 => defining_module(source, modules, depth + 1),
+        _ => Some(&module.name),
     }
-    let (module, name) = path.rsplit_once("::")?;
-    let reexport = exports.get(module)?.iter().find(|export| {
-        let last = export.rsplit("::").next();
-        last == Some(name) && **export != *path
-    });
-    match reexport {
-        Some(export) if depth < 8 => defining_module(export, names, exports, depth + 1),
-        _ => names.get(module).copied(),
-    }
-}
-
-/// The paths in the `use` lines of a module, as paths from the crate's root.
-fn imports(module: &Module<'_>, keyword: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut rest = module.code;
-    while let Some(at) = rest.find(keyword) {
-        let is_word = !rest[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_');
-        let (statement, after) = rest[at + keyword.len()..].split_once(';').unwrap_or(("", ""));
-        if is_word {
-            let text: String = statement.split_whitespace().collect::<Vec<_>>().join(" ");
-            expand(&text, "", &mut found);
-        }
-        rest = after;
-    }
-    found
-        .iter()
-        .filter_map(|path| absolute(path, &module.name))
-        .collect()
-}
-
-/// Expands `a::{b, c::{d, e}}` to `a::b`, `a::c::d` and `a::c::e`.
-fn expand(text: &str, before: &str, found: &mut Vec<String>) {
-    let Some((head, group)) = text.split_once('{') else {
-        let name = text.trim().split(" as ").next().unwrap_or_default();
-        let path = format!("{before}{name}");
-        found.push(path.trim_end_matches("::self").to_owned());
-        return;
-    };
-    let before = format!("{before}{}", head.trim());
-    let (mut depth, mut item) = (0, String::new());
-    for c in group.chars() {
-        match c {
-            '}' if depth == 0 => break,
-            ',' if depth == 0 => expand(&std::mem::take(&mut item), &before, found),
-            _ => {
-                depth += i32::from(c == '{') - i32::from(c == '}');
-                item.push(c);
-            }
-        }
-    }
-    if !item.trim().is_empty() {
-        expand(&item, &before, found);
-    }
-}
-
-fn absolute(path: &str, module: &str) -> Option<String> {
-    if let Some(rest) = path.strip_prefix("crate::") {
-        return Some(rest.to_owned());
-    }
-    if let Some(rest) = path.strip_prefix("self::") {
-        return Some(format!("{module}::{rest}"));
-    }
-    let (mut rest, mut above) = (path, Some(module));
-    while let Some(further) = rest.strip_prefix("super::") {
-        (rest, above) = (further, above?.rsplit_once("::").map(|(above, _)| above));
-    }
-    (rest != path).then(|| above.map_or_else(|| rest.to_owned(), |above| format!("{above}::{rest}")))
 }

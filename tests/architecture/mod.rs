@@ -1,24 +1,33 @@
-//! Checks the structure of the code by its text: modules import only from lower floors of the picture in
+//! Checks the structure of the code by its text: modules import only from lower layers of the picture in
 //! `src/lib.rs`, pure modules stay pure, and files stay short. The last tests give each check a mistake that
 //! it must find.
 
 mod cycles;
+mod paths;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use self::paths::{as_written, children, is_within, mentioned, module_of};
+
 const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
-const PURE: [&str; 5] = ["crew", "fence", "owner", "rules", "wire"];
+const PURE: [&str; 5] = [
+    "decide/crew/",
+    "decide/fence/",
+    "decide/owner/",
+    "decide/rules/",
+    "wire/",
+];
 
 #[test]
 fn modules_import_only_from_lower_floors() {
-    let floors = Floors::of_the_picture(&read(&src().join("lib.rs")));
+    let layers = Layers::of_the_picture(&read(&src().join("lib.rs")));
     let found: Vec<String> = sources()
         .iter()
-        .flat_map(|source| upward_imports(&source.path, &source.code, &floors))
+        .flat_map(|source| upward_imports(&source.path, &source.code, &layers))
         .collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
@@ -37,21 +46,63 @@ fn no_two_files_import_from_each_other() {
 #[test]
 fn the_picture_shows_every_module_and_no_other() {
     let lib = read(&src().join("lib.rs"));
-    let floors = Floors::of_the_picture(&lib);
-    let mut declared: Vec<&str> = lib
-        .lines()
-        .filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'))
-        .collect();
+    let layers = Layers::of_the_picture(&lib);
+    let mut declared = children(&lib);
     declared.push("main");
     declared.sort_unstable();
-    assert_eq!(floors.0.keys().collect::<Vec<_>>(), declared);
+    let (nested, top): (Vec<&String>, Vec<&String>) = layers.0.keys().partition(|name| name.contains("::"));
+    assert_eq!(top, declared);
+    for name in nested {
+        assert!(
+            src().join(name.replace("::", "/")).is_dir(),
+            "{name} is no folder"
+        );
+    }
+    // Without a line, a folder in one of these would share a layer with the files beside it.
+    for group in ["decide", "marks", "protocols"] {
+        for child in children(&read(&src().join(group).join("mod.rs"))) {
+            let is_shown = layers.0.contains_key(&format!("{group}::{child}"));
+            assert!(
+                is_shown || !src().join(group).join(child).is_dir(),
+                "the picture lacks {group}/{child}/"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_the_tests_of_releases_use_the_old_paths() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let released = code_of(&read(&src().join("released/mod.rs")));
+    let old = old_names(&released);
+    assert!(old.contains(&"keeper") && old.contains(&"database"), "{old:?}");
+    let exempt = [
+        "src/lib.rs",
+        "src/released",
+        "tests/released",
+        "tests/command_line/released.rs",
+    ];
+    let mut found = vec![];
+    for file in ["src", "tests", "benches"]
+        .iter()
+        .flat_map(|folder| rust_files(&root.join(folder)))
+    {
+        let path = file.strip_prefix(root).unwrap();
+        if !exempt.iter().any(|exempt| path.starts_with(exempt)) {
+            found.extend(old_paths(path.to_str().unwrap(), &code_of(&read(&file)), &old));
+        }
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
 fn pure_modules_neither_wait_nor_log_nor_count_nor_serialize() {
+    for folder in PURE {
+        assert!(src().join(folder).is_dir(), "{folder} has moved");
+    }
     let found: Vec<String> = sources()
         .iter()
-        .filter(|source| PURE.contains(&top_module(&source.path)))
+        .filter(|source| PURE.iter().any(|folder| source.path.starts_with(folder)))
         .flat_map(|source| impurities(&source.path, &source.code))
         .collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -94,108 +145,76 @@ fn every_file_says_what_it_holds() {
     }
 }
 
-/// The floor of each top-level module.
-struct Floors(BTreeMap<String, u8>);
+/// The layer of each module in the picture.
+struct Layers(BTreeMap<String, u8>);
 
-impl Floors {
-    /// Reads lines like `//! 6 http/ admin/   what they do`. A line without a number is on the floor of the
+impl Layers {
+    /// Reads lines like `//! 5 config/ observe/   what they do`. A line without a number is in the layer of the
     /// line above.
-    fn of_the_picture(lib: &str) -> Floors {
-        let mut floors = BTreeMap::new();
-        let mut floor = None;
+    fn of_the_picture(lib: &str) -> Layers {
+        let mut layers = BTreeMap::new();
+        let mut layer = None;
         let picture = lib.lines().skip_while(|line| *line != "//! ```text").skip(1);
         for line in picture.take_while(|line| *line != "//! ```") {
             let line = line.trim_start_matches("//!").trim_start();
             let names = line.split_once("  ").map_or(line, |(names, _)| names);
             for word in names.split([' ', '·']).filter(|word| !word.is_empty()) {
                 if let Ok(number) = word.parse() {
-                    floor = Some(number);
+                    layer = Some(number);
                 } else {
-                    let name = word.trim_end_matches('/').trim_end_matches(".rs");
-                    floors.insert(name.to_owned(), floor.expect("the first line has a number"));
+                    layers.insert(module_of(word), layer.expect("the first line has a number"));
                 }
             }
         }
-        assert!(!floors.is_empty(), "src/lib.rs has no picture of the floors");
-        Floors(floors)
+        assert!(!layers.is_empty(), "src/lib.rs has no picture of the layers");
+        Layers(layers)
+    }
+
+    /// The innermost module of the picture that holds `path`, and its layer.
+    fn of(&self, path: &str) -> Option<(&String, &u8)> {
+        self.0.iter().rfind(|(module, _)| is_within(path, module))
     }
 }
 
 /// `path` is relative to `src/`, `code` is without comments and strings.
-fn upward_imports(path: &str, code: &str, floors: &Floors) -> Vec<String> {
-    let here = top_module(path);
-    // `lib.rs` declares the modules. It has no floor.
-    let Some(own) = floors.0.get(here) else {
+fn upward_imports(path: &str, code: &str, layers: &Layers) -> Vec<String> {
+    let name = module_of(path);
+    // `lib.rs` declares the modules. It has no layer.
+    let Some((here, own)) = layers.of(&name) else {
         return vec![];
     };
-    let mut found = vec![];
-    for module in mentioned_modules(path, code) {
-        match floors.0.get(&module) {
-            Some(floor) if module != here && floor >= own => {
-                found.push(format!(
-                    "{path} (floor {own}) imports from {module} (floor {floor})"
-                ));
-            }
-            Some(_) | None => {}
-        }
-    }
-    found
+    mentioned(&name, code)
+        .iter()
+        .filter_map(|mentioned| layers.of(mentioned))
+        .filter(|(module, layer)| *module != here && *layer >= own)
+        .map(|(module, layer)| format!("{path} (layer {own}) imports from {module} (layer {layer})"))
+        .collect()
 }
 
-/// The names after `crate::`, and after as many `super::` as lead to the crate's root.
-fn mentioned_modules(path: &str, code: &str) -> Vec<String> {
-    let code: String = code.split_whitespace().collect::<Vec<_>>().join(" ");
-    let mut found = vec![];
-    for (root, _) in code
-        .match_indices("crate::")
-        .chain(code.match_indices("fencegate::"))
-    {
-        found.extend(first_names(after_path_separator(&code[root..])));
-    }
-    let to_the_root = "super::".repeat(depth(path));
-    for (root, _) in code.match_indices(&to_the_root) {
-        found.extend(first_names(&code[root + to_the_root.len()..]));
-    }
-    found
-}
-
-fn after_path_separator(text: &str) -> &str {
-    text.split_once("::").map_or("", |(_, rest)| rest)
-}
-
-/// For `a::b` this is `a`. For `{a::b, c::{d, e}}` it is `a` and `c`.
-fn first_names(text: &str) -> Vec<String> {
-    let Some(group) = text.trim_start().strip_prefix('{') else {
-        return vec![identifier(text)];
-    };
-    let mut names = vec![];
-    let (mut depth, mut item) = (0, String::new());
-    for c in group.chars() {
-        match c {
-            '}' if depth == 0 => break,
-            ',' if depth == 0 => names.push(identifier(&std::mem::take(&mut item))),
-            '{' => depth += 1,
-            '}' => depth -= 1,
-            _ => item.push(c),
-        }
-    }
-    names.push(identifier(&item));
+/// The names that the code of `src/released/mod.rs` adds to the crate's root.
+fn old_names(released: &str) -> Vec<&str> {
+    let exports = released
+        .split(';')
+        .filter(|statement| statement.contains("pub use "));
+    let paths = exports.flat_map(|export| export.split([',', '}']));
+    let names = paths.filter_map(|path| path.trim().rsplit([' ', ':', '{']).next());
     names
+        .filter(|name| !name.is_empty())
+        .chain(["released"])
+        .collect()
 }
 
-fn identifier(text: &str) -> String {
-    let is_part = |c: &char| c.is_alphanumeric() || *c == '_';
-    text.trim_start().chars().take_while(is_part).collect()
-}
-
-/// The number of `super::` from the module in this file to the crate's root.
-fn depth(path: &str) -> usize {
-    let below = path.trim_end_matches("/mod.rs").matches('/').count();
-    below + 1
-}
-
-fn top_module(path: &str) -> &str {
-    path.split('/').next().unwrap_or(path).trim_end_matches(".rs")
+/// `path` is relative to the repository. Outside `src/`, `crate` is another crate.
+fn old_paths(path: &str, code: &str, old: &[&str]) -> Vec<String> {
+    let of_the_library = |path: &String| Some(path.strip_prefix("fencegate::")?.to_owned());
+    let used = match path.strip_prefix("src/") {
+        Some(file) => mentioned(&module_of(file), code),
+        None => as_written(code).iter().filter_map(of_the_library).collect(),
+    };
+    used.iter()
+        .filter(|used| old.iter().any(|name| is_within(used, name)))
+        .map(|used| format!("{path} uses the old path {used}"))
+        .collect()
 }
 
 fn impurities(path: &str, code: &str) -> Vec<String> {
@@ -353,12 +372,12 @@ mod a_check_catches {
         //! 1 fence/             pure\n//!   rules/             pure: also\n//! 0 base/              words\n//! ```\n";
 
     fn caught(path: &str, text: &str) -> Vec<String> {
-        upward_imports(path, &code_of(text), &Floors::of_the_picture(PICTURE))
+        upward_imports(path, &code_of(text), &Layers::of_the_picture(PICTURE))
     }
 
     #[test]
     fn the_floors_of_the_picture() {
-        let floors = Floors::of_the_picture(PICTURE).0;
+        let layers = Layers::of_the_picture(PICTURE).0;
         let expected = [
             ("admin", 6),
             ("base", 0),
@@ -368,13 +387,13 @@ mod a_check_catches {
             ("main", 8),
             ("rules", 1),
         ];
-        let floors: Vec<(&str, u8)> = floors.iter().map(|(name, floor)| (&**name, *floor)).collect();
-        assert_eq!(floors, expected);
+        let layers: Vec<(&str, u8)> = layers.iter().map(|(name, layer)| (&**name, *layer)).collect();
+        assert_eq!(layers, expected);
     }
 
     #[test]
     fn an_upward_import() {
-        let expected = ["fence/core.rs (floor 1) imports from http (floor 6)"];
+        let expected = ["fence/core.rs (layer 1) imports from http (layer 6)"];
         assert_eq!(caught("fence/core.rs", "use crate::http::Gate;"), expected);
         assert_eq!(
             caught("fence/core.rs", "fn a() { crate::http::serve() }"),
@@ -426,6 +445,51 @@ mod a_check_catches {
         let b = module("a/b.rs", "use super::D;");
         let c = module("a/c.rs", "use super::b::F;");
         assert_eq!(super::cycles::import_cycles(&[above, b, c]).len(), 0);
+    }
+
+    #[test]
+    fn a_circle_through_a_folder() {
+        let with = |code| {
+            let files = [
+                ("a/mod.rs", "pub(crate) use self::b::B;"),
+                ("a/b.rs", "use super::c::D;"),
+                ("a/c/mod.rs", "mod d;\npub(crate) use d::D;"),
+                ("a/c/d.rs", ""),
+                ("a/c/e.rs", code),
+            ];
+            cycles::import_cycles(&files.map(|(path, code)| cycles::Module::new(path, code)))
+        };
+        assert_eq!(with("use crate::a::B;"), ["a::b <-> a::c"]);
+        assert_eq!(with("fn e() { super::super::b::B::new() }"), ["a::b <-> a::c"]);
+        assert_eq!(with("use crate::a::A;").len(), 0);
+    }
+
+    #[test]
+    fn an_upward_import_between_nested_folders() {
+        let layers =
+            Layers::of_the_picture("//! ```text\n//! 2 a/up/ a/too/\n//! 1 a/\n//! 0 a/down/\n//! ```");
+        for (path, code, count) in [
+            ("a/down/b.rs", "use crate::a::A;", 1),
+            ("a/up/mod.rs", "use super::{A, down, too::T};", 1),
+            ("a/mod.rs", "mod up;\nfn a() { up::b() }", 1),
+            ("a/mod.rs", "mod up;\nuse self::{down::D, upper};", 0),
+            ("a/down/mod.rs", "\nmod tests { use super::D; }", 0),
+        ] {
+            assert_eq!(upward_imports(path, code, &layers).len(), count, "{path}: {code}");
+        }
+    }
+
+    #[test]
+    fn an_old_path() {
+        let old = old_names("mod a;\npub use crate::b::{self as c, http};\npub use crate::d::e;");
+        assert_eq!(old, ["c", "http", "e", "released"]);
+        for (path, code, count) in [
+            ("src/a.rs", "use crate::{b::http, http::Gate}; super::e::f()", 2),
+            ("benches/a.rs", "use fencegate::{b, c};", 1),
+            ("tests/a.rs", "use crate::http; use http::Uri;", 0),
+        ] {
+            assert_eq!(old_paths(path, code, &old).len(), count, "{path}: {code}");
+        }
     }
 
     #[test]
