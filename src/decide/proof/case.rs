@@ -1,5 +1,7 @@
 //! Sessions whose writes may still take effect, and what was last seen of them.
 
+pub(super) mod checker;
+
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -8,8 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::checker::Checkers;
 use super::Session;
-use super::checker::Checkers;
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,7 +5,6 @@
 //! the findings, and says what they mean for a raise.
 
 mod case;
-mod checker;
 mod unclean_run;
 
 use std::fmt;
@@ -13,8 +12,8 @@ use std::fmt;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::case::checker::Checker;
 pub(crate) use self::case::{Case, CaseRegistry, Finding, Wait};
-pub(crate) use self::checker::Checker;
 pub(crate) use self::unclean_run::{Leftovers, UncleanRun};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.

@@ -3,9 +3,7 @@
 //! There are two kinds of tokens: single numbers, and pairs of numbers. If the tokens of a rule change to the
 //! other kind, a comparison with the old mark is meaningless, and stale writes could pass.
 
-use std::sync::Arc;
-
-use super::{Mode, Namesakes, Shape};
+use super::{Fenced, Mode, Namesakes};
 use crate::base::TokenFormat;
 
 /// The fences of all rules that enforce. Rules that only observe have marks of their own.
@@ -13,21 +11,6 @@ use crate::base::TokenFormat;
 pub struct Kinds {
     numbers: Namesakes,
     pairs: Namesakes,
-}
-
-/// One fence of a rule of any protocol.
-#[derive(Clone, Debug)]
-pub struct Fenced {
-    /// The rule's name.
-    pub rule: Arc<str>,
-    /// The rule's mode.
-    pub mode: Mode,
-    /// The names that the fence can give to resources.
-    pub shape: Shape,
-    /// How the tokens are written.
-    pub format: TokenFormat,
-    /// Whether names that differ only in letter case are the same.
-    pub fold_case: bool,
 }
 
 /// Collects the stored marks that can't be compared with the tokens of the rules.

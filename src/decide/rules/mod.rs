@@ -30,6 +30,7 @@ mod shadow;
 mod shape;
 mod shortcuts;
 mod tcp;
+mod url;
 pub(crate) mod verdict;
 
 use std::ops::Deref;
@@ -44,12 +45,13 @@ pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
 pub use self::http::{
-    Carrier, Conditions, Denial, Domains, FenceRule, HostPattern, Judgement, Paths, Pattern, Request, Rule,
+    Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule,
     RuleSet, SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
 pub(crate) use self::http::{Judged, PathFrom};
 pub use self::index::Demands;
-pub use self::kinds::{Fenced, Kinds, Misfits};
+pub use self::kinds::{Kinds, Misfits};
+pub use self::namesakes::Fenced;
 pub(crate) use self::miss::Miss;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::named::{BY_LOCK, LIST_BYTES_MAX, LOCKS_MAX, Locks, Said, changes_locks};
@@ -62,8 +64,10 @@ pub use self::sent::{Sent, TokenPattern};
 pub(crate) use self::shadow::Shadow;
 pub use self::shape::{Shape, ShapePart};
 pub use self::tcp::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
-// The name that the first release had for it.
+pub use self::url::{domains::Domains, path::Paths};
 use crate::base::TokenFormat;
+
+// The name that the first release had for it.
 pub use Denial as Refusal;
 
 /// What happens to requests that no rule takes.

@@ -8,8 +8,7 @@
 use percent_encoding::percent_decode;
 
 use super::guard::{Guard, Guards, NAME_BYTES_MAX};
-use super::sent::Sent;
-use super::verdict::Found;
+use super::sent::{Found, Sent};
 use super::{Mode, Rules};
 use crate::base::{Labels, TokenFormat};
 

@@ -1,7 +1,25 @@
 //! Finds among many fences those that could give a resource the same name as another fence.
 
+use std::sync::Arc;
+
 use super::index::{Demands, Field, Index, Seen};
-use super::{Fenced, Shape};
+use super::{Mode, Shape};
+use crate::base::TokenFormat;
+
+/// One fence of a rule of any protocol.
+#[derive(Clone, Debug)]
+pub struct Fenced {
+    /// The rule's name.
+    pub rule: Arc<str>,
+    /// The rule's mode.
+    pub mode: Mode,
+    /// The names that the fence can give to resources.
+    pub shape: Shape,
+    /// How the tokens are written.
+    pub format: TokenFormat,
+    /// Whether names that differ only in letter case are the same.
+    pub fold_case: bool,
+}
 
 /// A list of fences with an index of their names.
 #[derive(Clone, Debug, Default)]

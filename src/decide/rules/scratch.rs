@@ -1,7 +1,7 @@
 //! The buffers in which a request is judged, and the verdict in the form that other crates read.
 
 use super::Miss;
-use super::http::Segments;
+use super::url::path::Segments;
 use super::verdict::{Claims, Merged, Objection};
 use crate::base::{Reason, Token, TokenFormat};
 

@@ -22,13 +22,16 @@ pub enum Sent<'a> {
     Odd(&'static str),
 }
 
+/// The token for a fence, if one came. The error says why the text in its place is no token.
+pub(crate) type Found = Result<Option<Token>, &'static str>;
+
 impl Sent<'_> {
     /// The token, if there is one.
     ///
     /// # Errors
     /// Why this is not one token of this format.
     #[inline]
-    pub(super) fn read(&self, format: TokenFormat) -> Result<Option<Token>, &'static str> {
+    pub(super) fn read(&self, format: TokenFormat) -> Found {
         match self {
             Sent::Nothing => Ok(None),
             Sent::One(text) => format.parse(text).map(Some).map_err(|_| malformed(format)),

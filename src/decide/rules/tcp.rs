@@ -9,8 +9,9 @@ use std::{iter, slice};
 
 use super::overlap::Comparison;
 use super::scratch::{Scratch, Unfit};
+use super::sent::Found;
 use super::sent::Sent;
-use super::verdict::{Claims, Extracted, Fault, FormerClaim, Found};
+use super::verdict::{Claims, Extracted, Fault, FormerClaim};
 use super::{
     AnyRule, Fenced, Former, Locks, Miss, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart,
     changes_locks, overlap,

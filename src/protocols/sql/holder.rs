@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::record::Record;
+use super::identity::{Remote, Sight};
 use super::link::{ClientLink, End};
-use super::proof::{Remote, Sight};
 use super::{Database, Dialect, Settings};
 use crate::base::{Buf, ClientCert, Reason};
 use crate::decide::fence::Claim;

@@ -11,6 +11,7 @@ mod ending;
 mod explain;
 mod harmless;
 mod holder;
+mod identity;
 mod last_answers;
 mod link;
 pub mod mysql;

@@ -8,10 +8,8 @@ mod claims;
 mod condition;
 mod demands;
 mod destination;
-mod host;
 mod judge;
 mod mixed;
-mod path;
 mod path_from;
 mod pattern;
 mod query;
@@ -33,16 +31,15 @@ use std::ops::Deref;
 
 pub use self::condition::{Conditions, HostPattern, ValuePattern};
 pub use self::judge::{Denial, Judgement};
-pub(super) use self::path::Segments;
 pub(crate) use self::path_from::PathFrom;
 pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
-pub use self::s3::Domains;
 pub(crate) use self::s3::Judged;
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
 use super::overlap::Comparison;
-use super::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, include, overlap};
+use super::url::{host, path};
+use super::{Paths, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, include, overlap};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -52,14 +49,7 @@ pub struct RuleSet {
     pub rules: Box<[Rule]>,
     /// The methods that only read. Every other method is a write.
     pub safe_methods: Box<[Box<str>]>,
-    /// Which paths are accepted.
-    pub paths: Paths,
-    /// What happens to requests that no rule takes.
-    pub unmatched: Unmatched,
-    /// The rules of earlier configurations that gave requests other names.
-    pub former: Former<RuleSet>,
-}
-
+    
 /// Which paths are accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Paths {

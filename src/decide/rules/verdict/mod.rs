@@ -24,6 +24,7 @@ use self::merged::{Full, Resources, Terms};
 pub use self::objection::TOO_MANY_RESOURCES;
 pub(crate) use self::objection::{Fault, Objection};
 use super::named::Choice;
+use super::sent::Found;
 use super::{Action, Locks, Missing, Mode, Policy, Reads, RuleTerms, Sender, Unmatched};
 use crate::base::{Token, TokenFormat};
 
@@ -55,9 +56,6 @@ pub(crate) struct Extracted<'a> {
     pub(crate) write: bool,
     pub(crate) from: &'a Sender<'a>,
 }
-
-/// The token for a fence, if one came. The error says why the text in its place is no token.
-pub(crate) type Found = Result<Option<Token>, &'static str>;
 
 /// A rule that only observes, and what it has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Identity, Line, Witness, is_final, look};
+use super::{Identity, Line, Sight, Witness, is_final, look};
 use crate::config::Cover;
 use crate::decide::proof::{Case, Checker, Finding};
 use crate::decide::rules::verdict::Verdict;
@@ -22,15 +22,6 @@ use crate::observe::paced;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
-
-/// What a session knows for proof.
-#[derive(Debug, Default)]
-pub(crate) struct Sight {
-    /// Who the session is, or why that is unknown. `None` if the gate has not asked.
-    own: Option<Result<Box<Identity>, Arc<str>>>,
-    /// The registry's count of cases at the session's last look.
-    seen: u64,
-}
 
 impl Sight {
     /// The session's identity for its record. The first connection without one says why in the log.

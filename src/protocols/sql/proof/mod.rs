@@ -11,39 +11,17 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-pub(crate) use self::lookout::{Sight, admit, glance};
-pub(super) use self::remote::Remote;
+pub(crate) use self::lookout::{admit, glance};
 pub(crate) use self::remote::{identify, parts_after_cancel};
 use super::Dialect;
+pub(crate) use super::identity::{Identity, Sight};
 use super::link::End;
 use crate::config::{Cover, Upstream, Url};
 use crate::decide::proof::{Case, Finding};
 use crate::gate::PROOF_MAX;
 use crate::gate::upstream::Unheard;
-
-/// Who a session is. As JSON, it is the identity in the record of sessions.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Identity {
-    format: u32,
-    /// The server, as `upstream.url` names it.
-    server: String,
-    /// Tells the server from all others, and from itself after a restart.
-    run: String,
-    /// The server's number for the session.
-    pub id: u64,
-    /// When the session began, if the server uses numbers again.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub start: String,
-    /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    database: Option<String>,
-    /// What the session's login has found: see `remote.rs`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    remote_parts: Vec<String>,
-}
 
 /// A connection on which the gate can run statements of its own.
 pub(crate) trait Line: Send {

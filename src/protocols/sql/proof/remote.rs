@@ -14,17 +14,10 @@ use crate::config::Cover;
 use crate::gate::upstream::Conn;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::identity::Remote;
 use crate::protocols::sql::link::End;
 use crate::protocols::sql::session::Session;
 use crate::wire::conversation::{Activity, Conversation};
-
-/// What a session knows of such work.
-#[derive(Debug, Default)]
-pub(in crate::protocols::sql) struct Remote {
-    parts: Vec<String>,
-    /// A statement has named one of [`DETACHING`]. It may be prepared, so all later ones count too.
-    detaches: bool,
-}
 
 impl Remote {
     /// Whether these bytes of the client may start work that their answer doesn't wait for.

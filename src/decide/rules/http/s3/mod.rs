@@ -11,14 +11,12 @@
 //! | a listing | a GET of the keys below its prefix, if they all have one resource |
 //! | a form, or another write with hidden keys | a PUT of all keys of the bucket, which must have one resource |
 
-mod domains;
 mod folder;
 mod object;
 mod operation;
 #[cfg(test)]
 mod tests;
 
-pub use self::domains::Domains;
 use self::operation::{Fields, Post, only_makes};
 use super::path::Backslashes;
 use super::query::{self, Field, Plus};
@@ -26,6 +24,7 @@ use super::request::{Asked, Request, split_target};
 use super::special_fields::SpecialFields;
 use super::{Rule, RuleSet};
 use crate::base::Reason;
+use crate::decide::rules::Domains;
 use crate::decide::rules::verdict::{Fault, Objection, Verdict};
 use crate::decide::rules::{Action, Mode, Policy, Said, Scratch};
 

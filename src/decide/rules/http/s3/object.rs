@@ -6,6 +6,21 @@
 
 use super::super::Paths;
 use super::super::path::{Backslashes, NOT_UTF8, Segments, Tail, check_segment, is_plain, percent_decoded};
+use super::Domains;
+
+impl Domains {
+    /// Reads the object that a host and a path name. Gives the host in path style, and whether it names only a bucket.
+    pub(in crate::decide::rules::http) fn locate<'h>(
+        &self,
+        host: &'h str,
+        path: &str,
+        into: &mut Segments,
+    ) -> Option<(&'h str, bool)> {
+        let address = self.read(host).ok()?;
+        into.read_target(address.bucket, path, Paths::Lenient).ok()?;
+        Some((address.host, into.is_bucket()))
+    }
+}
 
 impl Segments {
     /// Reads the path of a request. `bucket` is the one in its host name.

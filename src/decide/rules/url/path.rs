@@ -27,27 +27,33 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::Paths;
+/// Which paths are accepted.
+    pub paths: Paths,
+    /// What happens to requests that no rule takes.
+    pub unmatched: Unmatched,
+    /// The rules of earlier configurations that gave requests other names.
+    pub former: Former<RuleSet>,
+}
 
 /// The segments of a path. The buffers are used again for each request.
 #[derive(Debug, Default)]
-pub(in crate::decide::rules) struct Segments {
+pub(crate) struct Segments {
     /// The bytes of an encoded path, until they are checked.
-    pub(super) decoded: Vec<u8>,
+    pub(crate) decoded: Vec<u8>,
     /// The decoded firm part of the path.
-    pub(super) text: String,
+    pub(crate) text: String,
     /// Where each firm segment stands in `text`.
-    pub(super) firm: SmallVec<[Range<usize>; 12]>,
+    pub(crate) firm: SmallVec<[Range<usize>; 12]>,
     /// What follows the firm segments. A strict path has no tail.
-    pub(super) tail: Option<Tail>,
+    pub(crate) tail: Option<Tail>,
     /// It is a bucket and a key of S3.
-    pub(super) is_key: bool,
-    pub(super) backslashes: Backslashes,
+    pub(crate) is_key: bool,
+    pub(crate) backslashes: Backslashes,
 }
 
 /// How the backslashes in the keys of one request to S3 are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Backslashes {
+pub(crate) enum Backslashes {
     /// As ordinary characters. No key has had one so far.
     #[default]
     Unseen,
@@ -59,24 +65,24 @@ pub(super) enum Backslashes {
 
 /// How many segments can follow the firm segments, depending on the backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Tail {
-    pub(super) least: usize,
-    pub(super) most: usize,
+pub(crate) struct Tail {
+    pub(crate) least: usize,
+    pub(crate) most: usize,
 }
 
 impl Segments {
     /// The number of firm segments. A trailing slash adds none.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.firm.len()
     }
 
     /// A firm segment, decoded.
-    pub(super) fn at(&self, index: usize) -> &str {
+    pub(crate) fn at(&self, index: usize) -> &str {
         &self.text[self.firm[index].clone()]
     }
 
     /// The segments from `index` to the end of a path without a tail, with the slashes between them.
-    pub(super) fn from(&self, index: usize) -> &str {
+    pub(crate) fn from(&self, index: usize) -> &str {
         &self.text[self.firm[index].start..self.firm[self.firm.len() - 1].end]
     }
 }
@@ -85,7 +91,7 @@ impl Segments {
 ///
 /// # Errors
 /// What a backend could read in another way.
-pub(super) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), &'static str> {
+pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), &'static str> {
     into.firm.clear();
     into.text.clear();
     (into.tail, into.is_key) = (None, false);
@@ -174,7 +180,7 @@ fn decode(path: &str, allows_slash: bool, decoded: &mut Vec<u8>) -> Result<(), &
 
 /// The bytes of a percent-encoded text, and whether each was encoded. `None` is a `%` without two hex digits
 /// after it.
-pub(super) fn percent_decoded(text: &str) -> impl Iterator<Item = Option<(u8, bool)>> {
+pub(crate) fn percent_decoded(text: &str) -> impl Iterator<Item = Option<(u8, bool)>> {
     let mut rest = text.as_bytes();
     iter::from_fn(move || {
         let (first, tail) = rest.split_first()?;
@@ -191,7 +197,7 @@ pub(super) fn percent_decoded(text: &str) -> impl Iterator<Item = Option<(u8, bo
     })
 }
 
-pub(super) const NOT_UTF8: &str = "the path does not decode to UTF-8";
+pub(crate) const NOT_UTF8: &str = "the path does not decode to UTF-8";
 
 fn check_byte(byte: u8, encoded: bool) -> Result<(), &'static str> {
     match (byte, encoded) {
@@ -205,7 +211,7 @@ fn check_byte(byte: u8, encoded: bool) -> Result<(), &'static str> {
 
 /// Whether every character stands for itself. There is no early exit, so that the compiler can check many
 /// bytes at once.
-pub(super) fn is_plain(path: &[u8]) -> bool {
+pub(crate) fn is_plain(path: &[u8]) -> bool {
     path.iter().fold(true, |plain, b| {
         plain & (*b > b' ') & (*b < 0x7f) & (*b != b'%') & (*b != b'\\') & (*b != b'#') & (*b != b'?')
     })
@@ -213,7 +219,7 @@ pub(super) fn is_plain(path: &[u8]) -> bool {
 
 /// Refuses segments that a backend may drop or resolve. Some backends cut off a `;` and what follows it, so
 /// only the text before the `;` counts.
-pub(super) fn check_segment(segment: &[u8]) -> Result<(), &'static str> {
+pub(crate) fn check_segment(segment: &[u8]) -> Result<(), &'static str> {
     if segment.is_empty() {
         return Err("the path has an empty segment");
     }
@@ -231,7 +237,7 @@ pub(super) fn check_segment(segment: &[u8]) -> Result<(), &'static str> {
 
 /// Two ways in which a backend could read an ambiguous path: with everything resolved, and with nothing
 /// resolved. They only serve to find out whether a rule could match. No name is ever made from them.
-pub(super) fn readings(path: &str) -> [Vec<String>; 2] {
+pub(crate) fn readings(path: &str) -> [Vec<String>; 2] {
     let decoded = percent_decoded(path).map(|byte| byte.map_or(b'%', |(byte, _)| byte));
     let decoded: Vec<u8> = decoded.collect();
     let mut resolved = Vec::new();

@@ -10,9 +10,9 @@ use crate::base::field::same_variable;
 
 /// The name or address of a host, and its port.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Host<'a> {
+pub(crate) struct Host<'a> {
     name: Name<'a>,
-    pub(super) port: Option<u16>,
+    pub(crate) port: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ const STANDS_FOR_HOST: [&str; 3] = ["x-forwarded-host", "x-original-host", "x-ho
 
 impl<'a> Host<'a> {
     /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`; `None` for anything else.
-    pub(super) fn read(text: &'a str) -> Option<Host<'a>> {
+    pub(crate) fn read(text: &'a str) -> Option<Host<'a>> {
         let (name, rest) = match text.strip_prefix('[') {
             Some(inside) => {
                 let (address, rest) = inside.split_once(']')?;
@@ -53,7 +53,7 @@ impl<'a> Host<'a> {
     }
 
     /// Whether both are the same host. Ports don't count.
-    pub(super) fn same_name(&self, other: &Host<'_>) -> bool {
+    pub(crate) fn same_name(&self, other: &Host<'_>) -> bool {
         match (self.name, other.name) {
             (Name::Plain(a), Name::Plain(b)) => a.eq_ignore_ascii_case(b),
             (Name::V6(a), Name::V6(b)) => a == b,
@@ -62,13 +62,13 @@ impl<'a> Host<'a> {
     }
 
     /// Whether both are the same host and port. The default ports equal a missing port.
-    pub(super) fn same_place(&self, other: &Host<'_>) -> bool {
+    pub(crate) fn same_place(&self, other: &Host<'_>) -> bool {
         let port = |host: &Host<'_>| host.port.filter(|port| !is_default(*port));
         self.same_name(other) && port(self) == port(other)
     }
 
     /// Whether this is a subdomain of `domain`, at any depth.
-    pub(super) fn is_below(&self, domain: &Host<'_>) -> bool {
+    pub(crate) fn is_below(&self, domain: &Host<'_>) -> bool {
         let (Name::Plain(name), Name::Plain(domain)) = (self.name, domain.name) else {
             return false;
         };
@@ -80,7 +80,7 @@ impl<'a> Host<'a> {
     }
 
     /// The name without the final dot and the port, in the letter case in which it was written.
-    pub(super) fn name(&self) -> Cow<'a, str> {
+    pub(crate) fn name(&self) -> Cow<'a, str> {
         match self.name {
             Name::Plain(name) => name.into(),
             Name::V6(address) => format!("[{address}]").into(),
@@ -88,18 +88,18 @@ impl<'a> Host<'a> {
     }
 
     /// Appends the name in lower case, without the port.
-    pub(super) fn push(&self, into: &mut String) {
+    pub(crate) fn push(&self, into: &mut String) {
         into.extend(self.name().chars().map(|c| c.to_ascii_lowercase()));
     }
 }
 
 /// Whether clients can leave this port out.
-pub(super) fn is_default(port: u16) -> bool {
+pub(crate) fn is_default(port: u16) -> bool {
     matches!(port, 80 | 443)
 }
 
 /// The hosts in fields that some backends prefer to `Host`. `None` is a field that can't be read as a host.
-pub(super) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<Host<'a>>> {
+pub(crate) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<Host<'a>>> {
     fields
         .iter()
         .filter(|field| STANDS_FOR_HOST.iter().any(|name| same_variable(field.name, name)))

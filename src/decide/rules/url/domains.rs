@@ -2,9 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::decide::rules::http::Paths;
-use crate::decide::rules::http::host::Host;
-use crate::decide::rules::http::path::Segments;
+use super::host::Host;
 
 /// The names below which a store takes buckets in the host name. They are in small letters, and the longest
 /// comes first.
@@ -60,18 +58,6 @@ impl Domains {
                 (Ok(one), Ok(other)) => one == other,
                 _ => true,
             })
-    }
-
-    /// Reads the object that a host and a path name. Gives the host in path style, and whether it names only a bucket.
-    pub(in crate::decide::rules::http) fn locate<'h>(
-        &self,
-        host: &'h str,
-        path: &str,
-        into: &mut Segments,
-    ) -> Option<(&'h str, bool)> {
-        let address = self.read(host).ok()?;
-        into.read_target(address.bucket, path, Paths::Lenient).ok()?;
-        Some((address.host, into.is_bucket()))
     }
 
     /// Two domains of which the first is below the second.

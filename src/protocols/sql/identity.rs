@@ -1,0 +1,43 @@
+//! What a session knows about itself at its server. `proof/` finds it out, and the holder keeps it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// Who a session is. As JSON, it is the identity in the record of sessions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub format: u32,
+    /// The server, as `upstream.url` names it.
+    pub server: String,
+    /// Tells the server from all others, and from itself after a restart.
+    pub run: String,
+    /// The server's number for the session.
+    pub id: u64,
+    /// When the session began, if the server uses numbers again.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub start: String,
+    /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
+    /// What the session's login has found: see `proof/remote.rs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remote_parts: Vec<String>,
+}
+
+/// What a session knows for proof.
+#[derive(Debug, Default)]
+pub(crate) struct Sight {
+    /// Who the session is, or why that is unknown. `None` if the gate has not asked.
+    pub own: Option<Result<Box<Identity>, Arc<str>>>,
+    /// The registry's count of cases at the session's last look.
+    pub seen: u64,
+}
+
+/// What a session knows of the work that it gives to another process or server.
+#[derive(Debug, Default)]
+pub(super) struct Remote {
+    pub parts: Vec<String>,
+    /// A statement has named a function that detaches work. It may be prepared, so all later ones count too.
+    pub detaches: bool,
+}
