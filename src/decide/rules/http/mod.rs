@@ -39,7 +39,9 @@ pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
 use super::overlap::Comparison;
 use super::url::{host, path};
-use super::{Paths, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, Unmatched, include, overlap};
+use super::{
+    AnyRule, Demands, Fenced, Former, Paths, Renaming, RuleTerms, Rules, Unmatched, include, overlap,
+};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -49,14 +51,12 @@ pub struct RuleSet {
     pub rules: Box<[Rule]>,
     /// The methods that only read. Every other method is a write.
     pub safe_methods: Box<[Box<str>]>,
-    
-/// Which paths are accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Paths {
-    /// Only paths that every backend reads in the same way.
-    Strict,
-    /// Also paths with empty segments or encoded slashes, if no rule looks at these.
-    Lenient,
+    /// Which paths are accepted.
+    pub paths: Paths,
+    /// What happens to requests that no rule takes.
+    pub unmatched: Unmatched,
+    /// The rules of earlier configurations that gave requests other names.
+    pub former: Former<RuleSet>,
 }
 
 /// One rule of an HTTP listener.

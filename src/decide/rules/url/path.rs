@@ -28,11 +28,12 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 /// Which paths are accepted.
-    pub paths: Paths,
-    /// What happens to requests that no rule takes.
-    pub unmatched: Unmatched,
-    /// The rules of earlier configurations that gave requests other names.
-    pub former: Former<RuleSet>,
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Paths {
+    /// Only paths that every backend reads in the same way.
+    Strict,
+    /// Also paths with empty segments or encoded slashes, if no rule looks at these.
+    Lenient,
 }
 
 /// The segments of a path. The buffers are used again for each request.
