@@ -176,12 +176,12 @@ pub(crate) fn has_secret_inside(text: &str) -> bool {
 /// The words of a URL that may belong to a password, although they stand outside of its login. Messages of
 /// servers and libraries repeat hosts, ports and names.
 #[derive(Default)]
-pub(crate) struct Doubtful(Vec<String>);
+pub(crate) struct Redactor(Vec<String>);
 
-impl Doubtful {
-    pub(crate) fn of(text: &str) -> Doubtful {
+impl Redactor {
+    pub(crate) fn of(text: &str) -> Redactor {
         let Some(parts) = Parts::split(text) else {
-            return Doubtful::default();
+            return Redactor::default();
         };
         let secrets = parts.options().filter(|(name, _)| is_secret(name));
         let mut pieces: Vec<&str> = secrets.map(|(_, value)| value).collect();
@@ -199,7 +199,7 @@ impl Doubtful {
         let words = both
             .split(is_between_words)
             .filter(|word| !["", "a"].contains(word));
-        Doubtful(words.map(str::to_lowercase).collect())
+        Redactor(words.map(str::to_lowercase).collect())
     }
 
     /// The message with `***` in place of each such word.
@@ -221,7 +221,7 @@ fn is_between_words(character: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Doubtful, Host, Parts};
+    use super::{Host, Parts, Redactor};
 
     fn split(text: &str) -> [&str; 4] {
         let parts = Parts::split(text).unwrap();
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn pieces_of_a_password_with_a_plain_slash_are_hidden() {
-        let hidden = |url| Doubtful::of(url).hidden_in("me:12 and ss:6379 refuse \"wörd@h\"");
+        let hidden = |url| Redactor::of(url).hidden_in("me:12 and ss:6379 refuse \"wörd@h\"");
         assert_eq!(
             hidden("redis://me:12/w%C3%B6rd@h/x"),
             "me:*** and ss:6379 refuse \"***@h\""

@@ -28,7 +28,7 @@ impl Failed {
     }
 
     /// Prints the message and returns the exit code.
-    pub(super) fn tell(&self) -> ExitCode {
+    pub(super) fn report(&self) -> ExitCode {
         eprintln!("{}", self.message);
         ExitCode::from(self.code)
     }

@@ -97,7 +97,7 @@ pub fn run() -> ExitCode {
     server::outlive_size_limit();
     let matches = with_home(Arguments::command()).try_get_matches();
     match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
-        Ok(arguments) => execute(arguments.verb).unwrap_or_else(|failed| failed.tell()),
+        Ok(arguments) => execute(arguments.verb).unwrap_or_else(|failed| failed.report()),
         Err(error) => refuse_arguments(&error),
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
             file.clone().unwrap_or_default().display()
         ))
     })?;
-    tell_of_the_folder(&config, &warnings);
+    warn_of_the_folder(&config, &warnings);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -56,14 +56,14 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
 
 /// A gate that starts with the wrong folder accepts old tokens. So the person who starts it hears of an empty
 /// store also if the log has no warnings, or goes to a file.
-fn tell_of_the_folder(config: &Config, warnings: &[Problem]) {
+fn warn_of_the_folder(config: &Config, warnings: &[Problem]) {
     let Store::File { path } = &config.store else {
         return;
     };
-    let doubts = warnings
+    let of_folder = warnings
         .iter()
         .filter(|warning| super::is_about_the_folder(warning));
-    let mut lines: Vec<String> = doubts.map(Problem::to_string).collect();
+    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect();
     if matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::problem::At;
 use super::reader::Reader;
-use crate::decide::rules::{Fenced, NamePattern, Namesakes};
+use crate::decide::rules::{FenceIndex, Fenced, NamePattern};
 
 /// A fence, and its place in the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
         return;
     }
     for (own, places) in sorts {
-        let namesakes = Namesakes::of(places.iter().map(|at| origins[*at].fence.clone()));
+        let namesakes = FenceIndex::of(places.iter().map(|at| origins[*at].fence.clone()));
         let others = origins.iter().enumerate().filter(|(_, other)| sort(other) != own);
         for (at, second) in others {
             let first = namesakes.first_like(second.fence).map(|(first, _)| places[first]);
@@ -45,7 +45,7 @@ fn check_floors(reader: &mut Reader, origins: &[Origin<'_>]) {
         .map(|origin| origin.fence)
         .filter(forgets)
         .collect();
-    let namesakes = Namesakes::of(passing.iter().copied().cloned());
+    let namesakes = FenceIndex::of(passing.iter().copied().cloned());
     for Origin { at, fence } in origins {
         let is_other = |other: &Fenced| {
             let is_twin = forgets(fence) && NamePattern::of_fence(other) == NamePattern::of_fence(fence);

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use super::findings::Mistakes;
+use super::findings::Errors;
 use super::tree::{Node, TEXT_MIB_MAX, Value};
 
 /// Looks a variable up.
@@ -14,7 +14,7 @@ type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
 
 /// Replaces variables everywhere but below keys at the top that begin with `x-`. Such keys only hold anchors.
 /// A value with a wrong variable becomes [`Value::Bad`].
-pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut Mistakes) {
+pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut Errors) {
     let mut expansion = Expansion {
         environment,
         found,
@@ -53,7 +53,7 @@ pub(super) fn variables_at(node: &Node, keys: &[&str]) -> Vec<String> {
 
 struct Expansion<'e> {
     environment: Environment<'e>,
-    found: &'e mut Mistakes,
+    found: &'e mut Errors,
     /// How much text the values may still have.
     bytes_left: usize,
 }

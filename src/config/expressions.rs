@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use regex_automata::nfa::thompson::NFA;
 use regex_automata::util::syntax;
 
-use super::findings::Mistakes;
+use super::findings::Errors;
 use crate::decide::rules::TokenPattern;
 
 /// The expressions that were read so far.
@@ -18,7 +18,7 @@ pub(super) struct Expressions {
 
 impl Expressions {
     /// Reads an expression. At the limit, it tells `problems` to end the reading.
-    pub(super) fn read(&mut self, text: &str, problems: &mut Mistakes) -> Result<TokenPattern, String> {
+    pub(super) fn read(&mut self, text: &str, problems: &mut Errors) -> Result<TokenPattern, String> {
         if let Some(known) = self.known.get(text) {
             return Ok(known.clone());
         }

@@ -12,7 +12,7 @@ pub(super) struct Findings<const MAX: usize> {
 }
 
 /// The problems.
-pub(super) type Mistakes = Findings<100>;
+pub(super) type Errors = Findings<100>;
 /// The warnings.
 pub(super) type Warnings = Findings<1000>;
 

@@ -160,7 +160,7 @@ pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -
 pub(crate) fn variables_of_admin_bind(path: &Path) -> Vec<String> {
     // A pipe can't be read a second time.
     let text = path.is_file().then(|| read_file(path).ok()).flatten();
-    let root = text.and_then(|text| tree::read(&text, &mut findings::Mistakes::default()));
+    let root = text.and_then(|text| tree::read(&text, &mut findings::Errors::default()));
     root.map_or_else(Vec::new, |root| expand::variables_at(&root, &["admin", "bind"]))
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 
 use super::expressions::Expressions;
-use super::findings::{Mistakes, Warnings};
+use super::findings::{Errors, Warnings};
 use super::hint::{self, Protocols};
 use super::problem::At;
 use super::shape::Key;
@@ -122,7 +122,7 @@ impl Places {
 /// What was found so far.
 #[derive(Debug, Default)]
 pub struct Reader {
-    pub(super) problems: Mistakes,
+    pub(super) problems: Errors,
     pub(super) warnings: Warnings,
     /// The entries of `locks`, which are read before the listeners.
     pub(super) guards: Arc<Guards>,

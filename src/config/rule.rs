@@ -150,14 +150,14 @@ impl TermKeys {
             allow: self.allow.clone(),
             missing: self.missing,
             mode: self.mode,
-            drain_timeout: self.patience(reader, settle_after),
+            drain_timeout: self.checked_drain_timeout(reader, settle_after),
             ..RuleTerms::default()
         }
     }
 
     /// How long a request may wait for older writes. `settle_after` is how long a lost write may still take
     /// effect.
-    fn patience(&self, reader: &mut Reader, settle_after: Duration) -> Duration {
+    fn checked_drain_timeout(&self, reader: &mut Reader, settle_after: Duration) -> Duration {
         let Some(drain_timeout) = self.drain_timeout else {
             let patience = settle_after.saturating_add(DRAIN_MARGIN);
             reader.imply(&self.places, "drain_timeout", show_duration(patience));

@@ -80,7 +80,7 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
              accepted, so stop the gate and run: {}",
             quoted(whole),
             listed.join(" and "),
-            uniting(&old, whole)
+            merge_command(&old, whole)
         )
     })
 }
@@ -120,7 +120,7 @@ fn decide(
         Err(why) if old.is_empty() => return Err(why),
         Err(_) => return Err(format!("{found}; write the whole path of this gate's marks")),
     };
-    let (shown, command) = (quoted(&at_home), uniting(old, &at_home));
+    let (shown, command) = (quoted(&at_home), merge_command(old, &at_home));
     match (old.is_empty(), may_hold_marks(&at_home)) {
         (true, true) => Ok((at_home, None)),
         (true, false) => {
@@ -146,7 +146,7 @@ fn decide(
 }
 
 /// The command that imports the old stores into the new one, and renames them. An import never lowers a mark.
-fn uniting(old: &[PathBuf], new: &Path) -> String {
+fn merge_command(old: &[PathBuf], new: &Path) -> String {
     let new = quoted(new);
     let one = |old: &PathBuf| {
         let mut moved = old.with_added_extension("moved");

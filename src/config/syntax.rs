@@ -123,12 +123,12 @@ fn indent(line: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::findings::Mistakes;
+    use super::super::findings::Errors;
     use super::super::tree;
 
     /// The first complaint about a text, with its line.
     fn complaint(text: &str) -> (usize, String) {
-        let mut found = Mistakes::default();
+        let mut found = Errors::default();
         tree::read(text, &mut found);
         let first = found.in_order("f", "problems").remove(0);
         (first.at.unwrap().line, first.message)

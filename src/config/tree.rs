@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, StrInput};
 
-use super::findings::Mistakes;
+use super::findings::Errors;
 use super::problem::At;
 use super::syntax;
 
@@ -62,13 +62,13 @@ pub(super) fn implied(text: &str, at: At) -> Node {
         let value = scalar(text, ScalarStyle::Plain);
         return Node { at, value };
     }
-    let mut node = read(text, &mut Mistakes::default()).expect("a default is YAML");
+    let mut node = read(text, &mut Errors::default()).expect("a default is YAML");
     place(&mut node, at);
     node
 }
 
 /// Reads a text. There is no tree if the text is not YAML, or too large.
-pub(super) fn read(text: &str, found: &mut Mistakes) -> Option<Node> {
+pub(super) fn read(text: &str, found: &mut Errors) -> Option<Node> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = TreeReader {
         text,
@@ -90,7 +90,7 @@ struct TreeReader<'t> {
     anchors: HashMap<usize, (Node, Size)>,
     /// The size of all that was read.
     size: Size,
-    found: &'t mut Mistakes,
+    found: &'t mut Errors,
 }
 
 /// The size of a tree, with aliases counted in full.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::sessions::Rival;
+use super::sessions::StricterRules;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
@@ -336,13 +336,13 @@ impl<P: Protocol> AnyGate for Gate<P> {
         let stricter = rivals.iter().filter_map(|rival| match typed::<P>(*rival) {
             Some(rival) => {
                 let is_stricter = P::rules(&rival.settings).is_stricter_than(P::rules(&self.settings));
-                is_stricter.then(|| Rival::SameProtocol(Arc::clone(&rival.settings)))
+                is_stricter.then(|| StricterRules::SameProtocol(Arc::clone(&rival.settings)))
             }
             None => {
                 let mut rules = rival.rule_counters().into_iter().filter_map(|(rule, _)| rule);
                 rules
                     .any(|rule| rule.mode == Mode::Enforce)
-                    .then_some(Rival::OtherProtocol)
+                    .then_some(StricterRules::OtherProtocol)
             }
         });
         self.sessions.end_outdated(stricter.collect(), follows)

@@ -16,13 +16,13 @@ use parking_lot::Mutex;
 /// The open sessions of a gate whose settings have the type `S`.
 pub(crate) struct OpenSessions<S> {
     list: Mutex<List<S>>,
-    has_rivals: AtomicBool,
+    has_stricter_rules: AtomicBool,
     /// The present rules are stricter than this gate's, whether its sessions follow them or not.
     is_overruled: AtomicBool,
 }
 
 /// Rules of the present configuration that could stop a write which this gate lets through.
-pub(super) enum Rival<S> {
+pub(super) enum StricterRules<S> {
     /// The settings with these rules.
     SameProtocol(Arc<S>),
     /// Rules of another protocol, which can't be compared with this gate's.
@@ -43,7 +43,7 @@ struct List<S> {
     open: HashMap<u64, (Arc<Signal>, Obeys<S>)>,
     next: u64,
     /// They stay here for sessions that open after the reload: a client may have connected just before it.
-    rivals: Vec<Rival<S>>,
+    rivals: Vec<StricterRules<S>>,
 }
 
 #[derive(Default)]
@@ -83,8 +83,8 @@ impl<S> OpenSessions<S> {
     }
 
     /// Whether a request that begins under this gate could write past the present rules.
-    pub(crate) fn has_rivals(&self) -> bool {
-        self.has_rivals.load(Ordering::Relaxed)
+    pub(crate) fn has_stricter_rules(&self) -> bool {
+        self.has_stricter_rules.load(Ordering::Relaxed)
     }
 
     /// How many loose sessions could write past the present rules.
@@ -99,11 +99,12 @@ impl<S> OpenSessions<S> {
 
     /// Tells the sessions to end that could write past these rules, unless they `follow` the reload. Returns their
     /// number.
-    pub(super) fn end_outdated(&self, rivals: Vec<Rival<S>>, follow: bool) -> usize {
+    pub(super) fn end_outdated(&self, rivals: Vec<StricterRules<S>>, follow: bool) -> usize {
         self.is_overruled.store(!rivals.is_empty(), Ordering::Relaxed);
         let rivals = if follow { Vec::new() } else { rivals };
         let mut list = self.list.lock();
-        self.has_rivals.store(!rivals.is_empty(), Ordering::Relaxed);
+        self.has_stricter_rules
+            .store(!rivals.is_empty(), Ordering::Relaxed);
         list.rivals = rivals;
         let outdated = list
             .open
@@ -156,10 +157,10 @@ impl Signal {
     }
 }
 
-fn is_outdated<S>(obeys: &Obeys<S>, rivals: &[Rival<S>]) -> bool {
+fn is_outdated<S>(obeys: &Obeys<S>, rivals: &[StricterRules<S>]) -> bool {
     rivals.iter().any(|rival| match rival {
-        Rival::SameProtocol(settings) => !obeys(settings),
-        Rival::OtherProtocol => true,
+        StricterRules::SameProtocol(settings) => !obeys(settings),
+        StricterRules::OtherProtocol => true,
     })
 }
 
@@ -178,7 +179,7 @@ impl<S> Default for OpenSessions<S> {
         };
         OpenSessions {
             list: Mutex::new(list),
-            has_rivals: AtomicBool::new(false),
+            has_stricter_rules: AtomicBool::new(false),
             is_overruled: AtomicBool::new(false),
         }
     }
@@ -187,7 +188,7 @@ impl<S> Default for OpenSessions<S> {
 impl<S> fmt::Debug for OpenSessions<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OpenSessions")
-            .field("has_rivals", &self.has_rivals)
+            .field("has_stricter_rules", &self.has_stricter_rules)
             .finish_non_exhaustive()
     }
 }

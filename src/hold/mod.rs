@@ -39,7 +39,7 @@ use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
 use self::via::Via;
-use crate::base::url::Doubtful;
+use crate::base::url::Redactor;
 use crate::decide::rules::is_field_name;
 use crate::locks::{self, Lease};
 
@@ -95,7 +95,7 @@ struct Plan<'a> {
 
 /// Runs a command under a lock.
 pub(crate) fn run(options: &Options) -> ExitCode {
-    say::hide(options.locks.iter().map(|lock| Doubtful::of(&lock.url)).collect());
+    say::hide(options.locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
     locks::warnings::show_with(|text| say!("warning: {text}"));
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.

@@ -7,7 +7,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use crate::base::url::Doubtful;
+use crate::base::url::Redactor;
 
 enum Line {
     Text(String),
@@ -15,7 +15,7 @@ enum Line {
     End(Sender<()>),
 }
 
-static HIDDEN: OnceLock<Vec<Doubtful>> = OnceLock::new();
+static HIDDEN: OnceLock<Vec<Redactor>> = OnceLock::new();
 static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
@@ -38,7 +38,7 @@ macro_rules! say {
 pub(super) use say;
 
 /// No later message shows these words.
-pub(super) fn hide(words: Vec<Doubtful>) {
+pub(super) fn hide(words: Vec<Redactor>) {
     HIDDEN.get_or_init(|| words);
 }
 

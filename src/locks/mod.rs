@@ -45,7 +45,7 @@ pub use self::postgres::Server as PostgresServer;
 pub(crate) use self::redis::sentinel_service;
 pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};
-use crate::base::url::{Doubtful, Parts, is_secret};
+use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 
 /// One lock at some service.
@@ -353,7 +353,7 @@ impl Service {
     fn name_for_gate(&self, text: &str, url: &Url) -> Option<String> {
         // A wrongly written URL can have a part of its password where the name stands.
         let is_in_path = self.form == Form::Name && !url.is_named_apart;
-        let may_be_secret = is_in_path && Doubtful::of(text).hidden_in(&url.name) != url.name;
+        let may_be_secret = is_in_path && Redactor::of(text).hidden_in(&url.name) != url.name;
         (!may_be_secret).then(|| self.naming.plain(&url.name).to_owned())
     }
 }
@@ -396,7 +396,7 @@ impl ServiceUrl {
             password: None,
             format,
         };
-        let hide = |error: String| Doubtful::of(text).hidden_in(&error);
+        let hide = |error: String| Redactor::of(text).hidden_in(&error);
         url.observer().map(|_| url).map_err(hide)
     }
 

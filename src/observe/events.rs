@@ -102,10 +102,10 @@ impl Events {
 
     /// Reports what `what` builds, if a client listens.
     pub fn tell(&self, what: impl FnOnce() -> Happening) {
-        self.tell_with(&Remarks::default(), what);
+        self.publish_with(&Remarks::default(), what);
     }
 
-    pub(super) fn tell_with(&self, remarks: &Remarks, what: impl FnOnce() -> Happening) {
+    pub(super) fn publish_with(&self, remarks: &Remarks, what: impl FnOnce() -> Happening) {
         if self.wanted() {
             let mut wakers = Vec::new();
             self.note(&mut self.0.state.lock(), what(), remarks, &mut wakers);
@@ -290,7 +290,7 @@ mod tests {
         let again = follower.position();
         raise(&events, 3);
         assert_eq!(told(&mut follower), [Ok(again.sequence + 1)]);
-        // No event happened while the client was away, so it has missed nothing.
+        // No event happened while the client was disconnected, so it has missed nothing.
         let (seen, _) = (follower.position(), drop(follower));
         nobody_for_long(&events);
         assert_eq!(told(&mut events.follow(Some(Some(seen))).unwrap()), []);

@@ -193,7 +193,7 @@ impl Metrics {
         }
         self.recent.note_raise(&raise, raiser);
         let text = |token| Text::of(raise.format.show(token));
-        self.events.tell_with(&remarks, || Happening::Raised {
+        self.events.publish_with(&remarks, || Happening::Raised {
             resource: Text::of(raise.resource),
             token: text(raise.token),
             highest: raise.highest.map(text),

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::succession::{replaced_by, successors};
 use crate::config::means_the_same;
-use crate::decide::rules::{Fenced, Kinds, Misfits, Mode, Namesakes};
+use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{SettleAfter, StoreError};
@@ -108,7 +108,7 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
 
 /// A warning for each rule that only observes a resource which was protected before.
 fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
-    let enforced = LazyCell::new(|| Namesakes::of(before.fences().filter(|old| old.mode == Mode::Enforce)));
+    let enforced = LazyCell::new(|| FenceIndex::of(before.fences().filter(|old| old.mode == Mode::Enforce)));
     let weakened = after
         .fences()
         .filter(|new| new.mode == Mode::Observe && enforced.first_like(new).is_some());

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use crate::config::{Configured, Listener, Target};
-use crate::decide::rules::{Fenced, Namesakes};
+use crate::decide::rules::{FenceIndex, Fenced};
 use crate::gate::Settings;
 
 /// A listener of a configuration.
@@ -82,7 +82,7 @@ pub fn may_share_data(old: &Listener, fences: &[Fenced], new: &One) -> bool {
         }
         (target, other) => target == other,
     };
-    let others = LazyCell::new(|| Namesakes::of(new.fences.iter().map(|(_, other)| other.clone())));
+    let others = LazyCell::new(|| FenceIndex::of(new.fences.iter().map(|(_, other)| other.clone())));
     is_same_server
         || old.bind == new.listener.bind
         || fences.iter().any(|fence| others.first_like(fence).is_some())

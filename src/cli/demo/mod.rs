@@ -6,12 +6,12 @@
 //! the processes end too. The folder stays only if the demo is killed.
 
 mod http;
+mod output;
 mod process;
-mod second;
-mod stage;
+mod setup;
 mod store;
 mod story;
-mod tell;
+mod with_hold;
 mod worker;
 
 use std::future::poll_fn;
@@ -27,10 +27,10 @@ pub use store::{StoreArgs, run as run_store};
 pub use worker::{WorkerArgs, run as run_worker};
 
 use super::failed::Failed;
+use output::{explain, heading, print};
 use process::because;
-use stage::{LEASE, Lock, Server, ask_store, start_gate, start_store};
+use setup::{LEASE, Lock, Server, ask_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
-use tell::{explain, heading, print};
 
 /// Show a paused lock holder's late write corrupting a real store, and the gate refusing it
 #[derive(clap::Args, Debug)]
@@ -47,7 +47,7 @@ pub struct DemoArgs {
 pub fn run(args: &DemoArgs) -> ExitCode {
     match block_on(play_until_signal(args)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.tell(),
+        Err(failed) => failed.report(),
     }
 }
 
@@ -132,7 +132,7 @@ async fn play(args: &DemoArgs, folder: &Path) -> Result<Servers, Failed> {
         begin.elapsed().as_secs_f64()
     ));
     if let Some((gate, _)) = &gate {
-        second::play(folder, store.address, gate.address).await?;
+        with_hold::play(folder, store.address, gate.address).await?;
     }
     Ok(Servers { store, gate })
 }

@@ -27,7 +27,7 @@ pub struct StoreArgs {
 pub fn run(args: &StoreArgs) -> ExitCode {
     match super::block_on(serve(args)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.tell(),
+        Err(failed) => failed.report(),
     }
 }
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
+use super::output::{heading, step};
 use super::process::signal;
-use super::stage::{Booking, LEASE, Lock, Worker, ask_store};
-use super::tell::{heading, step};
+use super::setup::{Booking, LEASE, Lock, Worker, ask_store};
 use super::worker::balance;
 use crate::cli::failed::Failed;
 
@@ -79,7 +79,7 @@ impl Story {
     pub async fn play(&mut self, act: &Act) -> Result<(), Failed> {
         heading(act.title);
         let path = self.open(act).await?;
-        let mut a = self.hire(A, &path)?;
+        let mut a = self.start_worker(A, &path)?;
         let old = self.lock_and_read(&mut a, OPENING).await?;
         step("A", "asks the lock service once more: \"yes, it is still yours\"");
         let mut half = String::new();
@@ -156,7 +156,7 @@ impl Story {
         Ok(path)
     }
 
-    fn hire(&self, booking: Booking, path: &str) -> Result<Worker, Failed> {
+    fn start_worker(&self, booking: Booking, path: &str) -> Result<Worker, Failed> {
         Worker::start(booking, self.gate.unwrap_or(self.store), path)
     }
 
@@ -192,7 +192,7 @@ impl Story {
 
     /// B does its whole work while A stands still. Returns its token.
     async fn book_undisturbed(&mut self, act: &Act, path: &str) -> Result<u64, Failed> {
-        let mut b = self.hire(B, path)?;
+        let mut b = self.start_worker(B, path)?;
         let token = self.lock_and_read(&mut b, OPENING).await?;
         let begin = Instant::now();
         self.write(&mut b, token).await?;

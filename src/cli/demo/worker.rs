@@ -40,7 +40,7 @@ pub fn run(args: &WorkerArgs) -> ExitCode {
     };
     match super::block_on(booking) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.tell(),
+        Err(failed) => failed.report(),
     }
 }
 
@@ -49,22 +49,22 @@ async fn book(args: &WorkerArgs) -> io::Result<()> {
         let account = Target {
             address: args.server,
             path: &args.path,
-            token: Some(tell("lock")?.parse().map_err(io::Error::other)?),
+            token: Some(report("lock")?.parse().map_err(io::Error::other)?),
         };
         let read = account.ask("GET", b"").await?;
         let mut text = String::from_utf8(read.body).map_err(io::Error::other)?;
         let balance = balance(&text).filter(|_| read.status == 200);
         let balance =
             balance.ok_or_else(|| io::Error::other(format!("status {}: {text:.200}", read.status)))?;
-        tell(&format!("read {balance}"))?;
+        report(&format!("read {balance}"))?;
         text.push_str(&format!("{} {:+}\n", args.name, args.amount));
-        tell("renew")?;
+        report("renew")?;
         let (sent, answer) = write(account, text.as_bytes()).await?;
         let (status, reason) = (answer.status, answer.field("Fencegate-Reason"));
         let highest = answer.field("Fencing-Token-Highest");
-        tell(format!("answer {sent} {status} {reason} {highest}").trim_end())?;
+        report(format!("answer {sent} {status} {reason} {highest}").trim_end())?;
         if status == 200 {
-            return tell("release").map(drop);
+            return report("release").map(drop);
         }
         // The write was refused. What was computed from the old read is worthless: the lock again, and a new
         // read.
@@ -76,7 +76,7 @@ async fn write(object: Target<'_>, body: &[u8]) -> io::Result<(usize, Answer)> {
     let mut stream = object.begin("PUT", body.len()).await?;
     let (first, rest) = body.split_at(body.len() / 2);
     stream.write_all(first).await?;
-    tell(&format!("half {} of {} bytes", first.len(), body.len()))?;
+    report(&format!("half {} of {} bytes", first.len(), body.len()))?;
     // As good clients do, it doesn't send the rest if an answer is there already.
     if timeout(Duration::from_millis(1), stream.readable()).await.is_ok() {
         return Ok((first.len(), read_answer(stream).await?));
@@ -86,7 +86,7 @@ async fn write(object: Target<'_>, body: &[u8]) -> io::Result<(usize, Answer)> {
 }
 
 /// Tells the demo a step, and waits for its line.
-fn tell(step: &str) -> io::Result<String> {
+fn report(step: &str) -> io::Result<String> {
     writeln!(io::stdout(), "{step}")?;
     let mut line = String::new();
     if io::stdin().read_line(&mut line)? == 0 {

@@ -16,7 +16,7 @@ use super::scratch::{Scratch, Unfit};
 use super::sent::only;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
 use super::{
-    Former, Locks, Policy, RuleTerms, Said, Sender, Sent, Shape, ShapePart, TokenPattern, Unmatched,
+    FieldValue, Former, Locks, Policy, RuleTerms, Sender, Sent, Shape, ShapePart, TokenPattern, Unmatched,
 };
 use crate::base::{Reason, TokenFormat};
 
@@ -213,7 +213,7 @@ impl DatabaseRules {
     fn finds_token(&self, login: &Login) -> bool {
         let mut enforcing = self.samples().filter(|rule| rule.mode == super::Mode::Enforce);
         enforcing.any(|rule| {
-            login.said(Label::Tokens, Some(rule)) != Said::Nothing
+            login.said(Label::Tokens, Some(rule)) != FieldValue::Nothing
                 || rule.tokens(login).any(|token| token != Sent::Nothing)
         })
     }

@@ -63,7 +63,7 @@ impl Foreign {
     }
 
     /// What to write in place of a pattern that is refused. `is_valid` says which patterns are accepted.
-    pub(crate) fn cure(&self, is_valid: impl Fn(&str) -> bool) -> Option<String> {
+    pub(crate) fn suggestion(&self, is_valid: impl Fn(&str) -> bool) -> Option<String> {
         let more = match self.syntax {
             _ if self.has_choices => ", and one more rule for each other choice",
             Path if self.sign == "*" && self.meant.rsplit('/').next()?.contains("{name}") => {
@@ -80,7 +80,7 @@ impl Foreign {
 
     /// The warning for `text`, a pattern that is accepted.
     pub(crate) fn warning(&self, text: &str, is_valid: impl Fn(&str) -> bool) -> String {
-        let cure = self.cure(&is_valid).unwrap_or_else(|| {
+        let cure = self.suggestion(&is_valid).unwrap_or_else(|| {
             let own = match self.syntax {
                 Path => {
                     "write {name} for text within a segment, and {*rest} in the last segment for the rest"

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::{Fenced, Mode, NamePattern, Namesakes};
+use super::{FenceIndex, Fenced, Mode, NamePattern};
 use crate::base::TokenFormat;
 
 /// What the rules of one configuration say about forgetting.
@@ -15,7 +15,7 @@ pub(crate) struct Forgetting {
     /// The narrowest pattern comes first.
     passing: Vec<Passing>,
     /// The fences whose marks stay, as far as they could name a passing resource.
-    lasting: Namesakes,
+    lasting: FenceIndex,
 }
 
 impl PartialEq for Forgetting {
@@ -42,7 +42,7 @@ struct Passing {
 
 /// How one mark goes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fate<'f> {
+pub(crate) struct Expiry<'f> {
     /// The pattern of the floor that rises.
     pub(crate) pattern: &'f NamePattern,
     pub(crate) format: TokenFormat,
@@ -57,11 +57,11 @@ impl Forgetting {
             enforced.partition(|fence| fence.shape.forget_after.is_some());
         let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect();
         passing.sort_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
-        let going = Namesakes::of(going);
+        let going = FenceIndex::of(going);
         lasting.retain(|fence| going.first_like(fence).is_some());
         Forgetting {
             passing,
-            lasting: Namesakes::of(lasting),
+            lasting: FenceIndex::of(lasting),
         }
     }
 
@@ -78,11 +78,11 @@ impl Forgetting {
     }
 
     /// `None` if the mark of this resource stays. `format` is that of the mark.
-    pub(crate) fn fate(&self, resource: &str, format: TokenFormat) -> Option<Fate<'_>> {
+    pub(crate) fn fate(&self, resource: &str, format: TokenFormat) -> Option<Expiry<'_>> {
         let fits = |one: &&Passing| one.format.same_kind(format) && one.pattern.fits(resource);
         let mut fitting = self.passing.iter().filter(fits);
         let first = fitting.next()?;
-        self.lasting.first_naming(resource).is_none().then(|| Fate {
+        self.lasting.first_naming(resource).is_none().then(|| Expiry {
             pattern: &first.pattern,
             format: first.format,
             after: fitting.fold(first.after, |longest, other| longest.max(other.after)),

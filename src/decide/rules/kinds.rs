@@ -3,14 +3,14 @@
 //! There are two kinds of tokens: single numbers, and pairs of numbers. If the tokens of a rule change to the
 //! other kind, a comparison with the old mark is meaningless, and stale writes could pass.
 
-use super::{Fenced, Mode, Namesakes};
+use super::{FenceIndex, Fenced, Mode};
 use crate::base::TokenFormat;
 
 /// The fences of all rules that enforce. Rules that only observe have marks of their own.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
-    numbers: Namesakes,
-    pairs: Namesakes,
+    numbers: FenceIndex,
+    pairs: FenceIndex,
 }
 
 /// Collects the stored marks that can't be compared with the tokens of the rules.
@@ -29,8 +29,8 @@ impl Kinds {
         let (pairs, numbers): (Vec<_>, Vec<_>) =
             enforced.partition(|fence| fence.format == TokenFormat::Pair);
         Kinds {
-            numbers: Namesakes::of(numbers),
-            pairs: Namesakes::of(pairs),
+            numbers: FenceIndex::of(numbers),
+            pairs: FenceIndex::of(pairs),
         }
     }
 
@@ -47,7 +47,7 @@ impl Kinds {
             .map(|(_, rival)| rival)
     }
 
-    fn unlike(&self, format: TokenFormat) -> &Namesakes {
+    fn unlike(&self, format: TokenFormat) -> &FenceIndex {
         match format.same_kind(TokenFormat::Pair) {
             true => &self.numbers,
             false => &self.pairs,

@@ -7,6 +7,7 @@
 
 mod allow;
 pub mod database;
+mod fence_index;
 mod fold;
 mod foreign;
 mod forgetting;
@@ -19,7 +20,6 @@ mod kinds;
 mod miss;
 mod name_pattern;
 mod named;
-mod namesakes;
 mod overlap;
 mod pieces;
 pub mod redis;
@@ -38,6 +38,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::allow::{Allow, CertPattern, Sender};
+pub(crate) use self::fence_index::FenceIndex;
+pub use self::fence_index::Fenced;
 pub(crate) use self::foreign::{Syntax, warning_about_glob};
 pub(crate) use self::forgetting::Forgetting;
 pub(crate) use self::former::take_over_all;
@@ -45,17 +47,15 @@ pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
 pub use self::http::{
-    Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule,
-    RuleSet, SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
+    Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule, RuleSet,
+    SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
 pub(crate) use self::http::{Judged, PathFrom};
 pub use self::index::Demands;
 pub use self::kinds::{Kinds, Misfits};
-pub use self::namesakes::Fenced;
 pub(crate) use self::miss::Miss;
 pub(crate) use self::name_pattern::NamePattern;
-pub(crate) use self::named::{BY_LOCK, LIST_BYTES_MAX, LOCKS_MAX, Locks, Said, changes_locks};
-pub(crate) use self::namesakes::Namesakes;
+pub(crate) use self::named::{BY_LOCK, FieldValue, LIST_BYTES_MAX, LOCKS_MAX, Locks, changes_locks};
 pub use self::overlap::Renaming;
 pub(crate) use self::overlap::{covered, rivals};
 pub use self::scope::Scope;

@@ -17,14 +17,14 @@ use crate::base::{Labels, TokenFormat};
 pub(crate) struct Locks<'a> {
     pub(crate) guards: &'a Guards,
     /// The name of the lock from which the token in the rule's usual place comes.
-    pub(crate) name: Said<'a>,
+    pub(crate) name: FieldValue<'a>,
     /// The tokens of several locks.
-    pub(crate) list: Said<'a>,
+    pub(crate) list: FieldValue<'a>,
 }
 
 /// The value of a field, not read yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Said<'a> {
+pub(crate) enum FieldValue<'a> {
     #[default]
     Nothing,
     Once(&'a [u8]),
@@ -39,12 +39,12 @@ pub(super) enum Choice {
     Foreign,
 }
 
-impl<'a> Said<'a> {
+impl<'a> FieldValue<'a> {
     /// Adds one more value of the field.
     pub(crate) fn add(&mut self, value: &'a [u8]) {
         *self = match self {
-            Said::Nothing => Said::Once(value),
-            Said::Once(_) | Said::Twice => Said::Twice,
+            FieldValue::Nothing => FieldValue::Once(value),
+            FieldValue::Once(_) | FieldValue::Twice => FieldValue::Twice,
         };
     }
 }
@@ -55,14 +55,20 @@ impl<'a> Locks<'a> {
     pub(crate) fn of(labels: &'a Labels, guards: &'a Guards) -> Locks<'a> {
         Locks {
             guards,
-            name: labels.lock.as_deref().map_or(Said::Nothing, Said::Once),
-            list: labels.tokens.as_deref().map_or(Said::Nothing, Said::Once),
+            name: labels
+                .lock
+                .as_deref()
+                .map_or(FieldValue::Nothing, FieldValue::Once),
+            list: labels
+                .tokens
+                .as_deref()
+                .map_or(FieldValue::Nothing, FieldValue::Once),
         }
     }
 
     /// Checks the form of the name and of the list, for a protocol that can refuse them before any request.
     pub(super) fn check(&self) -> Result<(), &'static str> {
-        if let Said::Once(name) = self.name {
+        if let FieldValue::Once(name) = self.name {
             checked(name)?;
         }
         self.listed(None).map(drop)
@@ -71,19 +77,19 @@ impl<'a> Locks<'a> {
     /// A client that names no lock.
     pub(crate) const NONE: Locks<'static> = Locks {
         guards: Guards::NONE,
-        name: Said::Nothing,
-        list: Said::Nothing,
+        name: FieldValue::Nothing,
+        list: FieldValue::Nothing,
     };
 
     /// Whether the token in the usual place counts for every resource.
     #[inline]
     pub(super) fn choose_nothing(&self) -> bool {
-        !self.has_list() && (self.name == Said::Nothing || self.guards.is_empty())
+        !self.has_list() && (self.name == FieldValue::Nothing || self.guards.is_empty())
     }
 
     #[inline]
     pub(crate) fn has_list(&self) -> bool {
-        self.list != Said::Nothing
+        self.list != FieldValue::Nothing
     }
 
     /// Reads the token in the rule's usual place. Beside a list, [`BY_LOCK`] stands for none.
@@ -114,9 +120,9 @@ impl<'a> Locks<'a> {
             });
         };
         let is_own = match self.name {
-            Said::Nothing => false,
-            Said::Once(name) => is_name_of(checked(name)?, &guard),
-            Said::Twice => return Err("the lock's name was sent twice"),
+            FieldValue::Nothing => false,
+            FieldValue::Once(name) => is_name_of(checked(name)?, &guard),
+            FieldValue::Twice => return Err("the lock's name was sent twice"),
         };
         let Some(text) = listed else {
             return Ok(if is_own {
@@ -135,10 +141,10 @@ impl<'a> Locks<'a> {
     /// Checks the whole list, and returns the text of this lock's token.
     fn listed(&self, guard: Option<&Guard<'_>>) -> Result<Option<&'a [u8]>, &'static str> {
         let list = match self.list {
-            Said::Nothing => return Ok(None),
-            Said::Once(list) if list.len() > LIST_BYTES_MAX => return Err(TOO_LONG),
-            Said::Once(list) => list,
-            Said::Twice => return Err("the list of tokens was sent twice"),
+            FieldValue::Nothing => return Ok(None),
+            FieldValue::Once(list) if list.len() > LIST_BYTES_MAX => return Err(TOO_LONG),
+            FieldValue::Once(list) => list,
+            FieldValue::Twice => return Err("the list of tokens was sent twice"),
         };
         let mut found = None;
         for (index, entry) in entries(list).enumerate() {
@@ -158,12 +164,12 @@ impl<'a> Locks<'a> {
     #[cold]
     pub(super) fn why_foreign(&self, resource: &str) -> String {
         let name = match self.name {
-            Said::Once(name) => Some(name),
-            Said::Nothing | Said::Twice => None,
+            FieldValue::Once(name) => Some(name),
+            FieldValue::Nothing | FieldValue::Twice => None,
         };
         let listed = match self.list {
-            Said::Once(list) => entries(list).flatten().map(|(name, _)| name).collect(),
-            Said::Nothing | Said::Twice => Vec::new(),
+            FieldValue::Once(list) => entries(list).flatten().map(|(name, _)| name).collect(),
+            FieldValue::Nothing | FieldValue::Twice => Vec::new(),
         };
         let all: Vec<&[u8]> = name.into_iter().chain(listed).collect();
         let shown = all.iter().take(SHOWN_MAX);
@@ -236,7 +242,7 @@ const NO_NAME: &str = "a lock's name must be one name of 1 to 1024 bytes, with %
 
 #[cfg(test)]
 mod tests {
-    use super::{Choice, Locks, Said};
+    use super::{Choice, FieldValue, Locks};
     use crate::base::{Token, TokenFormat};
     use crate::decide::rules::LockNames;
     use crate::decide::rules::guard::Guards;
@@ -248,10 +254,10 @@ mod tests {
         usual: Option<u128>,
     ) -> Result<Option<u128>, &'static str> {
         let guards = Guards::new([LockNames::parse("table/{t}", "tables/{t}").unwrap()]);
-        fn said(text: &str) -> Said<'_> {
+        fn said(text: &str) -> FieldValue<'_> {
             match text {
-                "-" => Said::Nothing,
-                text => Said::Once(text.as_bytes()),
+                "-" => FieldValue::Nothing,
+                text => FieldValue::Once(text.as_bytes()),
             }
         }
         let locks = Locks {

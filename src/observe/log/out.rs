@@ -168,14 +168,14 @@ impl Out {
         self.astray = followed.is_err();
         let batch = std::mem::take(&mut self.batch);
         if self.put(&batch) {
-            self.tell_dropped();
+            self.report_dropped();
         }
         self.batch = batch;
         self.batch.clear();
     }
 
     /// Reports how many lines are missing, once writing works again.
-    fn tell_dropped(&mut self) {
+    fn report_dropped(&mut self) {
         let dropped = self.state.dropped();
         if dropped > self.told {
             let line = self.style.dropped_lines(dropped - self.told);

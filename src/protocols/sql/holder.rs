@@ -19,7 +19,7 @@ use crate::base::{Buf, ClientCert, Reason};
 use crate::decide::fence::Claim;
 use crate::decide::rules::database::{DatabaseRule, Label, Login};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::decide::rules::{Missing, Rules, Said, Scope, Sender};
+use crate::decide::rules::{FieldValue, Missing, Rules, Scope, Sender};
 use crate::gate::admission::{self, Entrance, Refusal, ask, asks_of};
 use crate::gate::upstream::{Conn, Use};
 use crate::gate::{
@@ -264,8 +264,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         (self.claims, self.watch) = (self.claims_of(&self.login), None);
         self.look_for_unread_token();
         let said = |label| match self.login.said(label, self.rule()) {
-            Said::Once(text) => Some(text),
-            Said::Nothing | Said::Twice => None,
+            FieldValue::Once(text) => Some(text),
+            FieldValue::Nothing | FieldValue::Twice => None,
         };
         self.stated = Stated::of(said(Label::Holder), said(Label::Lock));
     }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use super::admitted::Admitted;
 use super::opening::Opening;
 use super::session::Session;
-use super::standing::Standing;
 use super::{ProxyProtocol, Settings, Subject};
 use crate::base::{Buf, Reason};
 use crate::decide::rules::Sender;
@@ -51,14 +51,14 @@ impl Subject<'_> {
             cert: opening.cert.as_ref(),
         };
         let claims = &mut self.scratch.claims;
-        let standing = opening.judge(|opening, labels| {
+        let admitted = opening.judge(|opening, labels| {
             self.gate.settings.rule.extract(opening, &labels, &from, claims);
             self.stated = Stated::of(labels.holder.as_deref(), labels.lock.as_deref());
-            Standing::new(opening, labels, &from, claims)
+            Admitted::new(opening, labels, &from, claims)
         });
         self.gate
             .sessions
-            .open_unless(move |settings| standing.obeys(&settings.rule))
+            .open_unless(move |settings| admitted.obeys(&settings.rule))
     }
 
     /// Lets the session through, if its tokens are good, and connects to the backend.
@@ -86,7 +86,7 @@ impl Subject<'_> {
         )
         .await?;
         if let Some(observed) = &entered.observed {
-            gate.tell(self.who, &self.stated, observed, true);
+            gate.report(self.who, &self.stated, observed, true);
         }
         if self.scratch.claims.is_uncompared()
             && let Some(miss) = opening.judge(|opening, _| rule.miss(opening))

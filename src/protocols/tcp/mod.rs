@@ -6,11 +6,11 @@
 //! doesn't know: a refused client is reset, and the log says why.
 
 mod admit;
+mod admitted;
 mod explain;
 mod opening;
 mod session;
 mod settings;
-mod standing;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -83,14 +83,14 @@ impl Gate {
     /// Counts and logs the refusal of a session, and resets its client.
     fn refuse(&self, client: Option<Stream>, who: Origin, stated: &Stated, refusal: &Refusal) {
         self.counters().count_refused(refusal.reason, false);
-        self.tell(who, stated, refusal, false);
+        self.report(who, stated, refusal, false);
         if let Some(client) = client {
             client.reset();
         }
     }
 
     /// Logs a refusal. `observed`: the rule only observes, and the session goes on.
-    fn tell(&self, who: Origin, stated: &Stated, refusal: &Refusal, observed: bool) {
+    fn report(&self, who: Origin, stated: &Stated, refusal: &Refusal, observed: bool) {
         let keeper = self.current_keeper.get();
         let event = events::Refusal {
             rule: Some(&self.settings.rule.name),

@@ -44,7 +44,7 @@ pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// Whether a message of the server is a changed setting or a notification.
-pub(crate) fn is_news(answer: &[u8]) -> bool {
+pub(crate) fn is_async_message(answer: &[u8]) -> bool {
     matches!(answer[0], b'S' | b'A')
 }
 

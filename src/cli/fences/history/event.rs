@@ -16,9 +16,9 @@ pub(super) struct Event {
     pub(super) before: Option<String>,
     pub(super) by: Option<String>,
     /// Who the client says it is, and which lock it names.
-    pub(super) client: Said,
+    pub(super) client: ClientLabels,
     /// For a stale token: the same of the client that has raised the mark.
-    raiser: Said,
+    raiser: ClientLabels,
     /// A read has made this raise, or the raise that has shut out this write.
     pub(super) by_read: bool,
     detail: String,
@@ -26,7 +26,7 @@ pub(super) struct Event {
 
 /// A client's own statement.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Said {
+pub(super) struct ClientLabels {
     pub(super) holder: Option<String>,
     pub(super) lock: Option<String>,
 }
@@ -53,8 +53,8 @@ impl Event {
             token: None,
             before: None,
             by: None,
-            client: Said::default(),
-            raiser: Said::default(),
+            client: ClientLabels::default(),
+            raiser: ClientLabels::default(),
             by_read: false,
             detail,
         }
@@ -85,7 +85,7 @@ impl Event {
             let value = line.get(one).or(line.get(other));
             value.filter(|value| !value.is_empty()).map(str::to_owned)
         };
-        let said = |holder, lock| Said {
+        let said = |holder, lock| ClientLabels {
             holder: line.get(holder).map(str::to_owned),
             lock: line.get(lock).map(str::to_owned),
         };

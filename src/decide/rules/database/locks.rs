@@ -1,7 +1,7 @@
 //! The startup options and connection attributes in which a login names its locks and its holder.
 
 use super::{DatabaseRule, Login, LoginField, LoginSource, Naming};
-use crate::decide::rules::{Guards, Locks, Said};
+use crate::decide::rules::{FieldValue, Guards, Locks};
 
 /// What a login can say beside its token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,8 +44,8 @@ impl Label {
 
 impl Login {
     /// The value of a label, for a session under this rule.
-    pub(crate) fn said(&self, label: Label, rule: Option<&DatabaseRule>) -> Said<'_> {
-        let mut said = Said::Nothing;
+    pub(crate) fn said(&self, label: Label, rule: Option<&DatabaseRule>) -> FieldValue<'_> {
+        let mut said = FieldValue::Nothing;
         for (name, value) in &self.settings {
             if Label::under(rule, name) == Some(label) {
                 said.add(value);

@@ -1,7 +1,7 @@
 //! What differs if a token belongs to a transaction: the client adds tokens and resources to its login one by one.
 
 use super::{DatabaseFence, DatabaseRule, DatabaseRules, Label, Login, Naming};
-use crate::decide::rules::{Missing, Said, Scope, Sent};
+use crate::decide::rules::{FieldValue, Missing, Scope, Sent};
 
 impl DatabaseRules {
     /// How long a token counts in the sessions of this rule.
@@ -30,7 +30,7 @@ impl DatabaseRule {
     }
 
     fn has_list(&self, login: &Login) -> bool {
-        login.said(Label::Tokens, Some(self)) != Said::Nothing
+        login.said(Label::Tokens, Some(self)) != FieldValue::Nothing
     }
 }
 

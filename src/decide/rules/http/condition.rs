@@ -4,7 +4,7 @@
 //! backends, the request is refused. Otherwise a client could bypass a rule by an odd spelling.
 
 use super::host::{self, Host};
-use super::query::{self, Field, Likeness, Plus};
+use super::query::{self, Field, Plus, TextMatch};
 use super::request::{Asked, Tried};
 use crate::base::field::same_variable;
 use crate::decide::rules::fold::folded;
@@ -120,11 +120,11 @@ fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, 
     }
     let text = String::from_utf8_lossy(first.value);
     match value.compare(text.trim_matches([' ', '\t']), fold_case) {
-        Likeness::Same => Tried::Matches,
-        Likeness::Near => Tried::Unclear(
+        TextMatch::Same => Tried::Matches,
+        TextMatch::Near => Tried::Unclear(
             "a header field's value differs from the one that the rule asks for only in letter case, or in the text around it",
         ),
-        Likeness::Other => Tried::OtherHeader(index),
+        TextMatch::Other => Tried::OtherHeader(index),
     }
 }
 
@@ -149,8 +149,8 @@ fn query_field(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: b
         return Tried::Unclear("a query field that the rule asks for has a bad encoding");
     };
     match (value.compare(&space, fold_case), value.compare(&plus, fold_case)) {
-        (Likeness::Same, Likeness::Same) => Tried::Matches,
-        (Likeness::Other, Likeness::Other) => Tried::OtherQuery(index),
+        (TextMatch::Same, TextMatch::Same) => Tried::Matches,
+        (TextMatch::Other, TextMatch::Other) => Tried::OtherQuery(index),
         _ => Tried::Unclear(
             "a query field's value differs from the one that the rule asks for only in letter case or spaces",
         ),
@@ -245,24 +245,24 @@ impl ValuePattern {
         self.takes_all() || (!later.takes_all() && fits(&self.0, &later.0))
     }
 
-    fn compare(&self, value: &str, fold_case: bool) -> Likeness {
+    fn compare(&self, value: &str, fold_case: bool) -> TextMatch {
         if self.takes_all() {
-            return Likeness::Same;
+            return TextMatch::Same;
         }
         let pattern = fold(&self.0);
         if fits(&self.0, value) || (fold_case && fits(&pattern, &fold(value))) {
             // Some backends cut a value at a NUL, or drop a line break.
             return match value.chars().any(char::is_control) {
-                true => Likeness::Near,
-                false => Likeness::Same,
+                true => TextMatch::Near,
+                false => TextMatch::Same,
             };
         }
         // Some backends take one value of a list, or drop parameters, quotes and spaces.
         let near = |text: &str| fits(&pattern, &fold(text.trim_matches([' ', '\t', '"', '\'', '\0'])));
         if near(value) || value.split([',', ';', '\0']).any(near) {
-            return Likeness::Near;
+            return TextMatch::Near;
         }
-        Likeness::Other
+        TextMatch::Other
     }
 }
 
@@ -291,30 +291,30 @@ fn fold(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{HostPattern, Likeness, ValuePattern};
+    use super::{HostPattern, TextMatch, ValuePattern};
     use crate::decide::rules::http::host::Host;
 
     #[test]
     fn a_value_is_near_the_pattern_if_some_backend_could_take_it() {
         let like = |pattern: &str, text: &str| ValuePattern::parse(pattern).unwrap().compare(text, false);
         for (pattern, text, wanted) in [
-            ("", "", Likeness::Same),
-            ("", "x", Likeness::Same),
-            ("*", "", Likeness::Same),
-            ("tenant-a", " tenant-a\t", Likeness::Near),
-            ("*-b", "tenant-a\0-b", Likeness::Near),
-            ("tenant-a", "Tenant-A", Likeness::Near),
-            ("tenant-a", "\"tenant-a\"", Likeness::Near),
-            ("tenant-a", "tenant-b, tenant-a", Likeness::Near),
-            ("tenant-a", "tenant-a;q=1", Likeness::Near),
-            ("tenant-a", "tenant-a\0x", Likeness::Near),
-            ("tenant-a", "tenant-ab", Likeness::Other),
-            ("tenant-*", "other", Likeness::Other),
+            ("", "", TextMatch::Same),
+            ("", "x", TextMatch::Same),
+            ("*", "", TextMatch::Same),
+            ("tenant-a", " tenant-a\t", TextMatch::Near),
+            ("*-b", "tenant-a\0-b", TextMatch::Near),
+            ("tenant-a", "Tenant-A", TextMatch::Near),
+            ("tenant-a", "\"tenant-a\"", TextMatch::Near),
+            ("tenant-a", "tenant-b, tenant-a", TextMatch::Near),
+            ("tenant-a", "tenant-a;q=1", TextMatch::Near),
+            ("tenant-a", "tenant-a\0x", TextMatch::Near),
+            ("tenant-a", "tenant-ab", TextMatch::Other),
+            ("tenant-*", "other", TextMatch::Other),
         ] {
             assert_eq!(like(pattern, text), wanted, "{pattern:?} {text:?}");
         }
         let folding = ValuePattern::parse("tenant-a").unwrap();
-        assert_eq!(folding.compare("TENANT-A", true), Likeness::Same);
+        assert_eq!(folding.compare("TENANT-A", true), TextMatch::Same);
     }
 
     #[test]

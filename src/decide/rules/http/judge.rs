@@ -310,8 +310,8 @@ impl Rule {
         if conditions.is_ruled_out() {
             return conditions;
         }
-        let doubts = [method, path, conditions];
-        doubts
+        let checks = [method, path, conditions];
+        checks
             .into_iter()
             .find(|tried| *tried != Tried::Matches)
             .unwrap_or(Tried::Matches)

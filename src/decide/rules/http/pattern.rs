@@ -35,7 +35,7 @@ impl Pattern {
                 "a path pattern can have {TEXT_BYTES_MAX} bytes; write {{*rest}} for its end"
             ));
         }
-        Pattern::read(text).map_err(|problem| with_cure(text, problem))
+        Pattern::read(text).map_err(|problem| with_suggestion(text, problem))
     }
 
     /// A warning if an accepted pattern has the syntax of another tool.
@@ -324,7 +324,7 @@ fn is_valid(text: &str) -> bool {
 }
 
 /// Adds the pattern that was probably meant to the problem of one that is refused.
-fn with_cure(text: &str, problem: String) -> String {
+fn with_suggestion(text: &str, problem: String) -> String {
     // The problem is not shown for a URL, because it could repeat a password.
     if let Some((_, place)) = text.split_once("://").filter(|_| !text.starts_with('/')) {
         let place = place.rsplit('@').next().unwrap_or_default();
@@ -355,7 +355,7 @@ fn with_cure(text: &str, problem: String) -> String {
             return format!("{problem}, or write {below:?} for all that is below it");
         }
     }
-    match Foreign::read(text, Syntax::Path).and_then(|foreign| foreign.cure(is_valid)) {
+    match Foreign::read(text, Syntax::Path).and_then(|foreign| foreign.suggestion(is_valid)) {
         Some(cure) => format!("{problem}; {cure}"),
         None => problem,
     }

@@ -17,7 +17,7 @@ pub(super) enum Field<'q> {
 
 /// How a text from a request compares with a text of a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Likeness {
+pub(super) enum TextMatch {
     /// Every backend takes both for the same.
     Same,
     /// Some backends could take both for the same.
@@ -41,31 +41,31 @@ pub(super) enum Plus {
 /// is unclear.
 pub(super) fn find<'q>(query: &'q str, name: &str) -> Field<'q> {
     search(query, |key| match key {
-        Some(key) if key == name => Likeness::Same,
-        Some(key) if !same_key(key, name) => Likeness::Other,
-        _ => Likeness::Near,
+        Some(key) if key == name => TextMatch::Same,
+        Some(key) if !same_key(key, name) => TextMatch::Other,
+        _ => TextMatch::Near,
     })
 }
 
 /// Looks for a field that only fencegate reads. Its name must be exactly the same.
 pub(super) fn find_own<'q>(query: &'q str, name: &str) -> Field<'q> {
     search(query, |key| match key {
-        Some(key) if key == name => Likeness::Same,
-        _ => Likeness::Other,
+        Some(key) if key == name => TextMatch::Same,
+        _ => TextMatch::Other,
     })
 }
 
 /// Looks for the field whose decoded name is `like` the wanted one. The name is `None` if it can't be
 /// decoded.
-fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> Likeness) -> Field<'q> {
+fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> Field<'q> {
     let mut found = Field::Absent;
     for pair in query.split('&') {
         // Some backends take a `;` for an `&`. So a field beside a `;` is unclear.
         for piece in pair.split(';') {
             let (key, value) = piece.split_once('=').unwrap_or((piece, ""));
             found = match (like(decode(key, Plus::Space).as_deref()), found) {
-                (Likeness::Other, found) => found,
-                (Likeness::Same, Field::Absent) if piece.len() == pair.len() => Field::Once(value),
+                (TextMatch::Other, found) => found,
+                (TextMatch::Same, Field::Absent) if piece.len() == pair.len() => Field::Once(value),
                 (_, _) => return Field::Unclear,
             };
         }

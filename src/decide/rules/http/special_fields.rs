@@ -3,7 +3,7 @@
 use httparse::Header;
 
 use crate::base::field::{Override, is_named, overridden_by};
-use crate::decide::rules::Said;
+use crate::decide::rules::FieldValue;
 
 pub(super) const LOCK: &str = "fencing-lock";
 pub(super) const TOKENS: &str = "fencing-tokens";
@@ -18,9 +18,9 @@ pub(super) struct SpecialFields<'a> {
     pub(super) connection: bool,
     pub(super) destination: bool,
     /// The name of the token's lock.
-    pub(super) lock: Said<'a>,
+    pub(super) lock: FieldValue<'a>,
     /// The tokens of several locks.
-    pub(super) tokens: Said<'a>,
+    pub(super) tokens: FieldValue<'a>,
 }
 
 impl<'a> SpecialFields<'a> {

@@ -14,14 +14,14 @@ use crate::decide::rules::redis::{
     Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
 };
 use crate::decide::rules::{
-    Action, AnyRule, Fenced, Former, HostPattern, Judgement, Mode, Namesakes, Paths, Policy, Renaming,
+    Action, AnyRule, FenceIndex, Fenced, Former, HostPattern, Judgement, Mode, Paths, Policy, Renaming,
     Request, Rule, RuleSet, RuleTerms, Rules, Scratch, Sender, Shape, ShapePart, TokenPattern, TokenSource,
     Unmatched, ValuePattern, covered,
 };
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self
             .0
@@ -59,21 +59,21 @@ fn name_captures(pattern: &str) -> String {
         .fold(first, |text, (n, piece)| format!("{text}c{n}}}{piece}"))
 }
 
-fn http_rule(dice: &mut Dice) -> Rule {
-    let mut segments = dice.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}|a{}|{}b|S{}");
-    segments.extend(dice.words(1, "{*}|{*}|a{*}|{*}b"));
+fn http_rule(rng: &mut Rng) -> Rule {
+    let mut segments = rng.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}|a{}|{}b|S{}");
+    segments.extend(rng.words(1, "{*}|{*}|a{*}|{*}b"));
     let path = name_captures(&format!("/{}", segments.join("/")));
-    let mut rule = rule(&path, &dice.word("one|one|one|two"));
-    rule.terms.fold_case = dice.below(3) == 0;
-    rule.methods = (dice.below(4) == 0).then(|| ["DELETE".into()].into());
-    rule.fences[0].token = TokenSource::header(&dice.word("T|T|T|T|T|U"));
-    let hosts = dice.words(2, "a.test|B.test.|*.test|*.a.test|a.test:81|[::1]");
+    let mut rule = rule(&path, &rng.word("one|one|one|two"));
+    rule.terms.fold_case = rng.below(3) == 0;
+    rule.methods = (rng.below(4) == 0).then(|| ["DELETE".into()].into());
+    rule.fences[0].token = TokenSource::header(&rng.word("T|T|T|T|T|U"));
+    let hosts = rng.words(2, "a.test|B.test.|*.test|*.a.test|a.test:81|[::1]");
     rule.conditions.hosts = hosts
         .iter()
         .map(|host| HostPattern::parse(host).unwrap())
         .collect();
     let mut fields = |name: &str| {
-        let values = dice.words(1, "|*|a|A|ab|a*|*b|ß|a b|a,b");
+        let values = rng.words(1, "|*|a|A|ab|a*|*b|ß|a b|a,b");
         values
             .iter()
             .map(|value| (name.into(), ValuePattern::parse(value).unwrap()))
@@ -84,21 +84,21 @@ fn http_rule(dice: &mut Dice) -> Rule {
 }
 
 fn http_rules(seed: u64) -> RuleSet {
-    let dice = &mut Dice(seed);
-    let mut rules = set((0..dice.pick(&[12, 40, 150])).map(|_| http_rule(dice)).collect());
-    rules.paths = dice.pick(&[Paths::Strict, Paths::Lenient]);
+    let rng = &mut Rng(seed);
+    let mut rules = set((0..rng.pick(&[12, 40, 150])).map(|_| http_rule(rng)).collect());
+    rules.paths = rng.pick(&[Paths::Strict, Paths::Lenient]);
     rules
 }
 
 /// The index of the rule that takes or refuses a random request, and the result in words.
 fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
-    let dice = &mut Dice(seed);
-    let path = dice
+    let rng = &mut Rng(seed);
+    let path = rng
         .words(4, "a|a|A|ab|b|%C3%9F|SS|a;x|b;y|LONGa|LONGab|z||a%2Fb")
         .join("/");
     let query =
-        dice.word("|?k|?k=a|?k=A|?k=ab|?k=%61|?k=a+b|?k=a%20b|?k=a%20|?k=a,b|?K=a|?k=a&k=b|?k=SS|?k=%");
-    let fields = dice.words(3, "X-K:a|x-k: ab|X-K:b|X-K:\"a\"|X-K:z,a|X_K:a|X-K:SS|X-K:a b|X-Host:a.test|X-Host:?|T:1|T:1|U:1|Connection:X-K");
+        rng.word("|?k|?k=a|?k=A|?k=ab|?k=%61|?k=a+b|?k=a%20b|?k=a%20|?k=a,b|?K=a|?k=a&k=b|?k=SS|?k=%");
+    let fields = rng.words(3, "X-K:a|x-k: ab|X-K:b|X-K:\"a\"|X-K:z,a|X_K:a|X-K:SS|X-K:a b|X-Host:a.test|X-Host:?|T:1|T:1|U:1|Connection:X-K");
     let fields: Vec<Header<'_>> = fields
         .iter()
         .map(|field| field.split_once(':').unwrap())
@@ -108,9 +108,9 @@ fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
         })
         .collect();
     let request = Request {
-        method: &dice.word("PUT|PUT|DELETE|delete|GET"),
+        method: &rng.word("PUT|PUT|DELETE|delete|GET"),
         target: &format!("/{path}{query}"),
-        host: &dice.word("a.test|A.TEST.:81|b.test|x.a.test|other|[0::1]|a..test"),
+        host: &rng.word("a.test|A.TEST.:81|b.test|x.a.test|other|[0::1]|a..test"),
         fields: &fields,
         from: FROM,
     };
@@ -162,9 +162,9 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
             (same.renaming(&before), same.is_stricter_than(&before)),
             (Renaming::Same, false)
         );
-        let (mut rules, dice) = (http_rules(seed).rules.into_vec(), &mut Dice(!seed));
-        rules.insert(dice.below(6), http_rule(dice));
-        rules.remove(dice.below(6));
+        let (mut rules, rng) = (http_rules(seed).rules.into_vec(), &mut Rng(!seed));
+        rules.insert(rng.below(6), http_rule(rng));
+        rules.remove(rng.below(6));
         let after = RuleSet {
             paths: before.paths,
             ..set(rules)
@@ -192,11 +192,11 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
 fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
     let mut seen = [0; 2];
     for seed in 0..40 {
-        let (before, dice) = (http_rules(seed), &mut Dice(!seed));
+        let (before, rng) = (http_rules(seed), &mut Rng(!seed));
         let mut rules = http_rules(seed).rules.into_vec();
         let len = rules.len();
-        rules.swap(dice.below(len), dice.below(len));
-        rules.insert(dice.below(len), http_rule(dice));
+        rules.swap(rng.below(len), rng.below(len));
+        rules.insert(rng.below(len), http_rule(rng));
         let after = set(rules);
         let covers = |own: &[Rule], others: &[Rule]| -> Vec<usize> {
             let cover = |rule| others.iter().position(|other| other.covers(rule));
@@ -227,36 +227,35 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
     assert!(seen[0] > 0 && seen[1] > 0, "{seen:?}");
 }
 
-fn terms(index: usize, dice: &mut Dice) -> RuleTerms {
+fn terms(index: usize, rng: &mut Rng) -> RuleTerms {
     RuleTerms {
         index,
-        action: dice.pick(&[Action::Fence, Action::Fence, Action::Deny]),
-        fold_case: dice.below(3) == 0,
+        action: rng.pick(&[Action::Fence, Action::Fence, Action::Deny]),
+        fold_case: rng.below(3) == 0,
         ..RuleTerms::default()
     }
 }
 
 fn redis_rules(seed: u64) -> RedisRules {
-    let dice = &mut Dice(seed);
+    let rng = &mut Rng(seed);
     let rule = |index: usize| {
         let parts = [
-            dice.word("a|A|ab|b|é|{}|LONGab"),
-            dice.words(2, ":a|:b|:|:{}|:x{}|:{}b").concat(),
-            dice.word("|*"),
+            rng.word("a|A|ab|b|é|{}|LONGab"),
+            rng.words(2, ":a|:b|:|:{}|:x{}|:{}b").concat(),
+            rng.word("|*"),
         ];
-        let keys = (dice.below(15) > 0).then(|| KeyPattern::parse(&name_captures(&parts.concat())).unwrap());
+        let keys = (rng.below(15) > 0).then(|| KeyPattern::parse(&name_captures(&parts.concat())).unwrap());
         let fence = RedisFence {
             resource: KeyTemplate::parse(&index.to_string(), None).unwrap(),
-            pattern: (dice.below(4) == 0).then(|| TokenPattern::parse(r"t(\d+)").unwrap()),
-            format: dice.pick(&[TokenFormat::Integer, TokenFormat::Hex]),
+            pattern: (rng.below(4) == 0).then(|| TokenPattern::parse(r"t(\d+)").unwrap()),
+            format: rng.pick(&[TokenFormat::Integer, TokenFormat::Hex]),
             max_step: None,
             slot: index,
         };
         RedisRule {
-            terms: terms(index, dice),
-            commands: (keys.is_none() || dice.below(4) == 0)
-                .then(|| [dice.word("del|flushall").into()].into()),
-            undeclared_keys: keys.is_none() && dice.below(2) == 0,
+            terms: terms(index, rng),
+            commands: (keys.is_none() || rng.below(4) == 0).then(|| [rng.word("del|flushall").into()].into()),
+            undeclared_keys: keys.is_none() && rng.below(2) == 0,
             keys,
             fences: [fence].into(),
         }
@@ -274,21 +273,21 @@ fn redis_rules(seed: u64) -> RedisRules {
 #[test]
 fn redis_commands_find_the_same_rule_and_token() {
     let ask = |rules: &RedisRules, seed: u64| {
-        let dice = &mut Dice(seed);
+        let rng = &mut Rng(seed);
         let mut identity = Identity::default();
-        let name = dice.word("fencing-token=10|t11|t12,fencing-token=13");
+        let name = rng.word("fencing-token=10|t11|t12,fencing-token=13");
         identity.apply(&rules.read_token(Carrier::Name, name.as_bytes()).unwrap());
-        let (name, write) = (dice.word("set|del|flushall"), dice.below(4) > 0);
+        let (name, write) = (rng.word("set|del|flushall"), rng.below(4) > 0);
         let act = Act {
             name: &name,
             write,
-            undeclared: dice.below(2) == 0,
+            undeclared: rng.below(2) == 0,
             identity: &identity,
             from: FROM,
         };
         let key =
-            dice.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &dice.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
-        let keys = (dice.below(10) > 0).then_some(Key {
+            rng.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &rng.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
+        let keys = (rng.below(10) > 0).then_some(Key {
             name: key.as_bytes(),
             write,
         });
@@ -315,12 +314,12 @@ fn redis_commands_find_the_same_rule_and_token() {
 }
 
 fn database_rules(seed: u64) -> DatabaseRules {
-    let dice = &mut Dice(seed);
+    let rng = &mut Rng(seed);
     let pattern = TokenPattern::parse(r"\.(\d+)").ok();
     let rule = |index: usize| DatabaseRule {
-        terms: terms(index, dice),
-        database: dice.word("a|A|ab|a*|*b|a*b|ß|ss|c|*"),
-        user: dice.word("a|A|ab|a*|*b|É|c|*"),
+        terms: terms(index, rng),
+        database: rng.word("a|A|ab|a*|*b|a*b|ß|ss|c|*"),
+        user: rng.word("a|A|ab|a*|*b|É|c|*"),
         read_only_without_token: false,
         fences: [DatabaseFence {
             resource: Naming::Template("r".into()),
@@ -328,7 +327,7 @@ fn database_rules(seed: u64) -> DatabaseRules {
                 field: LoginField::User,
                 pattern: pattern.clone(),
             },
-            strip: dice.below(4) == 0,
+            strip: rng.below(4) == 0,
             format: TokenFormat::Integer,
             max_step: None,
         }]
@@ -345,11 +344,11 @@ fn database_rules(seed: u64) -> DatabaseRules {
 fn logins_find_the_same_rule() {
     for seed in 0..20 {
         let (plain, indexed) = (database_rules(seed), database_rules(seed).with_shortcuts());
-        let dice = &mut Dice(seed);
+        let rng = &mut Rng(seed);
         for _ in 0..100 {
             let login = Login {
-                database: dice.word("|a|A|ab|axb|ß|SS|c|z"),
-                user: dice.word("a|a.7|A|ab|ab.7|É|é|c|z"),
+                database: rng.word("|a|A|ab|axb|ß|SS|c|z"),
+                user: rng.word("a|a.7|A|ab|ab.7|É|é|c|z"),
                 ..Login::default()
             };
             let [found, wanted] =
@@ -373,10 +372,10 @@ fn rules_for_other_users_meet_if_only_one_strips_the_token() {
 
 #[test]
 fn fences_and_names_find_the_same_namesake() {
-    let fence = |dice: &mut Dice| {
+    let fence = |rng: &mut Rng| {
         let words = [
-            vec![dice.word("a|A|ab|b/|ß|{}|{*}")],
-            dice.words(3, "a|/a|/b|/|ss|{}|{*}"),
+            vec![rng.word("a|A|ab|b/|ß|{}|{*}")],
+            rng.words(3, "a|/a|/b|/|ss|{}|{*}"),
         ]
         .concat();
         let parts = words.iter().map(|word| match word.as_str() {
@@ -389,21 +388,21 @@ fn fences_and_names_find_the_same_namesake() {
             mode: Mode::Enforce,
             shape: Shape::new(&words.concat(), parts),
             format: TokenFormat::Integer,
-            fold_case: dice.below(3) == 0,
+            fold_case: rng.below(3) == 0,
         }
     };
     for seed in 0..20 {
-        let dice = &mut Dice(seed);
-        let fences: Vec<Fenced> = (0..30).map(|_| fence(dice)).collect();
-        let namesakes = Namesakes::of(fences.clone());
+        let rng = &mut Rng(seed);
+        let fences: Vec<Fenced> = (0..30).map(|_| fence(rng)).collect();
+        let namesakes = FenceIndex::of(fences.clone());
         for _ in 0..50 {
-            let other = fence(dice);
+            let other = fence(rng);
             let is_like = |one: &Fenced| one.shape.overlaps(&other.shape, one.fold_case || other.fold_case);
             assert_eq!(
                 namesakes.first_like(&other).map(|(at, _)| at),
                 fences.iter().position(is_like)
             );
-            let name = dice.words(4, "a|A|b|/|/a|ss|ß").concat();
+            let name = rng.words(4, "a|A|b|/|/a|ss|ß").concat();
             let wanted = fences
                 .iter()
                 .find(|one| one.shape.could_name(&name, one.fold_case));

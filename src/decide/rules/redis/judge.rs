@@ -82,7 +82,12 @@ impl RedisRules {
 
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
     #[inline]
-    pub(super) fn taker(&self, act: &Act<'_>, key: Key<'_>, captured: &mut Captured) -> Option<&RedisRule> {
+    pub(super) fn rule_of_key(
+        &self,
+        act: &Act<'_>,
+        key: Key<'_>,
+        captured: &mut Captured,
+    ) -> Option<&RedisRule> {
         let see = |field: &Field| {
             let value = match field {
                 Field::Part(index) => key.name.split(|byte| *byte == b':').nth(*index),
@@ -98,7 +103,7 @@ impl RedisRules {
 
     #[inline]
     fn extract_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
-        let detail = match self.taker(act, key, &mut notes.captured) {
+        let detail = match self.rule_of_key(act, key, &mut notes.captured) {
             Some(rule) => return rule.claim(act, key, self, notes),
             None if key.write => "the command writes a key that no rule matches",
             None => "the command reads a key that no rule matches",
@@ -107,7 +112,7 @@ impl RedisRules {
     }
 
     /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
-    pub(super) fn keyless_taker(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
+    pub(super) fn rule_without_keys(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
         captured.clear();
         self.samples().find(|rule| {
             rule.takes_command(act.name) && (rule.takes_by_name() || act.undeclared && rule.undeclared_keys)
@@ -123,7 +128,7 @@ impl RedisRules {
     }
 
     fn extract_keyless(&self, act: &Act<'_>, notes: &mut Notes) {
-        let detail = match self.keyless_taker(act, &mut notes.captured) {
+        let detail = match self.rule_without_keys(act, &mut notes.captured) {
             Some(rule) => return rule.claim(act, NO_KEY, self, notes),
             None if act.undeclared => "the command's keys are unknown, and no rule matches such commands",
             None => "the command writes without naming a key, and no rule matches the command's name",

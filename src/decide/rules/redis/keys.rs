@@ -43,8 +43,8 @@ impl KeyPattern {
     /// What is wrong, and how to write it.
     pub fn parse(text: &str) -> Result<KeyPattern, String> {
         KeyPattern::read(text).map_err(|problem| {
-            let foreign = || Foreign::read(text, Syntax::Key)?.cure(is_valid);
-            match foreign().or_else(|| cure_of_hash_tag(text)) {
+            let foreign = || Foreign::read(text, Syntax::Key)?.suggestion(is_valid);
+            match foreign().or_else(|| suggest_hash_tag(text)) {
                 Some(cure) => format!("{problem}; {cure}"),
                 None => problem,
             }
@@ -297,7 +297,7 @@ fn is_valid(text: &str) -> bool {
 }
 
 /// The pattern with the braces of its first hash tag doubled, for `{user:{id}}:*` and `{user:42}:*`.
-fn cure_of_hash_tag(text: &str) -> Option<String> {
+fn suggest_hash_tag(text: &str) -> Option<String> {
     let (mut depth, mut start) = (0, 0);
     for (at, brace) in text.match_indices(['{', '}']) {
         depth += if brace == "{" { 1 } else { -1 };

@@ -8,7 +8,7 @@ use crate::decide::rules::{Action, Shadow};
 impl RedisRules {
     /// What the captures of its rule take of a key, in words, if that is not plain to see.
     pub(crate) fn show_captures(&self, act: &Act<'_>, key: Key<'_>) -> Option<String> {
-        let pattern = self.taker(act, key, &mut Captured::new())?.keys.as_ref()?;
+        let pattern = self.rule_of_key(act, key, &mut Captured::new())?.keys.as_ref()?;
         let shown = pattern.show_captures(key.name)?;
         Some(format!(
             "{} by {}: {shown}",

@@ -84,8 +84,8 @@ impl RedisRules {
     /// The rule that takes this key, or a write without keys, if that rule enforces.
     fn enforcer(&self, act: &Act<'_>, key: Option<Key<'_>>, captured: &mut Captured) -> Option<&RedisRule> {
         let taker = match key {
-            Some(key) => self.taker(act, key, captured),
-            None => self.keyless_taker(act, captured),
+            Some(key) => self.rule_of_key(act, key, captured),
+            None => self.rule_without_keys(act, captured),
         };
         taker.filter(|rule| rule.enforces())
     }

@@ -13,7 +13,7 @@ impl RedisRules {
         keys: impl Iterator<Item = Key<'k>>,
         claims: &Claims,
     ) -> Miss {
-        let is_taken = |key: &Key<'_>| self.taker(act, *key, &mut Captured::default()).is_some();
+        let is_taken = |key: &Key<'_>| self.rule_of_key(act, *key, &mut Captured::default()).is_some();
         let key = keys
             .filter(|key| key.write)
             .min_by_key(is_taken)

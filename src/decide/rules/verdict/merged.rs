@@ -212,7 +212,7 @@ impl Resources {
     }
 
     fn add_further(&mut self, start: usize, terms: &Terms) -> Result<(usize, bool), Full> {
-        if let Some(index) = self.twin(start, terms.mode) {
+        if let Some(index) = self.duplicate(start, terms.mode) {
             self.names.truncate(start);
             let merged = &mut self.claims[index].1;
             *merged = merged.merge(terms);
@@ -231,7 +231,7 @@ impl Resources {
     }
 
     /// The index of the claim of this mode on the name that begins at `start`.
-    fn twin(&mut self, start: usize, mode: Mode) -> Option<usize> {
+    fn duplicate(&mut self, start: usize, mode: Mode) -> Option<usize> {
         if self.claims.len() >= FEW && self.by_name.is_empty() {
             let hashes = self.iter().map(|(name, _)| hash(name));
             self.by_name = hashes.zip(0..).collect();

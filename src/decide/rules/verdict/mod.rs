@@ -182,7 +182,7 @@ impl Claims {
             None => &mut self.refusal,
             Some(rule) => &mut observer(&mut self.observers, rule).objection,
         };
-        *before = gravest(&self.resources, before.iter().copied().chain([objection]));
+        *before = most_severe(&self.resources, before.iter().copied().chain([objection]));
     }
 
     /// Forgets the rules that only observe, and their claims.
@@ -444,7 +444,7 @@ impl Claims {
             ))
         });
         let own = conflicts.filter(|conflict| conflict.observer() == observer);
-        gravest(&self.resources, noted.into_iter().chain(own))
+        most_severe(&self.resources, noted.into_iter().chain(own))
     }
 }
 
@@ -461,7 +461,7 @@ impl RuleTerms {
 }
 
 /// Of equally grave objections, the first one counts.
-fn gravest(resources: &Resources, objections: impl Iterator<Item = Objection>) -> Option<Objection> {
+fn most_severe(resources: &Resources, objections: impl Iterator<Item = Objection>) -> Option<Objection> {
     objections.min_by_key(|objection| {
         let resource = objection.claim.and_then(|index| resources.get(index));
         (objection.rank(), resource.map(|(name, _)| name))

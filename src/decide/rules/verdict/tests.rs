@@ -14,9 +14,9 @@ use crate::decide::rules::{
     Unmatched, take_over,
 };
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.0 >> 33) as usize % bound
@@ -50,22 +50,22 @@ static GUARDS: LazyLock<Arc<Guards>> = LazyLock::new(|| {
 });
 
 /// Four rules for the keys `a:ID` to `d:ID`. Their fences often name the same resources.
-fn rules(dice: &mut Dice, resources: &[&str]) -> RedisRules {
+fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
     let mut slots = 0..;
     let rules = ["a:{id}", "b:{id}", "c:{id}", "d:{id}"].into_iter().enumerate();
     let rules = rules.map(|(index, keys)| {
         let keys = KeyPattern::parse(keys).unwrap();
-        let action = dice.seldom(20, Action::Deny, Action::Fence);
+        let action = rng.seldom(20, Action::Deny, Action::Fence);
         let count = if action == Action::Deny {
             0
         } else {
-            1 + dice.below(2)
+            1 + rng.below(2)
         };
         let fences = (0..count).map(|_| RedisFence {
-            resource: KeyTemplate::parse(dice.pick(resources), Some(&keys)).unwrap(),
-            pattern: Some(PATTERNS[dice.pick(&[0, 0, 1])].clone()),
+            resource: KeyTemplate::parse(rng.pick(resources), Some(&keys)).unwrap(),
+            pattern: Some(PATTERNS[rng.pick(&[0, 0, 1])].clone()),
             format: TokenFormat::Integer,
-            max_step: dice.pick(&[None, Some(5), Some(50)]),
+            max_step: rng.pick(&[None, Some(5), Some(50)]),
             slot: slots.next().unwrap(),
         });
         let fences = fences.collect();
@@ -76,17 +76,17 @@ fn rules(dice: &mut Dice, resources: &[&str]) -> RedisRules {
         let terms = RuleTerms {
             index,
             action,
-            allow: dice.seldom(12, Some(elsewhere), None),
-            lends_credentials: dice.below(4) == 0,
-            missing: dice.pick(&[
+            allow: rng.seldom(12, Some(elsewhere), None),
+            lends_credentials: rng.below(4) == 0,
+            missing: rng.pick(&[
                 Missing::Deny,
                 Missing::Pass,
                 Missing::Pass,
                 Missing::PassUntilFenced,
             ]),
-            mode: dice.seldom(4, Mode::Observe, Mode::Enforce),
-            reads: dice.seldom(4, Reads::Ignore, Reads::Raise),
-            drain_timeout: Duration::from_secs(dice.pick(&[1, 2, 3])),
+            mode: rng.seldom(4, Mode::Observe, Mode::Enforce),
+            reads: rng.seldom(4, Reads::Ignore, Reads::Raise),
+            drain_timeout: Duration::from_secs(rng.pick(&[1, 2, 3])),
             ..RuleTerms::default()
         };
         RedisRule {
@@ -100,8 +100,8 @@ fn rules(dice: &mut Dice, resources: &[&str]) -> RedisRules {
     RedisRules {
         rules: rules.collect(),
         unmatched: Unmatched {
-            reads: dice.seldom(4, Policy::Deny, Policy::Pass),
-            writes: dice.seldom(4, Policy::Deny, Policy::Pass),
+            reads: rng.seldom(4, Policy::Deny, Policy::Pass),
+            writes: rng.seldom(4, Policy::Deny, Policy::Pass),
         },
         former: Former::under(Arc::clone(&GUARDS)),
     }
@@ -149,18 +149,18 @@ fn outcome(claims: &Claims) -> String {
     format!("{:?} {merged:?} {observers:?} {rest:?}", claims.verdict())
 }
 
-fn keys(dice: &mut Dice) -> Vec<(String, bool)> {
+fn keys(rng: &mut Rng) -> Vec<(String, bool)> {
     // Long commands use the index of the names.
-    let (count, ids) = dice.seldom(8, (60, 20), (4, 2));
-    let key = |dice: &mut Dice| {
+    let (count, ids) = rng.seldom(8, (60, 20), (4, 2));
+    let key = |rng: &mut Rng| {
         format!(
             "{}:{}",
-            dice.pick(&["a", "a", "b", "b", "c", "d", "e"]),
-            dice.below(ids)
+            rng.pick(&["a", "a", "b", "b", "c", "d", "e"]),
+            rng.below(ids)
         )
     };
-    (0..1 + dice.below(count))
-        .map(|_| (key(dice), dice.below(4) != 0))
+    (0..1 + rng.below(count))
+        .map(|_| (key(rng), rng.below(4) != 0))
         .collect()
 }
 
@@ -183,16 +183,16 @@ const NAMES: [&str; 12] = [
 fn the_order_of_the_claims_never_changes_the_verdict() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..150 {
-        let dice = &mut Dice(seed);
-        let rules = rules(dice, &["r/{id}", "r/{id}", "s/{id}", "all"]);
+        let rng = &mut Rng(seed);
+        let rules = rules(rng, &["r/{id}", "r/{id}", "s/{id}", "all"]);
         if seed % 3 == 0 {
-            take_over(&rules, &self::rules(dice, &["old/{id}", "r/{id}", "all"]).into());
+            take_over(&rules, &self::rules(rng, &["old/{id}", "r/{id}", "all"]).into());
         }
         for _ in 0..20 {
-            let (name, mut keys) = (dice.pick(&NAMES), keys(dice));
+            let (name, mut keys) = (rng.pick(&NAMES), keys(rng));
             let first = outcome(&claims(&rules, name, &keys));
             for _ in 0..4 {
-                dice.shuffle(&mut keys);
+                rng.shuffle(&mut keys);
                 assert_eq!(
                     outcome(&claims(&rules, name, &keys)),
                     first,
@@ -212,10 +212,10 @@ fn the_order_of_the_claims_never_changes_the_verdict() {
 #[test]
 fn a_further_key_never_weakens_the_verdict() {
     for seed in 0..150 {
-        let dice = &mut Dice(seed);
-        let rules = rules(dice, &["r/{id}", "all"]);
+        let rng = &mut Rng(seed);
+        let rules = rules(rng, &["r/{id}", "all"]);
         for _ in 0..20 {
-            let (name, keys) = (dice.pick(&NAMES), keys(dice));
+            let (name, keys) = (rng.pick(&NAMES), keys(rng));
             let (one, all) = (claims(&rules, name, &keys[..1]), claims(&rules, name, &keys));
             if matches!(all.verdict(), Verdict::Refuse(_)) {
                 continue;
@@ -242,14 +242,14 @@ fn a_further_key_never_weakens_the_verdict() {
 #[test]
 fn a_token_is_never_compared_for_the_resource_of_another_lock() {
     for seed in 0..150 {
-        let dice = &mut Dice(seed);
-        let rules = rules(dice, &["r/{id}", "s/{id}", "all"]);
+        let rng = &mut Rng(seed);
+        let rules = rules(rng, &["r/{id}", "s/{id}", "all"]);
         for _ in 0..20 {
-            let (name, held) = dice.pick(&[
+            let (name, held) = rng.pick(&[
                 ("x=7,y=7,fencing-lock=l/0", [Some(7), None]),
                 ("fencing-tokens=l/0=7,l/1=8", [Some(7), Some(8)]),
             ]);
-            let claims = claims(&rules, name, &keys(dice));
+            let claims = claims(&rules, name, &keys(rng));
             for claim in claims.enforced() {
                 let own = match GUARDS.name_of(claim.resource).as_deref() {
                     Some("l/0") => held[0],
@@ -270,9 +270,9 @@ fn a_token_is_never_compared_for_the_resource_of_another_lock() {
 #[test]
 fn the_order_of_the_commands_never_changes_the_verdict_on_a_transaction() {
     for seed in 0..150 {
-        let dice = &mut Dice(seed);
-        let rules = rules(dice, &["r/{id}", "all"]);
-        let commands = (0..6).map(|_| claims(&rules, dice.pick(&NAMES), &keys(dice)));
+        let rng = &mut Rng(seed);
+        let rules = rules(rng, &["r/{id}", "all"]);
+        let commands = (0..6).map(|_| claims(&rules, rng.pick(&NAMES), &keys(rng)));
         let mut commands: Vec<_> = commands.filter(|one| one.verdict() == Verdict::Compare).collect();
         let together = |commands: &[Claims]| {
             let mut all = Claims::default();
@@ -281,7 +281,7 @@ fn the_order_of_the_commands_never_changes_the_verdict_on_a_transaction() {
         };
         let first = together(&commands);
         for _ in 0..4 {
-            dice.shuffle(&mut commands);
+            rng.shuffle(&mut commands);
             assert_eq!(together(&commands), first, "seed {seed}");
         }
     }
@@ -289,7 +289,7 @@ fn the_order_of_the_commands_never_changes_the_verdict_on_a_transaction() {
 
 #[test]
 fn too_many_resources_are_refused_wherever_another_fault_stands() {
-    let mut rules = rules(&mut Dice(1), &["r/{id}"]);
+    let mut rules = rules(&mut Rng(1), &["r/{id}"]);
     for rule in &mut rules.rules {
         rule.terms = RuleTerms {
             index: rule.index,

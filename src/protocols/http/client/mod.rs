@@ -23,7 +23,7 @@ use self::refusal::RefusedRequest;
 use super::answer::Answer;
 use super::body_end::BodyEnd;
 use super::credentials::SignedChunks;
-use super::exchange::{About, Answered, Exchange, Failure, open_request};
+use super::exchange::{Answered, Exchange, Failure, RequestInfo, open_request};
 use super::redirect::Origin;
 use super::request::{Facts, refuse_upgrade};
 use super::side::{ClientSide, Next};
@@ -174,7 +174,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 origin,
                 ..
             } = &mut *self.space;
-            let about = About {
+            let about = RequestInfo {
                 facts,
                 names: scratch,
                 rule: plan.rule,
@@ -262,7 +262,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             facts: Some(facts),
             rule,
         };
-        if facts.write && gate.sessions.has_rivals() {
+        if facts.write && gate.sessions.has_stricter_rules() {
             return Err(refuse(Answer::new(Reason::Draining, OUTDATED), None));
         }
         refuse_upgrade(&head, settings).map_err(|answer| refuse(answer, None))?;

@@ -58,7 +58,7 @@ pub enum Failure<'k> {
 
 /// What an exchange needs to know about its request.
 #[derive(Clone, Copy, Debug)]
-pub struct About<'a> {
+pub struct RequestInfo<'a> {
     /// The facts of its head.
     pub facts: Facts,
     /// The names of its resources, for events.
@@ -81,7 +81,7 @@ pub struct Exchange<'a, 'k, S> {
     chunks: Option<&'a mut SignedChunks>,
     /// The piece of the request that follows the outbox.
     spliced: Spliced,
-    about: About<'a>,
+    about: RequestInfo<'a>,
     /// `None` once it is dropped or back in the pool. It stands before the flight, so that a dropped exchange
     /// resets the connection before its doubt begins.
     conn: Option<Conn>,
@@ -171,7 +171,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         alarm: &'a mut Alarm,
         outbox: &'a mut Buf,
         chunks: Option<&'a mut SignedChunks>,
-        about: About<'a>,
+        about: RequestInfo<'a>,
         flight: Flight<'k>,
         conn: Conn,
     ) -> Self {

@@ -166,7 +166,7 @@ impl Served {
             }
             changed |= self.resize(connection);
             if !self.goodbye && self.must_end() {
-                self.say_goodbye(connection);
+                self.send_goaway(connection);
                 changed = true;
             }
             if !changed {
@@ -188,7 +188,7 @@ impl Served {
         self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
     }
 
-    fn say_goodbye(&mut self, connection: &mut Connection) {
+    fn send_goaway(&mut self, connection: &mut Connection) {
         connection.graceful_shutdown();
         self.goodbye = true;
         self.idle_since = Instant::now();
@@ -217,7 +217,7 @@ impl Served {
         if self.goodbye || head == Some(deadline) {
             return Poll::Ready(());
         }
-        self.say_goodbye(connection);
+        self.send_goaway(connection);
         cx.waker().wake_by_ref();
         Poll::Pending
     }

@@ -63,10 +63,10 @@ impl Share {
 
     /// Takes room for a head of `len` bytes, until the result is dropped. `None` if no room is left.
     /// A single large head always gets room, because `max_header_bytes` may allow more than the limit.
-    pub fn reserve_head(&self, len: usize) -> Option<HeadRoom<'_>> {
+    pub fn reserve_head(&self, len: usize) -> Option<HeadBudget<'_>> {
         let excess = len.saturating_sub(BUFFER_OF_MANY);
         let others = self.head_excess.fetch_add(excess, Ordering::Relaxed);
-        let room = HeadRoom { share: self, excess };
+        let room = HeadBudget { share: self, excess };
         (excess == 0 || others == 0 || others + excess <= HEAD_EXCESS_MAX).then_some(room)
     }
 
@@ -105,12 +105,12 @@ fn has_large_window(flow: &FlowControl) -> bool {
 
 /// The memory of one stream's head.
 #[derive(Debug)]
-pub struct HeadRoom<'s> {
+pub struct HeadBudget<'s> {
     share: &'s Share,
     excess: usize,
 }
 
-impl Drop for HeadRoom<'_> {
+impl Drop for HeadBudget<'_> {
     fn drop(&mut self) {
         self.share.head_excess.fetch_sub(self.excess, Ordering::Relaxed);
     }

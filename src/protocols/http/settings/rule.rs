@@ -122,7 +122,7 @@ impl TokenKeys {
         }
         let carrier = match (self.header, self.query, self.cookie) {
             (Some(names), _, _) => {
-                check_twins(reader, names.iter())?;
+                check_duplicates(reader, names.iter())?;
                 Carrier::Header(names.into_iter().map(|name| name.value).collect())
             }
             (None, Some(name), _) => Carrier::Query(name),
@@ -143,7 +143,10 @@ impl TokenKeys {
 }
 
 /// Reports the first name of a header field that is there twice. Letter case doesn't count.
-fn check_twins<'n>(reader: &mut Reader, names: impl Iterator<Item = &'n Placed<Box<str>>>) -> Option<()> {
+fn check_duplicates<'n>(
+    reader: &mut Reader,
+    names: impl Iterator<Item = &'n Placed<Box<str>>>,
+) -> Option<()> {
     let mut earlier: Vec<&Placed<Box<str>>> = Vec::new();
     for name in names {
         let is_twin = |first: &&&Placed<Box<str>>| first.value.eq_ignore_ascii_case(&name.value);
@@ -267,7 +270,7 @@ pub(super) fn warn_of_reach(
 
 impl RuleKeys {
     fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, FenceRule>> {
-        check_twins(
+        check_duplicates(
             reader,
             self.r#match.headers.iter().flatten().map(|(name, _)| name),
         );

@@ -15,7 +15,7 @@ use crate::observe::paced;
 use crate::protocols::sql::proof::{Identity, Line, POOLER, Unanswered, Witness};
 use crate::protocols::sql::transaction::{Trace, Transaction, put_before};
 use crate::protocols::sql::{End, Holder, Session, send_server};
-use crate::wire::postgres::{is_news, message};
+use crate::wire::postgres::{is_async_message, message};
 
 impl Witness for Postgres {
     /// All wrappers that have a server, except the one that only reads files, and the extensions that are known to
@@ -277,7 +277,7 @@ impl Exchange<'_> {
                         text.unwrap_or_default(),
                     )));
                 }
-                (kind, body) if is_news(&[kind]) => self.kept.extend(message(kind, &body)),
+                (kind, body) if is_async_message(&[kind]) => self.kept.extend(message(kind, &body)),
                 _ => {}
             }
         }

@@ -8,7 +8,7 @@ use regex::bytes::Regex;
 use super::Postgres;
 use crate::base::Reason;
 use crate::decide::rules::database::{DatabaseRule, Label, Login, LoginField, LoginSource};
-use crate::decide::rules::{BY_LOCK, Said, Sent};
+use crate::decide::rules::{BY_LOCK, FieldValue, Sent};
 use crate::gate::admission::Refusal;
 use crate::protocols::sql::{End, Holder, Screened, SessionNames, not_read, shown};
 use crate::wire::conversation::{Activity, Conversation};
@@ -191,8 +191,8 @@ impl SessionSettings {
         };
         let is_token =
             set.value != Value::Default && (is_usual || fences.iter().any(|fence| reads(&fence.token)));
-        let has_only_list = login.said(Label::Tokens, rule) != Said::Nothing
-            && login.said(Label::Lock, rule) == Said::Nothing;
+        let has_only_list = login.said(Label::Tokens, rule) != FieldValue::Nothing
+            && login.said(Label::Lock, rule) == FieldValue::Nothing;
         // The list would still count in its place.
         if is_token && has_only_list && values.iter().any(|(_, text)| text != BY_LOCK.as_bytes()) {
             let detail =

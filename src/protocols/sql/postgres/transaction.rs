@@ -14,7 +14,7 @@ use crate::protocols::sql::transaction::{Aside, Course, Failure, Move, Rest, Tra
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::postgres::{
-    HEADER, PostgresConversation, PostgresMessages, error, header, is_news, message,
+    HEADER, PostgresConversation, PostgresMessages, error, header, is_async_message, message,
 };
 
 type Server<'a> = Aside<'a, PostgresConversation>;
@@ -134,7 +134,7 @@ impl Transactional for Postgres {
                 len,
             } => {
                 if ends {
-                    server.ask(&query("ROLLBACK"), is_news).await?;
+                    server.ask(&query("ROLLBACK"), is_async_message).await?;
                 }
                 server.answers.extend(error(failure.reason, &failure.text));
                 transaction.note_told();
@@ -197,7 +197,7 @@ impl Transactional for Postgres {
                 ""
             };
             let failing = query(&format!("{end}BEGIN; RELEASE SAVEPOINT {MISSING}"));
-            server.ask(&failing, is_news).await?;
+            server.ask(&failing, is_async_message).await?;
         }
         Ok(server.conversation.status() == if lasts { b'E' } else { b'I' })
     }
@@ -264,7 +264,7 @@ async fn refresh(server: &mut Server<'_>, can_begin_again: bool) -> Result<(), E
         };
     }
     let answers = server
-        .ask(&extended("SHOW transaction_isolation"), is_news)
+        .ask(&extended("SHOW transaction_isolation"), is_async_message)
         .await?;
     if answers
         .iter()
@@ -273,7 +273,9 @@ async fn refresh(server: &mut Server<'_>, can_begin_again: bool) -> Result<(), E
         return Ok(());
     }
     if can_begin_again {
-        let answers = server.ask(&extended("ROLLBACK AND CHAIN"), is_news).await?;
+        let answers = server
+            .ask(&extended("ROLLBACK AND CHAIN"), is_async_message)
+            .await?;
         if answers.iter().all(|answer| answer[0] != b'E') {
             return Ok(());
         }

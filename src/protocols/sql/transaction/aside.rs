@@ -67,18 +67,22 @@ impl<'a, C: Conversation> Aside<'a, C> {
     }
 
     /// Sends messages of the gate to a server at rest, and returns the answers. The client gets only those for
-    /// which `is_news` is true.
+    /// which `is_async_message` is true.
     ///
     /// # Errors
     /// The connection broke.
-    pub async fn ask(&mut self, messages: &[u8], is_news: fn(&[u8]) -> bool) -> Result<Vec<Vec<u8>>, End> {
+    pub async fn ask(
+        &mut self,
+        messages: &[u8],
+        is_async_message: fn(&[u8]) -> bool,
+    ) -> Result<Vec<Vec<u8>>, End> {
         self.send(messages).await?;
         let mut all = Vec::new();
         while !self.is_at_rest() {
             if let Some(start) = self
                 .next()
                 .await?
-                .filter(|start| !is_news(&self.answers[*start..]))
+                .filter(|start| !is_async_message(&self.answers[*start..]))
             {
                 all.push(self.answers.split_off(start));
             }

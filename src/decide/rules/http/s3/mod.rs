@@ -26,7 +26,7 @@ use super::{Rule, RuleSet};
 use crate::base::Reason;
 use crate::decide::rules::Domains;
 use crate::decide::rules::verdict::{Fault, Objection, Verdict};
-use crate::decide::rules::{Action, Mode, Policy, Said, Scratch};
+use crate::decide::rules::{Action, FieldValue, Mode, Policy, Scratch};
 
 /// What the rules have found out about a request, beside its claims.
 #[derive(Clone, Copy, Debug, Default)]
@@ -145,7 +145,8 @@ impl<'r> Judge<'r, '_, '_> {
         if !query.is_empty() {
             fields.read_query(query).map_err(ambiguous)?;
         }
-        let has_source = fields.copy_source != Said::Nothing || fields.copy_source_in_query != Said::Nothing;
+        let has_source =
+            fields.copy_source != FieldValue::Nothing || fields.copy_source_in_query != FieldValue::Nothing;
         let post = match asked.request.method {
             "POST" => fields.post(query, is_bucket).map_err(bad)?,
             _ => Post::Other,
@@ -234,11 +235,11 @@ impl<'r> Judge<'r, '_, '_> {
             false => as_read(asked),
         };
         let text = |source| match source {
-            Said::Nothing => Ok(None),
-            Said::Once(source) => std::str::from_utf8(source)
+            FieldValue::Nothing => Ok(None),
+            FieldValue::Once(source) => std::str::from_utf8(source)
                 .map(Some)
                 .map_err(|_| ambiguous(ODD_SOURCE)),
-            Said::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
+            FieldValue::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
         };
         if let Some(source) = text(fields.copy_source_in_query)? {
             let source = query::decode(source, Plus::Space).ok_or_else(|| ambiguous(ODD_SOURCE))?;

@@ -6,14 +6,14 @@ use memchr::memmem;
 use super::super::query::{self, Field, Plus};
 use super::super::request::Asked;
 use crate::base::field::same_variable;
-use crate::decide::rules::Said;
+use crate::decide::rules::FieldValue;
 
 /// The header fields and query fields of a write that change which objects it touches.
 #[derive(Default)]
 pub(super) struct Fields<'a> {
-    pub(super) copy_source: Said<'a>,
+    pub(super) copy_source: FieldValue<'a>,
     /// The same in the query, where it is encoded once more.
-    pub(super) copy_source_in_query: Said<'a>,
+    pub(super) copy_source_in_query: FieldValue<'a>,
     /// Tigris removes the source of the copy.
     pub(super) moves_source: bool,
     /// The write also changes keys that the gate doesn't see: an archive that MinIO unpacks, or the source of

@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use super::http::Target;
+use super::output::{explain, heading, print, step};
 use super::process::{because, signal, start_logged, this_program, wait_for};
-use super::stage::{ask_store, free_ports, write_file};
+use super::setup::{ask_store, free_ports, write_file};
 use super::story::claim;
-use super::tell::{explain, heading, print, step};
 use crate::cli::failed::Failed;
 
 const REPORT: &str = "/nightly/report";

@@ -9,7 +9,7 @@ use crate::decide::rules::{Opening, Sender, TcpRule};
 use crate::gate::admission::ask;
 
 /// The opening of a session, and the fences that it is under.
-pub struct Standing {
+pub struct Admitted {
     tlvs: Vec<(u8, Vec<u8>)>,
     preface: Option<(String, Option<String>)>,
     labels: Labels,
@@ -18,11 +18,11 @@ pub struct Standing {
     fences: Vec<(String, Claim)>,
 }
 
-impl Standing {
+impl Admitted {
     /// `claims` are those that the session's own rule has found in this opening.
-    pub fn new(opening: &Opening<'_>, labels: Labels, from: &Sender<'_>, claims: &Claims) -> Standing {
+    pub fn new(opening: &Opening<'_>, labels: Labels, from: &Sender<'_>, claims: &Claims) -> Admitted {
         let asks = claims.enforced().map(ask);
-        Standing {
+        Admitted {
             tlvs: opening
                 .tlvs
                 .iter()

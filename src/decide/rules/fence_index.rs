@@ -23,16 +23,16 @@ pub struct Fenced {
 
 /// A list of fences with an index of their names.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Namesakes {
+pub(crate) struct FenceIndex {
     fences: Vec<Fenced>,
     index: Index,
 }
 
-impl Namesakes {
-    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> Namesakes {
+impl FenceIndex {
+    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> FenceIndex {
         let fences: Vec<Fenced> = fences.into_iter().collect();
         let demands: Vec<Demands> = fences.iter().map(|fence| demands(&fence.shape)).collect();
-        Namesakes {
+        FenceIndex {
             index: Index::new(&demands),
             fences,
         }
