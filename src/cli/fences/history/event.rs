@@ -22,6 +22,8 @@ pub(super) struct Event {
     /// A read has made this raise, or the raise that has shut out this write.
     pub(super) by_read: bool,
     detail: String,
+    /// This gap stands for raises of any resource that the log has only counted.
+    pub(super) is_sum_of_raises: bool,
 }
 
 /// A client's own statement.
@@ -57,6 +59,7 @@ impl Event {
             raiser: ClientLabels::default(),
             by_read: false,
             detail,
+            is_sum_of_raises: false,
         }
     }
 
@@ -114,16 +117,16 @@ impl Event {
             ),
             record::NEW_STORE => (Kind::Gap, "the store is new: it has no earlier marks"),
             record::DROPPED => (Kind::Gap, "the gate has dropped lines"),
-            record::RAISED_AGAIN => return Some(Event::new(line.time, Kind::Gap, SUMMED_UP.to_owned())),
+            record::RAISED_AGAIN => {
+                return Some(Event {
+                    is_sum_of_raises: true,
+                    ..Event::new(line.time, Kind::Gap, SUMMED_UP.to_owned())
+                });
+            }
             record::QUIET => (Kind::Gap, "log.level hides raises and refusals from here on"),
             _ => return None,
         };
         Some(Event::new(line.time, kind, with_details(text, line)))
-    }
-
-    /// Whether this gap stands for raises of any resource that the log has only counted.
-    pub(super) fn is_sum_of_raises(&self) -> bool {
-        self.kind == Kind::Gap && self.detail == SUMMED_UP
     }
 
     pub(super) fn changes_mark(&self) -> bool {
@@ -145,6 +148,7 @@ impl Event {
             raiser,
             by_read,
             detail,
+            is_sum_of_raises: _,
         } = self;
         json!({
             "time": shown(*time), "event": kind, "token": token, "before": before, "by": by, "detail": detail,

@@ -32,7 +32,7 @@ impl Timeline {
         found.sort();
         // Two files can have the same lines.
         found.dedup();
-        found.dedup_by(|later, earlier| later.is_sum_of_raises() && earlier.is_sum_of_raises());
+        found.dedup_by(|later, earlier| later.is_sum_of_raises && earlier.is_sum_of_raises);
         let (mut events, mut mark) = (Vec::new(), None);
         for event in found {
             if event.changes_mark() {
