@@ -240,6 +240,13 @@ fn a_kept_demo_serves_its_curl_lines_until_it_is_interrupted() {
     assert!(put(&gate, "Fencing-Token: 41\r\n", "old").starts_with("HTTP/1.1 412"));
     assert!(put(&gate, "", "any").starts_with("HTTP/1.1 428"));
     assert!(exchange(&store, "GET", "", "").ends_with("\r\n\r\nnew"));
+    for path in ["/../fencegate.yaml", "/try-it/../../fencegate.yaml"] {
+        let answer = exchange_at(&store, "GET", path, "", "");
+        assert!(
+            answer.starts_with("HTTP/1.1 40"),
+            "the store has left its folder: {answer}"
+        );
+    }
     run.signal(libc::SIGINT);
     let (status, said, folder) = run.end();
     assert_eq!(status.code(), Some(0), "{said}");
@@ -256,10 +263,13 @@ fn put(address: &str, fields: &str, body: &str) -> String {
 }
 
 fn exchange(address: &str, method: &str, fields: &str, body: &str) -> String {
+    exchange_at(address, method, "/try-it/note", fields, body)
+}
+
+fn exchange_at(address: &str, method: &str, path: &str, fields: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let head =
-        format!("{method} /try-it/note HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{fields}\r\n");
+    let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{fields}\r\n");
     write!(stream, "{head}{body}").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

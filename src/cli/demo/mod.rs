@@ -1,4 +1,4 @@
-//! `fencegate demo`: a paused lock holder's late write corrupts a real store, and the gate refuses the same
+//! `fencegate demo`: a paused lock holder's late write corrupts a store, and the gate refuses the same
 //! write.
 //!
 //! The store, the workers and the gate are processes, and a worker is really stopped past its lease. All of
@@ -32,7 +32,7 @@ use process::because;
 use setup::{LEASE, Lock, Server, ask_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
 
-/// Show a paused lock holder's late write corrupting a real store, and the gate refusing it
+/// Show a paused lock holder's late write corrupting a store, and the gate refusing it
 #[derive(clap::Args, Debug)]
 pub struct DemoArgs {
     /// Leave the store and the gate running, and say how to try them with curl
@@ -140,7 +140,7 @@ async fn play(args: &DemoArgs, folder: &Path) -> Result<Servers, Failed> {
 fn introduce(store: &Server) {
     heading("fencegate demo: what a paused lock holder does to your data");
     explain(&format!(
-        "A real store runs as process {} (s3s-fs: a folder served as S3, at {}). A lock service gives leases of {} ms. With each lease comes \
+        "A store runs as process {} (a folder served over HTTP, at {}). It knows nothing of tokens. A lock service gives leases of {} ms. With each lease comes \
          a token, a number that only grows.",
         store.process.id().unwrap_or_default(),
         store.address,

@@ -104,7 +104,7 @@ impl Worker {
     }
 }
 
-/// Starts the store: this program, which serves a folder as S3.
+/// Starts the store: this program, which serves a folder over HTTP.
 pub async fn start_store(folder: &Path) -> Result<Server, Failed> {
     let files = folder.join("store");
     std::fs::create_dir(&files).map_err(because(format!("{} can't be made", files.display())))?;

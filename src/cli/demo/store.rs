@@ -1,18 +1,21 @@
-//! A real store as a process of its own: the crate s3s-fs serves a folder as S3, without authentication. It
-//! knows nothing of tokens, locks or the gate.
+//! The demo's store, a process of its own. It serves a folder over HTTP, without authentication, and knows nothing
+//! of tokens, locks or the gate. As in S3, `PUT /BUCKET` makes a bucket, and only a whole upload replaces an object.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::{fs, io};
 
-use hyper_util::rt::TokioIo;
-use s3s::service::{S3Service, S3ServiceBuilder};
-use tokio::net::{TcpListener, TcpStream};
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use bytes::Bytes;
+use http::{Method, StatusCode, Uri};
+use tokio::net::TcpListener;
 
 use super::process::because;
 use crate::cli::failed::Failed;
 
-/// Serve a folder as S3 (what `fencegate demo` runs as its store)
+/// Serve a folder over HTTP (what `fencegate demo` runs as its store)
 #[derive(clap::Args, Debug)]
 pub struct StoreArgs {
     /// The folder; each folder in it is a bucket
@@ -32,28 +35,42 @@ pub fn run(args: &StoreArgs) -> ExitCode {
 }
 
 async fn serve(args: &StoreArgs) -> Result<(), Failed> {
-    let folder = s3s_fs::FileSystem::new(&args.dir)
-        .map_err(|error| Failed::now(format!("{} can't be served: {error:?}", args.dir.display())))?;
-    let service = S3ServiceBuilder::new(folder).build();
-    let unheard = || because(format!("the store can't listen on {}", args.bind));
-    let listener = TcpListener::bind(args.bind).await.map_err(unheard())?;
-    println!("listening {}", listener.local_addr().map_err(unheard())?);
-    loop {
-        // An accept fails where its client has gone, or where the process has too many open files for the
-        // moment.
-        match listener.accept().await {
-            Ok((stream, _)) => serve_connection(stream, service.clone()),
-            Err(_) => tokio::task::yield_now().await,
-        }
-    }
+    let folder =
+        fs::canonicalize(&args.dir).map_err(because(format!("{} can't be served", args.dir.display())))?;
+    let not_listening = || because(format!("the store can't listen on {}", args.bind));
+    let listener = TcpListener::bind(args.bind).await.map_err(not_listening())?;
+    println!("listening {}", listener.local_addr().map_err(not_listening())?);
+    // axum calls this only when the whole body has come.
+    let answer = move |method: Method, uri: Uri, body: Bytes| async move {
+        apply(&folder, &method, uri.path(), &body)
+    };
+    let store = Router::new()
+        .fallback(answer)
+        .layer(DefaultBodyLimit::max(OBJECT_BYTES_MAX));
+    axum::serve(listener, store).await.map_err(not_listening())
 }
 
-/// The task ends with its connection, or with the process.
-fn serve_connection(stream: TcpStream, service: S3Service) {
-    tokio::spawn(async move {
-        // A client that breaks off in the middle of a body is an error here. The store has dropped its write.
-        let _ = hyper::server::conn::http1::Builder::new()
-            .serve_connection(TokioIo::new(stream), service)
-            .await;
-    });
+/// This blocks the only thread, so no request sees half an object.
+fn apply(folder: &Path, method: &Method, path: &str, body: &[u8]) -> Result<Vec<u8>, StatusCode> {
+    let path = path.strip_prefix('/').unwrap_or_default();
+    let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
+    if matches!(bucket, "" | "." | "..") || matches!(key, "." | "..") {
+        return Err(StatusCode::BAD_REQUEST);
+    }
+    // A key is the name of one file, so it can't lead out of its bucket.
+    let file = folder.join(bucket).join(key.replace('/', "%2F"));
+    let done = match (method.as_str(), key) {
+        ("PUT", "") => fs::create_dir_all(file).map(|()| vec![]),
+        (_, "") => return Err(StatusCode::NOT_IMPLEMENTED),
+        ("PUT", _) => fs::write(file, body).map(|()| vec![]),
+        ("DELETE", _) => fs::remove_file(file).map(|()| vec![]),
+        ("GET" | "HEAD", _) => fs::read(file),
+        _ => return Err(StatusCode::NOT_IMPLEMENTED),
+    };
+    done.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => StatusCode::NOT_FOUND,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    })
 }
+
+const OBJECT_BYTES_MAX: usize = 64 << 20;
