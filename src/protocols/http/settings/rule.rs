@@ -2,7 +2,8 @@
 
 use super::warnings::{Folders, warning_about_denied, warning_about_header, warning_about_query};
 use super::words::{
-    CookieName, Host, MatchedField, Method, PathField, PathPattern, QueryName, TextPattern, TokenField,
+    CookieName, Host, MatchedField, Method, OptionalPathField, PathPattern, QueryName, TextPattern,
+    TokenField,
 };
 use crate::config::{
     Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
@@ -73,7 +74,7 @@ section! {
     /// Where a second path is in the request. You must set exactly one of header and query.
     pub struct PathFromKeys = "path_from" {
         /// The header field that holds a path or a URL, such as Destination.
-        header: Optional<PathField> => "Destination",
+        header: OptionalPathField => "Destination",
         /// The query field that holds an absolute path.
         query: Optional<QueryName> => "destination",
         /// The start of the rule's path that the store leaves out in the query field. If left out, it is
@@ -164,7 +165,8 @@ impl PathFromKeys {
     /// The text for [`FenceRule::path_from`].
     fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Box<str>> {
         let (places, name) = (&self.places, self.places.name());
-        let (at, message) = match (self.header, self.query) {
+        let header = Some(self.header).filter(|name| !name.is_empty());
+        let (at, message) = match (header, self.query) {
             (Some(header), None) if self.prefix.is_none() => return Some(header),
             (Some(_), None) => (
                 places.key("prefix"),

@@ -1,6 +1,6 @@
 //! Single values of the configuration that are about HTTP: methods, names of fields, and patterns.
 
-use crate::config::{Form, whole};
+use crate::config::{Form, Item, Kind, Reader, Shape, whole};
 use crate::decide::rules::{HostPattern, Pattern, ValuePattern, is_field_name};
 use crate::scalars;
 
@@ -25,6 +25,26 @@ scalars! {
     QueryName(Box<str>): "the name of a query field", "names of query fields", Form::Text, query_name;
     /// The name of a cookie.
     CookieName(Box<str>): "the name of a cookie", "names of cookies", Form::Text, cookie_name;
+}
+
+/// A [`PathField`] that is empty if it is left out. The released type of the key's field is no `Option`.
+#[derive(Debug)]
+pub struct OptionalPathField;
+
+impl Kind for OptionalPathField {
+    type Value = Box<str>;
+
+    fn shape() -> Shape {
+        PathField::shape()
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Box<str>> {
+        PathField::read(reader, item)
+    }
+
+    fn left_out() -> Option<Box<str>> {
+        Some(Box::default())
+    }
 }
 
 fn status(text: &str) -> Result<u16, String> {
