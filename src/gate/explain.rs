@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::base::{Labels, Reason};
 use crate::config::{EXCLUDED_CLIENT, Listener, LockService};
 use crate::decide::rules::verdict::{Claims, Objection, Verdict};
-use crate::decide::rules::{Allow, Missing, Mode, RuleTerms, Scratch, Unfit};
+use crate::decide::rules::{Allow, Missing, RuleTerms, Scratch};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
 #[derive(Clone, Debug)]
@@ -62,16 +62,6 @@ impl Lines {
         }
     }
 
-    /// Adds what happens to a session that its rule has judged.
-    pub fn add_session_decision(&mut self, rule: &RuleTerms, judged: Result<(), Unfit>) {
-        let decision = match judged {
-            Err(unfit) => Unit::Session.refused(unfit.reason, unfit.detail),
-            Ok(()) => Unit::Session.compared(rule),
-        };
-        let observed = (rule.mode == Mode::Observe).then(|| Unit::Session.observed());
-        self.add("decision", &(decision + observed.unwrap_or_default()));
-    }
-
     /// Adds the verdict on a request or a session that this rule takes. `passes` is the text for one that
     /// goes through without a comparison.
     pub(crate) fn add_verdict(
@@ -110,12 +100,8 @@ impl Lines {
         is_allowed
     }
 
-    /// Adds the locks that guard the resources among the findings.
-    pub fn add_locks(&mut self, services: &[LockService]) {
-        self.add_all_locks(services, |_| None);
-    }
-
-    /// [`Lines::add_locks`], and the locks that no service is asked about. `lock_of` names any resource's lock.
+    /// Adds the locks that guard the resources among the findings, also if no service is asked about them.
+    /// `lock_of` names any resource's lock.
     pub(crate) fn add_all_locks(
         &mut self,
         services: &[LockService],
@@ -179,7 +165,7 @@ impl Unit {
         }
     }
 
-    fn refused(self, reason: Reason, detail: &str) -> String {
+    pub(crate) fn refused(self, reason: Reason, detail: &str) -> String {
         let end = match self {
             Unit::Session => "; the session is ended",
             Unit::Transaction => "; the transaction fails, and the session goes on",
@@ -188,7 +174,7 @@ impl Unit {
         format!("refused ({}): {detail}{end}", reason.as_str())
     }
 
-    fn compared(self, rule: &RuleTerms) -> String {
+    pub(crate) fn compared(self, rule: &RuleTerms) -> String {
         let wait = rule.drain_timeout;
         let text = match self {
             Unit::Read | Unit::Write => format!(
@@ -216,7 +202,7 @@ impl Unit {
         }
     }
 
-    fn observed(self) -> &'static str {
+    pub(crate) fn observed(self) -> &'static str {
         match self {
             Unit::Read | Unit::Write => {
                 "; the rule only observes: refusals are counted and logged, and the request goes through"

@@ -1,5 +1,7 @@
 //! Paths and functions that only programs written against a release use. Our own code, tests and benches don't.
 
+mod verdicts;
+
 pub use crate::decide::{crew, fence, owner, proof, rules};
 pub use crate::gate::{admission, upstream};
 pub use crate::marks::{keeper, ledger, watcher};

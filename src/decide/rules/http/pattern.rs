@@ -1,6 +1,6 @@
 //! Path patterns such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` takes one segment, and
 //! `{*rest}` at the end takes one or more. Both can have fixed text beside them, as in `{name}.csv`: see
-//! `mixed.rs`. `path.rs` decodes the paths and refuses ambiguous ones.
+//! `mixed.rs`. `url/path.rs` decodes the paths and refuses ambiguous ones.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -202,7 +202,7 @@ impl Pattern {
         self.fit_segments(segments.count(), tail, |i| segments.at(i), fold_case)
     }
 
-    /// Compares the pattern with the `firm` segments of a path and its tail. `path.rs` says why the result is
+    /// Compares the pattern with the `firm` segments of a path and its tail. `url/path.rs` says why the result is
     /// the same for every backend.
     pub(super) fn fit_segments<'p>(
         &self,

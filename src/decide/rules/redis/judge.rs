@@ -1,7 +1,5 @@
 //! Finds the rules for the keys of a Redis command, and extracts its claims for the verdict.
 
-use std::iter;
-
 use super::identity::{Identity, Presented};
 use super::keys::Captured;
 use super::notes::{Claimed, Notes, Verdict};
@@ -9,7 +7,7 @@ use super::{RedisRule, RedisRules};
 use crate::base::{Labels, TokenFormat};
 use crate::decide::rules::index::{Field, Seen};
 use crate::decide::rules::sent::malformed;
-use crate::decide::rules::verdict::{self, Extracted};
+use crate::decide::rules::verdict::Extracted;
 use crate::decide::rules::{Action, Locks, Sender};
 
 /// The parts of a command that rules read, beside its keys.
@@ -52,14 +50,6 @@ impl RedisRules {
     ) -> Verdict {
         self.extract(act, keys, notes);
         notes.publish()
-    }
-
-    /// [`RedisRules::judge`] for a command with one key. True if the command has one claim, with a token that
-    /// is compared with a durable mark.
-    pub fn judge_usual(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) -> bool {
-        self.judge(act, iter::once(key), notes);
-        notes.claims.verdict() == verdict::Verdict::Compare
-            && notes.only_claim().is_some_and(|claim| claim.token.is_some())
     }
 
     /// Puts the claims of a command with these keys into the notes.

@@ -1,7 +1,7 @@
 //! Reads a bucket and a key as the path that rules see: `/BUCKET/KEY`.
 //!
 //! A store decodes the whole path, so `%2F` is a slash. A backslash is one only for some stores. Some
-//! stores drop empty segments or control characters, so these begin the tail (see `../path.rs`). Some keep objects as files, so `.`
+//! stores drop empty segments or control characters, so these begin the tail (see `url/path.rs`). Some keep objects as files, so `.`
 //! and `..` are refused, also between backslashes.
 
 use super::super::Paths;
