@@ -57,6 +57,18 @@ fn the_comparison_allows_additions_and_nothing_else() {
     assert!(compare("a: number", "# Why.\n1: b = *").is_empty());
 }
 
+/// The comparison itself needs clippy's results, so `.ci/run` calls it.
+#[test]
+fn the_comparison_of_rust_types_finds_each_kind_of_break() {
+    let script = folder().join("rust_types_test.py");
+    let output = Command::new(python()).arg("-B").arg(script).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
 fn lost_facts(release: &str, facts: &str, present: &str) -> Vec<String> {
     let present: BTreeSet<&str> = present.lines().collect();
     let is_built = |fact: &&str| cfg!(feature = "demo") || !fact.contains("fencegate demo");
