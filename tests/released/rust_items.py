@@ -4,8 +4,8 @@ An item is known by its public path, so it may move behind a re-export. A type w
 first place that hands it out, as `Keys.rules#1`, so it may also be renamed. Aliases and `Self` are replaced by what they
 stand for, and type parameters are numbered.
 
-The JSON lacks the bodies of macros, and the auto traits that the result of an `async fn` or an `impl Trait` has without
-declaring them. These aren't compared.
+The JSON lacks the bodies of macros, and the auto traits of `#[doc(hidden)]` types, of the future of an `async fn`, and
+of an `impl Trait` that doesn't declare them. These aren't compared.
 """
 
 import re
@@ -38,7 +38,7 @@ class Items:
         self.index = {int(number): item for number, item in rustdoc["index"].items() if item["crate_id"] == 0}
         self.paths, self.released = rustdoc["paths"], released
         self.facts, self.names, self.crates, self.queue = {}, {}, set(), deque()
-        self.traits = defaultdict(set)
+        self.traits, self.nameable = defaultdict(set), set()
         self.name_exports(rustdoc["root"])
         blocks = [item["inner"]["impl"] for item in self.index.values() if "impl" in item["inner"]]
         blocks = [it for it in blocks if it["trait"] and not it["blanket_impl"] and not it["is_negative"]]
@@ -128,7 +128,8 @@ class Items:
             self.traits[name].add("const" + member)
         if kind in ("type_alias", "assoc_type") and self.is_wanted(name, member):
             number = (details["type"] or {}).get("resolved_path", {}).get("id")
-            if "#" in self.names.get(number, ""):
+            if "#" in self.names.get(number, "") and ("#" not in name or name in self.nameable):
+                self.nameable.add(self.names[number])
                 self.queue.append((self.names[number], number, True))
 
     def fields(self, name, prefix, scope, item, is_nameable):
@@ -140,7 +141,9 @@ class Items:
             self.member(name, f"{prefix}.{field['name']}", scope, field)
         if is_nameable and len(public) == len(fields) and "non_exhaustive" not in item["attrs"]:
             names = " ".join(it["name"] for it in public)
-            self.facts[name, prefix or " all"] = f"{{{names}}}" if is_braced else f"({names})" if form == "tuple" else "unit"
+            self.facts[name, prefix or " all"] = (
+                f"{{{names}}}" if is_braced else f"({names})" if form == "tuple" else "unit"
+            )
         elif prefix:
             self.facts[name, prefix] = "{..}"
 
@@ -354,5 +357,7 @@ class Writer:
         parts = [self.type(one) for one in it["args"]]
         for constraint in it["constraints"]:
             how, what = tagged(constraint["binding"])
-            parts.append(constraint["name"] + ("=" + self.type(what) if how == "equality" else ": " + self.bounds(what)))
+            parts.append(
+                constraint["name"] + ("=" + self.type(what) if how == "equality" else ": " + self.bounds(what))
+            )
         return angled([part for part in parts if part != "'_"])

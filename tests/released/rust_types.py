@@ -73,10 +73,10 @@ def this_library(messages):
 def rustdoc(source, flags=(), environment=None):
     # `normalize-docs` turns `<Text as Kind>::Value` into the type that a program gets.
     command = """rustdoc --edition 2024 --crate-type lib --crate-name fencegate --cap-lints allow -Z unstable-options
-        -Z normalize-docs --output-format json --document-private-items --document-hidden-items""".split()
+        -Z normalize-docs --output-format json --document-private-items --document-hidden-items"""
     environment = os.environ | (environment or {}) | {"RUSTC_BOOTSTRAP": "1"}
     with tempfile.TemporaryDirectory() as folder:
-        subprocess.run([*command, *flags, "-o", folder, source], env=environment, check=True)
+        subprocess.run([*command.split(), *flags, "-o", folder, source], env=environment, check=True)
         return json.loads(Path(folder, "fencegate.json").read_bytes())
 
 

@@ -62,6 +62,8 @@ COMPATIBLE = {
     "same_alias": "pub type A<T> = Vec<T>; pub fn f(_: «Vec¦A»<u8>) {}",
     "same_projection": KIND + "pub struct S(pub <«u8¦i8» as K>::V);",
     "renamed": "mod m { pub struct «H¦I» { «¦pub a: u8» } } «¦pub fn a(_: m::I) {}» pub fn f(_: m::«H¦I») {}",
+    "only_its_own_name": KIND
+    + "mod m { pub struct H { «¦pub a: u8» } impl super::K for H { type V = H; } } pub fn f(_: m::H) {}",
     "more_rules": "#[macro_export] macro_rules! more_rules { () => {}; «¦(a) => {};» }",
 }
 
