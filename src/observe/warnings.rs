@@ -23,6 +23,9 @@ pub(crate) struct Warnings {
     kept: Mutex<Vec<Warning>>,
 }
 
+// The public `Decisions` holds this type, and was released with this trait. A panic leaves no half warning in `kept`.
+impl std::panic::RefUnwindSafe for Warnings {}
+
 /// One warning, with a request that has caused it.
 #[derive(Clone, Debug)]
 pub(crate) struct Warning {
