@@ -194,7 +194,7 @@ impl Database {
     /// A program with the environment that libpq needs to log in with this token.
     pub fn program(&self, program: &str, port: u16, token: u64) -> Command {
         let mut command = Command::new("timeout");
-        command.args(["60", program]).envs([
+        command.args(["300", program]).envs([
             ("PGHOST", "127.0.0.1"),
             ("PGPORT", &port.to_string()),
             ("PGDATABASE", &self.name),

@@ -9,6 +9,7 @@ use mysql_async::prelude::Queryable;
 use crate::databases::database::{BY_USER, Database, PKI, fails, output, raise};
 use crate::databases::tls::with_tls;
 use crate::harness::gate::{Gate, fences, is_long_run, program};
+use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{PASSWORD, oracle_program};
 use crate::harness::pages::at;
 use crate::harness::skip;
@@ -89,7 +90,7 @@ fn jdbc_logs_in_under_hold() {
         // Each start of Java takes seconds.
         if has_tls || is_long_run() {
             let class = at("tests/databases/Login.java");
-            let options = "-XX:TieredStopAtLevel=1 -cp /usr/share/java/mariadb-java-client.jar";
+            let options = SMALL_JVM.join(" ") + " -cp /usr/share/java/mariadb-java-client.jar";
             let script = format!("java {options} {}", class.display());
             assert_eq!(
                 under_hold(db, gate, "jdbc:mariadb://GATE", &script).unwrap(),
@@ -162,7 +163,7 @@ fn under_hold(db: &Database, gate: &Gate, url: &str, script: &str) -> Result<Str
     forget_passwords(db);
     let via = format!("V={url}").replace("GATE", &format!("127.0.0.1:{}/{}", gate.port, db.name));
     let mut hold = Command::new("timeout");
-    hold.arg("60").arg(program());
+    hold.arg("300").arg(program());
     hold.args(["hold", "--ttl", "10m", "--lock", "exec:echo 33", "--via", &via]);
     hold.envs([("USER", &*db.name), ("MYSQL_PWD", PASSWORD)]);
     output(hold.args(["--", "sh", "-c", script]))

@@ -4,6 +4,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::databases::database::{BY_USER, Database, fails, insert, output};
 use crate::harness::gate::Gate;
+use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{PASSWORD, postgres_program};
 use crate::harness::pages::at;
 
@@ -57,7 +58,8 @@ fn jdbc_is_fenced() {
         gate.port, db.name
     );
     let mut java = db.program("java", gate.port, 0);
-    java.args(["-XX:TieredStopAtLevel=1", "-cp", "/usr/share/java/postgresql.jar"]);
+    java.args(SMALL_JVM)
+        .args(["-cp", "/usr/share/java/postgresql.jar"]);
     assert_eq!(
         output(java.arg(at("tests/databases/Jdbc.java")).arg(url)).unwrap(),
         "ZF001"

@@ -2,17 +2,20 @@
 
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::backends::free_port;
+use super::failing_disk::failing_disk_library;
 use super::gate::{Conn, read_head, read_rest};
+use super::poll::{poll, wait_for_start};
+use super::ports::incoming;
 use super::processes::send_signal;
 
 /// Every wait ends after this time, so that a test that hangs fails. All steps of these tests are faster.
@@ -52,8 +55,9 @@ impl Backend {
         let (whole_tx, whole) = channel();
         let (release, released) = channel();
         let released = Arc::new(Mutex::new(released));
+        let callers = incoming(listener);
         std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
+            for stream in callers {
                 let (arrived, whole) = (arrived_tx.clone(), whole_tx.clone());
                 let released = Arc::clone(&released);
                 std::thread::spawn(move || answer_requests(stream, &arrived, &whole, &released));
@@ -185,14 +189,10 @@ impl Gate {
     }
 
     fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
-        while TcpStream::connect(self.admin).is_err() || self.get("/readyz").status != 200 {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                panic!("the gate exited: {status}");
-            }
-            assert!(Instant::now() < deadline, "the gate did not become ready");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait_for_start("the gate", || {
+            assert_eq!(self.child.try_wait().unwrap(), None, "the gate exited");
+            TcpStream::connect(self.admin).is_ok() && self.get("/readyz").status == 200
+        });
     }
 
     /// From now on, every fsync of the store fails (`true`) or succeeds (`false`).
@@ -232,26 +232,18 @@ impl Gate {
     }
 
     /// Reads the fence again and again until `wanted` accepts it.
+    #[track_caller]
     pub fn wait_for_fence(&self, encoded: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let fence = self.fence(encoded);
-            if wanted(&fence) {
-                return fence;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "the fence did not reach the wanted state: {fence}"
-            );
-        }
+        poll("a state of the fence", PATIENCE, || {
+            Some(self.fence(encoded)).filter(&wanted)
+        })
     }
 
     /// Waits until `/readyz` reports this state of the store.
     pub fn wait_for_store(&self, state: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.get("/readyz").json()["store"] != state {
-            assert!(Instant::now() < deadline, "the store did not become {state}");
-        }
+        poll(state, PATIENCE, || {
+            (self.get("/readyz").json()["store"] == state).then_some(())
+        });
     }
 
     /// Runs `fencegate fences …` against this gate, without a terminal.
@@ -277,27 +269,10 @@ fn serve(folder: &Path) -> Child {
     Command::new(env!("CARGO_BIN_EXE_fencegate"))
         .args(["serve", "-c"])
         .arg(folder.join("gate.yaml"))
-        .env("LD_PRELOAD", shim())
+        .env("LD_PRELOAD", failing_disk_library())
         .env("FENCEGATE_FOLDER", folder.join("marks"))
         .env("FENCEGATE_SHIM", folder.join("faults"))
         .stdin(Stdio::null())
         .spawn()
         .unwrap()
-}
-
-/// Compiles `failing_disk.c` once, and returns the library's path.
-fn shim() -> &'static Path {
-    static SHIM: OnceLock<PathBuf> = OnceLock::new();
-    SHIM.get_or_init(|| {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/harness/failing_disk.c");
-        let library =
-            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("admin-shim-{}.so", std::process::id()));
-        let built = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-o"])
-            .args([&library, &source])
-            .status()
-            .expect("can't run the C compiler `cc`");
-        assert!(built.success());
-        library
-    })
 }

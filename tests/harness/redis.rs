@@ -5,14 +5,15 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 pub use crate::harness::gate::{fences, waiting};
 
 use crate::harness::backends::{free_port, installed};
-use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup};
+use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
+use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
 
 /// The rules of most tests.
@@ -74,11 +75,7 @@ impl Server {
             .spawn()
             .unwrap();
         let server = Server { folder, port, child };
-        let end = Instant::now() + PATIENCE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < end, "redis-server does not listen");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait_for_start("redis-server", || TcpStream::connect(("127.0.0.1", port)).is_ok());
         server
     }
 
@@ -266,10 +263,6 @@ pub fn written(words: &[&[u8]]) -> Vec<u8> {
 
 /// Calls `ask` again and again until it returns true.
 #[track_caller]
-pub fn until(mut ask: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !ask() {
-        assert!(Instant::now() < end, "the expected state did not come");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+pub fn until(ask: impl FnMut() -> bool) {
+    wait_until("the expected state", ask);
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::gate::dice::Dice;
+use crate::harness::ports::incoming;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
@@ -97,8 +98,9 @@ impl Relay {
             held_max,
         });
         let acceptor = Arc::clone(&shared);
+        let callers = incoming(listener);
         thread::spawn(move || {
-            for gate in listener.incoming().flatten() {
+            for gate in callers {
                 if let Ok(backend) = TcpStream::connect(("127.0.0.1", port)) {
                     acceptor.join(gate, backend);
                 }

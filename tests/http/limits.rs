@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::gate::{Conn, Gate, PATIENCE, Setup, ask, head, is_long_run, put, start_with};
+use crate::harness::ports::FILES_MAX;
 use socket2::{Domain, Socket, Type};
 
 fn limits(limits: &str) -> Setup {
@@ -121,26 +122,11 @@ fn idle_count() -> usize {
     let wanted = if is_long_run() { 100_000 } else { 2_000 };
     // Each connection is an open file of this process, too. Some files are left for everything else.
     wanted.min(
-        usize::try_from(files_max())
+        usize::try_from(*FILES_MAX)
             .unwrap_or(usize::MAX)
             .saturating_sub(1_000)
             .max(100),
     )
-}
-
-/// Raises this process's limit of open files as far as possible, and returns it.
-fn files_max() -> u64 {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `limit` outlives both calls.
-    unsafe {
-        assert_eq!(libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit), 0);
-        limit.rlim_cur = limit.rlim_max;
-        assert_eq!(libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit), 0);
-    }
-    limit.rlim_cur
 }
 
 /// Connects from one of loopback's addresses, because each address has only about 28,000 ports.
@@ -156,7 +142,7 @@ fn connect_from(address: usize, port: u16) -> Socket {
 #[test]
 fn the_bound_on_open_files_is_raised_at_the_start() {
     let setup = Setup {
-        files: Some((200, 3_000.min(files_max()))),
+        files: Some((200, 3_000.min(*FILES_MAX))),
         ..Setup::default()
     };
     let (_stub, gate) = start_with(setup);

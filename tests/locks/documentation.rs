@@ -4,7 +4,6 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::backends::{ProgramOutput, program, run};
@@ -53,8 +52,16 @@ fn token_of(folder: &TempDir, script: &str, variables: &[(&str, String)]) -> u64
 /// Writes a program that prints this text.
 fn fake_program(folder: &TempDir, name: &str, text: &str) {
     let file = folder.path().join(name);
-    fs::write(&file, format!("#!/bin/sh\ncat <<'END'\n{text}\nEND\n")).unwrap();
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+    let source = file.with_extension("text");
+    fs::write(&source, format!("#!/bin/sh\ncat <<'END'\n{text}\nEND\n")).unwrap();
+    // A file can't run while it is open for writing, and a child of another test could inherit it from this process.
+    assert!(
+        Command::new("install")
+            .args([source, file])
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 /// Asserts that a recipe fails and leaves no number, also in a shell that goes on after an error.

@@ -132,7 +132,7 @@ fn it_queues_with_etcdctl_and_gives_up_in_time() {
             "-c",
         ])
         .arg(format!(
-            "echo 1 > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done",
+            "echo 1 > {0}; while [ ! -e {0}.go ]; do sleep 0.1; done",
             began.display()
         ))
         .spawn()
@@ -165,7 +165,7 @@ fn a_late_write_of_a_paused_job_is_refused_and_its_successors_stands() {
     let options = ["--via", &via];
     // The job and `hold` are stopped between the first and the second write, as if their machine was paused.
     let script = format!(
-        "echo old | curl -sf -T - $STORE/orders/1; echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done; \
+        "echo old | curl -sf -T - $STORE/orders/1; echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.1; done; \
          echo late | curl -sf -T - $STORE/orders/1; echo $? > {1}; sleep 60",
         began.display(),
         result.display()
@@ -245,7 +245,7 @@ fn the_lock_is_kept_until_all_that_the_command_left_has_ended() {
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
     let script = format!(
-        "(echo 1 > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done) & exit 4",
+        "(echo 1 > {0}; while [ ! -e {0}.go ]; do sleep 0.1; done) & exit 4",
         began.display()
     );
     let mut held = hold(&lock, &[], &script).spawn().unwrap();
@@ -336,7 +336,7 @@ fn a_hangup_that_is_ignored_stays_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
     let inner = format!(
-        "echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done; exit 4",
+        "echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.1; done; exit 4",
         began.display()
     );
     let script = format!(
@@ -422,7 +422,7 @@ fn a_hold_in_the_background_of_a_script_passes_on_an_interrupt() {
         &nightly(&etcd),
         &[],
         &format!(
-            "trap 'exit 9' INT; echo 1 > {}; while :; do sleep 0.02; done",
+            "trap 'exit 9' INT; echo 1 > {}; while :; do sleep 0.1; done",
             began.display()
         ),
     );
@@ -479,7 +479,7 @@ time.sleep(300)
 "#;
     let folder = tempfile::tempdir().unwrap();
     let script = format!(
-        "setsid python3 -c '{daemon}' {0} & while [ ! -e {0} ] && kill -0 $!; do sleep 0.02; done",
+        "setsid python3 -c '{daemon}' {0} & while [ ! -e {0} ] && kill -0 $!; do sleep 0.1; done",
         folder.path().join("answered").display()
     );
     let (code, printed) = run(hold(&nightly(&etcd), &["--via", &gate_url(&gate)], &script));
@@ -528,7 +528,7 @@ fn signals_reach_the_command_and_its_end_is_known() {
     ] {
         let began = folder.path().join(name);
         let script = format!(
-            "trap 'exit 9' {name}; echo $$ > {}; while :; do sleep 0.02; done",
+            "trap 'exit 9' {name}; echo $$ > {}; while :; do sleep 0.1; done",
             began.display()
         );
         let mut held = hold(&nightly(&etcd), &[], &script).spawn().unwrap();
@@ -645,7 +645,7 @@ fn a_process_with_the_number_of_another_lock_does_not_get_through() {
     let folder = tempfile::tempdir().unwrap();
     let url = folder.path().join("url");
     let script = format!(
-        "echo $STORE > {0}; while [ ! -e {0}.go ]; do sleep 0.02; done; curl -sf -d x $STORE/orders/1",
+        "echo $STORE > {0}; while [ ! -e {0}.go ]; do sleep 0.1; done; curl -sf -d x $STORE/orders/1",
         url.display()
     );
     let holder = hold(&nightly(&etcd), &["--via", &gate_url(&gate)], &script)

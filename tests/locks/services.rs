@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::harness::backends::{Nginx, installed};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Setup, ask, program, wait_until};
+use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::redis::Server;
@@ -77,7 +78,7 @@ impl Holder {
         let file = folder.path().join("words");
         let script = format!(
             "trap '' TERM; (trap '' TERM; sleep 90) & echo $FENCING_TOKEN $$ $! > {0}.new; mv {0}.new {0}; \
-             while [ ! -e {0}.go ]; do sleep 0.05; done; kill -9 $!",
+             while [ ! -e {0}.go ]; do sleep 0.2; done; kill -9 $!",
             file.display()
         );
         let mut hold = lock.hold(&[], &script).spawn().unwrap();
@@ -163,7 +164,7 @@ pub fn assert_late_write_is_refused(lock: &Lock, format: &str) {
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
     let script = format!(
-        "echo old | curl -sf -T - $STORE/report && echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.01; done; \
+        "echo old | curl -sf -T - $STORE/report && echo $$ > {0}; while [ ! -e {0}.go ]; do sleep 0.05; done; \
          while :; do echo late | curl -s -T - $STORE/report; done",
         began.display()
     );
@@ -305,7 +306,8 @@ fn zookeeper_gives_locks() {
     assert_late_write_is_refused(&lock, "integer");
     let mut curator = Command::new("java");
     curator
-        .args(["-Xmx64m", "-cp", installed("/usr/share/java/curator-recipes.jar")])
+        .args(SMALL_JVM)
+        .args(["-cp", installed("/usr/share/java/curator-recipes.jar")])
         .arg(concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/tests/harness/locks/Curator.java"
@@ -381,7 +383,7 @@ impl Drop for Party {
 /// Starts a party. Its job writes its number into a file, and ends when the file `NAME.go` exists.
 fn party(barrier: &str, parties: usize, file: &Path) -> Party {
     let script = format!(
-        "echo $FENCING_TOKEN > {0}.new; mv {0}.new {0}; while [ ! -e {0}.go ]; do sleep 0.05; done",
+        "echo $FENCING_TOKEN > {0}.new; mv {0}.new {0}; while [ ! -e {0}.go ]; do sleep 0.2; done",
         file.display()
     );
     let mut hold = Command::new(program());

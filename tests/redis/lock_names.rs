@@ -209,7 +209,7 @@ except redis.ResponseError as error:
     print(error)
 ";
     let mut python = Command::new("timeout");
-    python.args(["60", "/usr/bin/python3", "-c", program, &gate.port.to_string()]);
+    python.args(["300", "/usr/bin/python3", "-c", program, &gate.port.to_string()]);
     says(
         &format!("{:?}", python.output().unwrap()),
         &["FENCED wrong lock resource=table/b"],

@@ -1,7 +1,7 @@
 //! The processor time that an instance uses while it waits for etcd.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::harness::etcd::{Etcd, Instance, brief, raise, wait_for};
 
@@ -23,8 +23,7 @@ fn an_etcd_that_is_away_costs_next_to_nothing() {
     etcd.kill(0);
     instance.ended_or_lapsed();
     let before = thread_cpu();
-    let until = Instant::now() + Duration::from_secs(8);
-    wait_for("some seconds", || (Instant::now() > until).then_some(()));
+    std::thread::sleep(Duration::from_secs(8));
     let used = thread_cpu() - before;
     assert!(used < Duration::from_millis(800), "{used:?} of 8 s");
     etcd.run(0);

@@ -2,6 +2,7 @@
 //! from its standard input. A small library, `tests/harness/failing_disk.c`, makes system calls of this
 //! process fail.
 
+use crate::harness::failing_disk::failing_disk_library;
 use crate::stores::ledger;
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +10,6 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command};
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use crate::stores::ledger::{
@@ -514,29 +514,6 @@ impl Drop for Mount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
-}
-
-/// The path of the library that makes system calls fail. It is built once.
-pub fn failing_disk_library() -> &'static Path {
-    static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/harness/failing_disk.c");
-        // Another run of these tests may build the library at the same time, so it is renamed only when it is
-        // complete.
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let (unfinished, library) = (
-            folder.join(format!("{}.so", std::process::id())),
-            folder.join("ledger-shim.so"),
-        );
-        let built = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-o"])
-            .arg(&unfinished)
-            .arg(&source)
-            .status();
-        assert!(built.expect("the C compiler cc starts").success());
-        fs::rename(&unfinished, &library).unwrap();
-        library
-    });
-    &BUILT
 }
 
 fn limit_file_size(bytes: i64) {

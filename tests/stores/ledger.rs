@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencegate::base::{Token, TokenFormat};
 use fencegate::marks::ledger::file::{FileLedger, OpenError};
@@ -24,7 +24,19 @@ pub fn open(folder: &Path) -> Result<Opened, OpenError> {
     open_with(folder, SETTLE)
 }
 
+/// A child that another test is just starting has copies of all open files, with their locks. So a folder that was
+/// closed can seem to be in use for a moment.
 pub fn open_with(folder: &Path, settle_after: Duration) -> Result<Opened, OpenError> {
+    let began = Instant::now();
+    loop {
+        match open_once(folder, settle_after) {
+            Err(OpenError::InUse { .. }) if began.elapsed() < Duration::from_secs(3) => {}
+            opened => return opened,
+        }
+    }
+}
+
+fn open_once(folder: &Path, settle_after: Duration) -> Result<Opened, OpenError> {
     let mut marks = BTreeMap::new();
     let (ledger, found) = FileLedger::open(folder, settle_after, Arc::new(|_| ()), &mut |name, mark| {
         assert!(

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
+use crate::harness::backends::free_port;
 use crate::harness::gate::sessions::{
     BY_PREFACE, BY_TLV, Backend, End, Manners, header, holder, is_reset, open, reads, session, tcp,
     wait_for_metric,
@@ -768,11 +769,7 @@ fn an_idle_session_stays_unless_it_is_told_otherwise() {
 
 #[test]
 fn a_backend_that_can_not_be_reached_is_a_reset_and_leaves_nothing() {
-    let port = {
-        let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        listener.local_addr().unwrap().port()
-    };
-    let mut gate = tcp(BY_TLV).start(port);
+    let mut gate = tcp(BY_TLV).start(free_port());
     is_reset(&mut session(&gate, "a", 1, b"x"));
     gate.wait_for_log("the gate can't connect to the backend");
     assert_eq!(gate.stop(), Some(0));

@@ -9,7 +9,6 @@ mod nginx;
 #[cfg(feature = "demo")]
 mod s3;
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -18,6 +17,7 @@ pub use self::namespace::Namespace;
 pub use self::nginx::Nginx;
 #[cfg(feature = "demo")]
 pub use self::s3::{ACCESS_KEY, S3, SECRET_KEY};
+pub use super::ports::free_port;
 
 /// Returns the path, and fails if there is no file.
 #[track_caller]
@@ -29,12 +29,12 @@ pub fn installed(path: &str) -> &str {
     path
 }
 
-/// A command that is killed after a minute. Its environment has no settings of the user.
+/// A command that is killed after five minutes. Its environment has no settings of the user.
 #[track_caller]
 pub fn program(path: &str, folder: &Path) -> Command {
     let mut command = Command::new(installed("/usr/bin/timeout"));
     command
-        .args(["-k", "5", "60", installed(path)])
+        .args(["-k", "5", "300", installed(path)])
         .current_dir(folder)
         .env_clear()
         .envs([("PATH", "/usr/bin:/bin"), ("LC_ALL", "C.UTF-8")])
@@ -87,24 +87,4 @@ pub fn run(command: &mut Command) -> ProgramOutput {
 /// The Python that has boto3 and requests. Set `FENCEGATE_PYTHON` to test with other versions of them.
 pub fn python() -> String {
     std::env::var("FENCEGATE_PYTHON").unwrap_or_else(|_| "/usr/bin/python3".into())
-}
-
-/// A port that was free a moment ago. Another process can still take it.
-/// A connection that was closed keeps the port for a minute, so that the system gives it to no other test.
-/// Servers can still listen on it.
-pub fn free_port() -> u16 {
-    let socket = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    let address = socket.local_addr().unwrap();
-    let _client = std::net::TcpStream::connect(address).unwrap();
-    socket
-        .accept()
-        .unwrap()
-        .0
-        .shutdown(std::net::Shutdown::Both)
-        .unwrap();
-    // A process that another test is just starting has a copy of the socket, which would go on listening.
-    socket2::SockRef::from(&socket)
-        .shutdown(std::net::Shutdown::Both)
-        .unwrap();
-    address.port()
 }

@@ -7,13 +7,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::harness::gate::sleep_until;
+use crate::harness::ports::incoming;
 
 /// A port that leads to `port` with this round trip.
 pub fn far_away(port: u16, round_trip: Duration) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = listener.local_addr().unwrap().port();
+    let callers = incoming(listener);
     thread::spawn(move || {
-        for client in listener.incoming().flatten() {
+        for client in callers {
             thread::spawn(move || {
                 thread::sleep(round_trip);
                 let server = TcpStream::connect(("127.0.0.1", port))?;

@@ -5,6 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use crate::harness::ports::incoming;
+
 /// What the forwarder does with the bytes that it receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
@@ -40,9 +42,9 @@ impl Forwarder {
             open: Mutex::default(),
         });
         let acceptor = shared.clone();
+        let callers = incoming(listener);
         std::thread::spawn(move || {
-            for client in listener.incoming() {
-                let Ok(client) = client else { return };
+            for client in callers {
                 if *acceptor.mode.lock().unwrap() == Mode::Cut {
                     continue;
                 }

@@ -214,7 +214,7 @@ impl Etcd {
                     "etcd doesn't answer: {error}\n{}",
                     self.log(n)
                 );
-                std::thread::sleep(Duration::from_millis(10));
+                std::thread::sleep(Duration::from_millis(100));
             }
         }
     }

@@ -7,7 +7,7 @@ pub mod member;
 mod peers;
 mod users;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use far::far_away;
 pub use forwarder::{Forwarder, Mode};
@@ -20,13 +20,6 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Calls `look` again and again until it returns a value.
 #[track_caller]
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(started.elapsed() < PATIENCE, "waited for {what} in vain");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+pub fn wait_for<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    super::poll::poll(what, PATIENCE, look)
 }

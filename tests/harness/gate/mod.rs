@@ -44,11 +44,7 @@ pub fn is_long_run() -> bool {
 /// Calls `is` again and again until it returns true. `what` is the text for a failure.
 #[track_caller]
 pub fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is() {
-        assert!(Instant::now() < end, "waited for {what} in vain");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    super::poll::poll(what, PATIENCE, || is().then_some(()));
 }
 
 /// Sleeps until `moment`. Only for tests in which time itself matters.

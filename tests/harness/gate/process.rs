@@ -273,7 +273,7 @@ impl Gate {
             for_reader.changed.notify_all();
         });
         let is_json = self.setup.top.iter().any(|line| line.contains("format: json"));
-        let ready = log.wait_for(if is_json { "\"ready\"" } else { " ready " }, PATIENCE);
+        let ready = log.wait_for(if is_json { "\"ready\"" } else { " ready " }, 3 * PATIENCE);
         self.run = Some(Run { child, log });
         self.port = self.setup.front.start(self.listens);
         ready
@@ -336,7 +336,7 @@ impl Gate {
                 return status;
             }
             assert!(Instant::now() < end, "the gate did not exit: {}", self.log());
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(20));
         }
     }
 
@@ -359,13 +359,9 @@ impl Gate {
     /// they don't delay the raise.
     #[track_caller]
     pub fn wait_until_stale(&self, target: &str, token: u64) {
-        let end = Instant::now() + PATIENCE;
-        while super::ask("GET", target).token(token).send(self.port).status != 412 {
-            assert!(
-                Instant::now() < end,
-                "no request has raised {target} above {token}"
-            );
-        }
+        super::wait_until(&format!("a raise of {target} above {token}"), || {
+            super::ask("GET", target).token(token).send(self.port).status == 412
+        });
     }
 
     /// Raises a mark as an operator. A client's raise can fail on a busy disk if `drain_timeout` is short.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 use super::wait_until;
+use crate::harness::ports::incoming;
 
 /// A request's head as the backend received it.
 #[derive(Clone, Debug, Default)]
@@ -128,8 +129,9 @@ impl RawBackend {
         let connections = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&connections);
         let serve = Arc::new(serve);
+        let callers = incoming(listener);
         std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
+            for stream in callers {
                 let number = counted.fetch_add(1, Ordering::SeqCst);
                 let serve = Arc::clone(&serve);
                 stream.set_nodelay(true).unwrap();

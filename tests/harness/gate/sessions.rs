@@ -10,6 +10,7 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use super::{Front, Gate, PATIENCE, Setup, ends_by_reset};
+use crate::harness::ports::incoming;
 
 /// The rule of most tests: resource and token come in TLVs of the PROXY header.
 pub const BY_TLV: &str = r#"
@@ -82,8 +83,9 @@ impl Backend {
         let port = listener.local_addr().unwrap().port();
         let shared = Arc::<(Mutex<State>, Condvar)>::default();
         let for_acceptor = Arc::clone(&shared);
+        let callers = incoming(listener);
         thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
+            for stream in callers {
                 let shared = Arc::clone(&for_acceptor);
                 thread::spawn(move || serve(stream, manners, &shared));
             }

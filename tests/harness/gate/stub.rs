@@ -24,6 +24,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::PATIENCE;
 use super::raw::{Request, read_head, read_rest};
+use crate::harness::ports::incoming;
 
 /// A write that took effect.
 #[derive(Clone, Debug)]
@@ -116,8 +117,9 @@ impl Stub {
         };
         let listener = TcpListener::bind((ip, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
+        let callers = incoming(listener);
         std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
+            for stream in callers {
                 let (shared, tls) = (Arc::clone(&for_acceptor), tls.clone());
                 shared.change(|state| state.connections += 1);
                 std::thread::spawn(move || match tls {
@@ -301,7 +303,10 @@ fn send(writer: &mut impl Write, shared: &Shared, request: &Request, mut body: V
         return writer.write_all(head.as_bytes());
     }
     let Some(name) = request.field("x-stub-body-hold") else {
-        return writer.write_all(&[head.as_bytes(), &body].concat());
+        // A small answer goes out in one write, and a huge one is not copied.
+        let (start, rest) = body.split_at(body.len().min(1 << 20));
+        writer.write_all(&[head.as_bytes(), start].concat())?;
+        return writer.write_all(rest);
     };
     let (first, second) = body.split_at(body.len() / 2);
     writer.write_all(head.as_bytes())?;

@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 
 use super::{Service, folder};
 use crate::harness::backends::free_port;
-use crate::harness::gate::{Ask, ask, wait_until};
+use crate::harness::gate::{Ask, ask};
+use crate::harness::poll::wait_for_start;
 
 /// A running Consul.
 pub struct Consul {
@@ -37,7 +38,7 @@ impl Consul {
             agent.stdin(Stdio::null()).stdout(Stdio::null());
             agent
         });
-        wait_until("Consul", || Consul::gives_sessions(http));
+        wait_for_start("Consul", || Consul::gives_sessions(http));
         Some(Consul { port: http, agent })
     }
 

@@ -6,6 +6,7 @@ use std::process::Command;
 use super::{PASSWORD, Service, as_nobody, folder, postgres_program, ran};
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Pki, wait_until};
+use crate::harness::poll::wait_for_start;
 
 /// A server with a user `me` and a database `app`.
 pub struct Database {
@@ -78,7 +79,7 @@ impl Database {
         }
         self.service.restart();
         let position = primary.sql("SELECT @@gtid_binlog_pos");
-        self.wait_for("SELECT 1", "1");
+        self.wait_until_ready();
         self.sql(&format!(
             "SET GLOBAL read_only = ON, server_id = {}; STOP SLAVE; RESET MASTER; \
              SET GLOBAL gtid_slave_pos = '{position}'; CHANGE MASTER TO master_host = '127.0.0.1', \
@@ -240,13 +241,17 @@ impl Database {
                 .output()
                 .unwrap()
         };
-        wait_until("PostgreSQL", || answers().status.success());
+        wait_for_start("PostgreSQL", || answers().status.success());
         database
+    }
+
+    fn wait_until_ready(&self) {
+        wait_for_start("the database", || self.try_sql("SELECT 1").is_ok());
     }
 
     fn ready(kind: Kind, service: Service) -> Database {
         let database = Database { kind, service };
-        database.wait_for("SELECT 1", "1");
+        database.wait_until_ready();
         database
     }
 }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::harness::backends::free_port;
 use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Conn, Pki, Reply, ask};
+use crate::harness::poll::{START_MAX, poll};
 use crate::harness::processes::send_signal;
 
 /// A running API server. All Leases of these functions are in the namespace `default`.
@@ -120,9 +121,9 @@ impl Kubernetes {
         arguments.extend(FLAGS.split_whitespace().map(str::to_owned));
         arguments.extend(self.flags.iter().cloned());
         let mut server = self.spawn("kube-apiserver", &arguments);
-        wait_for("kube-apiserver", || {
+        poll("kube-apiserver", START_MAX, || {
             assert_eq!(server.child.try_wait().unwrap(), None, "{}", server.log());
-            std::thread::sleep(Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(400));
             let is_ok = |path| {
                 self.try_request("GET", path, &Value::Null)
                     .is_ok_and(|reply| reply.status == 200)

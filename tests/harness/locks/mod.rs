@@ -26,7 +26,7 @@ pub use self::kubernetes::Kubernetes;
 pub use self::oracle::oracle_program;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
-use crate::harness::gate::wait_until;
+use crate::harness::poll::wait_for_start;
 use crate::harness::processes::try_signal;
 
 /// A running lock service. It is killed when it is dropped.
@@ -48,12 +48,10 @@ impl Service {
 
     /// Like [`Service::postgres`], with more options, and more files in the data folder.
     pub fn postgres_with(options: &'static [&str], files: &[PathBuf]) -> Service {
-        static CLUSTER: OnceLock<TempDir> = OnceLock::new();
+        static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
         let folder = folder();
         let data = folder.path().join("data");
-        // `initdb` takes three seconds, so it runs once, and each server gets a copy.
-        let cluster = CLUSTER.get_or_init(new_cluster).path().join("data");
-        ran(as_nobody("/bin/cp").arg("-r").args([&cluster, &data]));
+        copy_template(&TEMPLATE, init_postgres, &data);
         copy_for_server(files, &data);
         let port = free_port();
         let begin = move || {
@@ -67,7 +65,7 @@ impl Service {
             server
         };
         let service = Service::start(folder, port, begin);
-        wait_until("PostgreSQL", || {
+        wait_for_start("PostgreSQL", || {
             let mut ready = Command::new(postgres_program("pg_isready"));
             ready.args(["-q", "-h", "127.0.0.1", "-p", &port.to_string()]);
             ready.status().unwrap().success()
@@ -82,15 +80,13 @@ impl Service {
 
     /// Like [`Service::mariadb`], with more options, more files in the data folder, and SQL for the start.
     pub fn mariadb_with(options: &'static [&str], files: &[PathBuf], sql: &str) -> Service {
+        static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
         let folder = folder();
         let (data, socket) = (folder.path().join("data"), folder.path().join("socket"));
         let users = folder.path().join("users.sql");
         // At its start, MariaDB deletes all temporary tables in this folder, also those of other servers.
         let own_tmpdir = format!("--tmpdir={}", folder.path().display());
-        let mut install = as_nobody("/usr/bin/mariadb-install-db");
-        ran(install
-            .args(["--no-defaults", "--skip-test-db", SMALL_LOG, &own_tmpdir])
-            .arg(format!("--datadir={}", data.display())));
+        copy_template(&TEMPLATE, init_mariadb, &data);
         copy_for_server(files, &data);
         let text = format!(
             "CREATE DATABASE IF NOT EXISTS app;\nCREATE USER IF NOT EXISTS me IDENTIFIED BY '{PASSWORD}';\n\
@@ -120,14 +116,15 @@ impl Service {
         let config = folder.path().join("zoo.cfg");
         let text = format!(
             "tickTime=500\nmaxSessionTimeout=60000\ndataDir={}\nclientPort={port}\n\
-             clientPortAddress=127.0.0.1\nadmin.enableServer=false\n",
+             clientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=256\nforceSync=no\n",
             folder.path().join("data").display()
         );
         fs::write(&config, text).unwrap();
         let begin = move || {
             let mut server = as_nobody("/usr/bin/java");
             server
-                .args(["-Xmx128m", "-cp", installed("/usr/share/java/zookeeper.jar")])
+                .args(zookeeper::SMALL_JVM)
+                .args(["-cp", installed("/usr/share/java/zookeeper.jar")])
                 .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                 .arg(&config);
             server
@@ -147,7 +144,7 @@ impl Service {
     }
 
     fn wait(&mut self) {
-        wait_until("the lock service", || {
+        wait_for_start("the lock service", || {
             assert_eq!(self.child.try_wait().unwrap(), None, "the lock service exited");
             TcpStream::connect(("127.0.0.1", self.port)).is_ok()
         });
@@ -221,9 +218,28 @@ fn copy_for_server(files: &[PathBuf], folder: &Path) {
     }
 }
 
-fn new_cluster() -> TempDir {
-    let folder = folder();
-    remove_at_exit(folder.path());
+/// Gives a server a copy of the folder `data` that `init` makes. That takes seconds, so it runs only once.
+fn copy_template(template: &OnceLock<TempDir>, init: impl FnOnce(&TempDir), data: &Path) {
+    let template = template.get_or_init(|| {
+        let folder = folder();
+        remove_at_exit(folder.path());
+        init(&folder);
+        folder
+    });
+    ran(as_nobody("/bin/cp")
+        .args(["-r", "--sparse=always"])
+        .arg(template.path().join("data"))
+        .arg(data));
+}
+
+fn init_mariadb(folder: &TempDir) {
+    let path = folder.path().display();
+    ran(as_nobody("/usr/bin/mariadb-install-db")
+        .args(["--no-defaults", "--skip-test-db", "--debug-no-sync", SMALL_LOG])
+        .args([format!("--tmpdir={path}"), format!("--datadir={path}/data")]));
+}
+
+fn init_postgres(folder: &TempDir) {
     let password = folder.path().join("password");
     fs::write(&password, PASSWORD).unwrap();
     let data = folder.path().join("data");
@@ -252,7 +268,6 @@ fn new_cluster() -> TempDir {
     let orders = format!("CREATE USER me PASSWORD '{PASSWORD}'\nCREATE DATABASE app OWNER me\n");
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), orders.as_bytes()).unwrap();
     assert!(child.wait().unwrap().success());
-    folder
 }
 
 /// The path of a program of the newest installed PostgreSQL.

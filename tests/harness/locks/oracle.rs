@@ -2,13 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-use super::{PASSWORD, Service, as_nobody, copy_for_server, folder, ran};
+use tempfile::TempDir;
+
+use super::{PASSWORD, Service, as_nobody, copy_for_server, copy_template, folder, ran};
 use crate::harness::backends::free_port;
 
 impl Service {
     /// Like [`Service::mariadb_with`]. `None` if Oracle's MySQL is not installed.
     pub fn oracle_with(options: &'static [&str], files: &[PathBuf], sql: &str) -> Option<Service> {
+        static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
         let program = oracle_program("mysqld")?;
         let (folder, port) = (folder(), free_port());
         let path = folder.path().display().to_string();
@@ -18,7 +22,7 @@ impl Service {
         );
         fs::write(folder.path().join("users.sql"), users).unwrap();
         let init = format!("--init-file={path}/users.sql");
-        let server = move || {
+        let server = move |path: &str| {
             let mut server = as_nobody(&program);
             server.args(["--no-defaults", "--bind-address=127.0.0.1", "--mysqlx=OFF"]);
             server.args(["--innodb-redo-log-capacity=16M", "--innodb-doublewrite=OFF"]);
@@ -30,10 +34,15 @@ impl Service {
             ]);
             server
         };
-        ran(server().arg("--initialize-insecure"));
+        let initialize = |template: &TempDir| {
+            ran(server(template.path().to_str().unwrap()).arg("--initialize-insecure"));
+            // Each server makes its own UUID.
+            fs::remove_file(template.path().join("data/auto.cnf")).unwrap();
+        };
+        copy_template(&TEMPLATE, initialize, &folder.path().join("data"));
         copy_for_server(files, &folder.path().join("data"));
         let begin = move || {
-            let mut server = server();
+            let mut server = server(&path);
             server.arg(&init).args(options);
             server
         };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use crate::harness::backends::{free_port, installed};
-use crate::harness::gate::wait_until;
+use crate::harness::poll::wait_for_start;
 use crate::harness::redis::{Client, Server, written};
 
 /// A server that can be killed and started again on its port.
@@ -81,7 +81,7 @@ impl RedisMember {
 
     /// Waits until this primary has so many replicas, and they confirm a write to this key.
     pub fn wait_for_replicas(&self, count: usize, key: &str) {
-        wait_until("the replicas", || {
+        wait_for_start("the replicas", || {
             let mut client = Client::of(self.port);
             client.ask(&format!("SET {key} 1")) == "+OK"
                 && client.ask(&format!("WAIT {count} 200")) == format!(":{count}")
@@ -143,7 +143,7 @@ impl Sentinels {
             .iter_mut()
             .for_each(|sentinel| sentinel.revive(&[]));
         let mut named = Vec::new();
-        wait_until("the sentinels to agree", || {
+        wait_for_start("the sentinels to agree", || {
             named = self
                 .sentinels
                 .iter()
@@ -165,7 +165,7 @@ impl Sentinels {
             sentinel.ask(&format!("SENTINEL MONITOR main 127.0.0.1 {port} 2"));
             sentinel.ask("SENTINEL SET main auth-user inner auth-pass inner down-after-milliseconds 2000 failover-timeout 2000");
         }
-        wait_until("the sentinels", || self.sentinels.iter().all(is_ready));
+        wait_for_start("the sentinels", || self.sentinels.iter().all(is_ready));
     }
 
     pub fn url(&self, sentinels: &[usize]) -> String {
@@ -214,7 +214,7 @@ impl RedisCluster {
             }
         }
         let replicate = format!("CLUSTER REPLICATE {}", nodes[0].ask("CLUSTER MYID"));
-        wait_until("the replica", || nodes[3].ask(&replicate) == "+OK");
+        wait_for_start("the replica", || nodes[3].ask(&replicate) == "+OK");
         let cluster = RedisCluster {
             nodes,
             _folder: folder,
@@ -233,7 +233,7 @@ impl RedisCluster {
     }
 
     pub fn wait_until_whole(&self) {
-        wait_until("the cluster", || {
+        wait_for_start("the cluster", || {
             self.nodes.iter().all(|node| {
                 let nodes = node.ask("CLUSTER NODES");
                 node.ask("CLUSTER INFO").contains("cluster_state:ok")

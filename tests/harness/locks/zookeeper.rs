@@ -9,6 +9,8 @@ use std::time::Duration;
 use super::{Service, as_nobody, folder};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::etcd::{Forwarder, Mode, wait_for};
+use crate::harness::poll::{START_MAX, poll};
+use crate::harness::ports::incoming;
 
 pub struct Zookeeper {
     pub members: Vec<Service>,
@@ -53,7 +55,7 @@ impl Zookeeper {
     }
 
     pub fn wait_until_ready(&self) {
-        wait_for("ZooKeeper's members", || {
+        poll("ZooKeeper's members", START_MAX, || {
             std::thread::sleep(Duration::from_millis(100));
             (0..self.members.len()).try_for_each(|n| self.mode(n).map(drop))
         });
@@ -94,7 +96,7 @@ fn member(id: usize, settings: &str) -> Service {
     let config = folder.path().join("zoo.cfg");
     let text = format!(
         "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
-         maxClientCnxns=0\npreAllocSize=256\n{settings}",
+         maxClientCnxns=0\npreAllocSize=256\nforceSync=no\n{settings}",
         folder.path().display()
     );
     fs::write(&config, text).unwrap();
@@ -150,8 +152,9 @@ fn patient(to: u16) -> u16 {
 fn serve(handle: impl Fn(TcpStream) -> io::Result<()> + Copy + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
+    let callers = incoming(listener);
     std::thread::spawn(move || {
-        for caller in listener.incoming().flatten() {
+        for caller in callers {
             std::thread::spawn(move || handle(caller));
         }
     });
@@ -211,9 +214,10 @@ impl Drop for ZookeeperClient {
     }
 }
 
-pub const SMALL_JVM: [&str; 4] = [
+pub const SMALL_JVM: [&str; 5] = [
     "-Xmx128m",
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
+    "-XX:-UsePerfData",
     "-Xshare:auto",
 ];

@@ -5,7 +5,7 @@
 mod memcached;
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ use fencegate::protocols::http::Http;
 use fencegate::server::{self, Source};
 
 use self::memcached::Memcached;
+use crate::harness::backends::free_port;
 
 /// The table of protocols with the added line.
 static WITH_MEMCACHED: &[&Entry] = &[&entry::<Http>(), &entry::<Memcached>()];
@@ -54,11 +55,6 @@ impl Drop for KillOnDrop {
         let _it_may_have_ended = self.0.kill();
         let _no_zombie = self.0.wait();
     }
-}
-
-fn free_port() -> u16 {
-    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-    socket.local_addr().unwrap().port()
 }
 
 fn connect(port: u16) -> BufReader<TcpStream> {
