@@ -8,6 +8,7 @@ use crate::databases::database::Database as Shared;
 use crate::harness::backends::free_port;
 use crate::harness::etcd::Etcd;
 use crate::harness::failover::{Holders, assert_has_primary, assert_in_order, wait_for_upstream};
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, Pki, Setup, program, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
 use crate::harness::secrets::Secrets;
@@ -137,7 +138,7 @@ fn hung_primary_is_left_and_its_open_write_is_in_doubt() {
 
     pair.new.promote();
     shared(&pair.old).refuses(holder.answer(), "upstream-failed");
-    assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0);
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     wait_for_upstream(&gate, "primary", Some(pair.new.port()), "no answer");
     login(&pair.new, gate.port)
         .token(5)

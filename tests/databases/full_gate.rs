@@ -77,6 +77,6 @@ fn start(db: &Database, max_connections: usize) -> Gate {
 
 fn limited(mut setup: Setup, max_connections: usize) -> Setup {
     setup.upstream.retain(|key| !key.starts_with("connect_timeout"));
-    let setup = setup.upstream("connect_timeout: 500ms");
+    let setup = setup.upstream("connect_timeout: 2s");
     setup.upstream(&format!("max_connections: {max_connections}"))
 }

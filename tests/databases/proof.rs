@@ -137,7 +137,7 @@ fn answer_that_is_lost_while_the_new_holder_waits_needs_no_time(db: &Database) {
 }
 
 fn user_without_rights_waits_until_the_session_has_gone(db: &Database) {
-    let mut gate = db.setup("drain_timeout: 1s").start(db.port);
+    let mut gate = db.setup("drain_timeout: 3s").start(db.port);
     raise(&gate, 33);
     let lock = db.block(&mut db.holder(&gate, 33));
     gate.kill();
@@ -274,7 +274,7 @@ fn postgres_transaction_that_looks_for_an_old_session_stays_as_it_was() {
 fn behind_a_pooler_the_new_holder_waits_for_the_time_and_ends_nothing() {
     let db = Database::postgres();
     let pooler = Service::pgbouncer_before(db.port);
-    let mut gate = with_user(db.setup("drain_timeout: 1s")).start(pooler.port);
+    let mut gate = with_user(db.setup("drain_timeout: 3s")).start(pooler.port);
     raise(&gate, 33);
     db.holder(&gate, 33).run("BEGIN; SELECT 1; COMMIT");
     let mut old = db.holder(&gate, 33);
@@ -294,7 +294,7 @@ fn restarted_mariadb_gives_no_proof_and_loses_no_session() {
         protocol: Protocol::Mysql,
         is_oracle: false,
     };
-    let mut gate = db.setup("drain_timeout: 1s").start(db.port);
+    let mut gate = db.setup("drain_timeout: 3s").start(db.port);
     raise(&gate, 33);
     let (login, direct) = (db.login(gate.port).user("me"), db.login(db.port).user("me"));
     wait_until("the server", || direct.try_open().is_ok());
@@ -323,7 +323,7 @@ fn mysql_session_in_a_procedure_of_another_definer_is_not_taken_for_gone() {
     let db = Database::mysql();
     db.direct()
         .run("CREATE PROCEDURE count_up() UPDATE latch SET n = n + 1");
-    let mut gate = db.setup("drain_timeout: 1s").start(db.port);
+    let mut gate = db.setup("drain_timeout: 3s").start(db.port);
     raise(&gate, 33);
     let (mut old, lock) = (db.holder(&gate, 33), db.lock_latch());
     old.send("CALL count_up()");

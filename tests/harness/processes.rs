@@ -52,3 +52,23 @@ pub fn is_stopped(pid: impl Display) -> bool {
         _ => false,
     }
 }
+
+/// Whether each thread of a stopped process was waiting for an event or a time.
+pub fn all_threads_wait(pid: i32) -> bool {
+    const WAITS: &[libc::c_long] = &[
+        libc::SYS_futex,
+        libc::SYS_epoll_pwait,
+        libc::SYS_ppoll,
+        libc::SYS_nanosleep,
+        libc::SYS_clock_nanosleep,
+        libc::SYS_restart_syscall,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_epoll_wait,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_poll,
+    ];
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    threads
+        .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("syscall")).ok())
+        .all(|call| WAITS.iter().any(|wait| call.starts_with(&format!("{wait} "))))
+}

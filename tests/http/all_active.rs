@@ -13,7 +13,7 @@ const PREFIX: &str = "/fencegate/test/";
 
 /// With so long a lease, a busy machine ends no membership.
 const CALM: u64 = 20;
-const BRIEF: u64 = 2;
+const BRIEF: u64 = 4;
 
 fn setup(endpoints: &[String], active: &str, owner_ttl: u64) -> Setup {
     Setup {
@@ -154,8 +154,8 @@ fn after_a_kill_only_new_holders_of_that_gates_resources_wait() {
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
     gate.send(put("/other/1", 1)).is_ok();
     insist(&dying, "/orders/1", 5).is_ok();
-    dying.kill();
     let killed_at = Instant::now();
+    dying.kill();
     gate.send(put("/orders/1", 5)).is_ok();
     gate.send(put("/other/1", 2)).is_ok();
     assert_eq!(count(&etcd, "all:want/"), 0);

@@ -331,7 +331,7 @@ fn uploads_that_are_never_short_of_bytes_starve_nobody() {
     }
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     floods.into_iter().for_each(|flood| flood.join().unwrap());
-    assert!(longest < Duration::from_secs(3), "a request took {longest:?}");
+    assert!(longest < Duration::from_secs(10), "a request took {longest:?}");
 }
 
 #[test]

@@ -133,18 +133,18 @@ fn killed_in_a_body_the_write_is_reset_at_the_backend_and_never_applied() {
 
 #[test]
 fn killed_after_the_commit_point_the_write_comes_before_the_next_holders() {
-    let (stub, mut gate) = settling("2s");
-    let old = put("/orders/1", 33).field("x-stub-delay", "1.5").spawn(gate.port);
+    let (stub, mut gate) = settling("6s");
+    let old = put("/orders/1", 33).field("x-stub-delay", "4").spawn(gate.port);
     stub.wait_for_head(33);
     gate.kill();
     assert!(old.join().unwrap().is_err());
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    start_waits(&mut gate, 34, Duration::from_secs(6));
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
 #[test]
 fn killed_after_the_answer_a_raise_waits_and_the_same_token_does_not() {
-    let (_stub, mut gate) = settling("4s");
+    let (_stub, mut gate) = settling("8s");
     gate.send(put("/orders/1", 33)).is_ok();
     gate.kill();
     let since = Instant::now();
@@ -158,17 +158,18 @@ fn killed_after_the_answer_a_raise_waits_and_the_same_token_does_not() {
     gate.send(put("/orders/1", 32)).is(412, "stale-token");
     gate.send(ask("GET", "/orders/1")).is_ok();
     assert!(
-        since.elapsed() < Duration::from_millis(3900),
+        since.elapsed() < Duration::from_secs(8),
         "the machine is too slow for this test"
     );
     let waited = raise(&gate, 34, since);
-    assert!(waited >= Duration::from_secs(4), "{waited:?}");
+    assert!(waited >= Duration::from_secs(8), "{waited:?}");
 }
 
 #[test]
 fn during_the_wait_a_raise_that_waits_too_long_gets_503_and_goes_on_by_itself() {
     let rule = rule_with(RULE, "drain_timeout: 1s");
-    let (_stub, mut gate) = start_with(Setup::rules(&rule).settle_after("4s"));
+    let (_stub, mut gate) = start_with(Setup::rules(&rule).settle_after("8s"));
+    gate.raise("bucket/orders", 33);
     gate.send(put("/orders/1", 33)).is_ok();
     gate.kill();
     gate.start();
@@ -202,7 +203,7 @@ fn a_longer_settle_after_of_the_earlier_run_counts() {
 
 #[test]
 fn a_run_killed_within_its_wait_leaves_the_longer_one() {
-    let (_stub, mut gate) = settling("2s");
+    let (_stub, mut gate) = settling("5s");
     gate.send(put("/orders/1", 33)).is_ok();
     gate.kill();
     gate.setup.settle_after = "200ms".into();
@@ -210,7 +211,7 @@ fn a_run_killed_within_its_wait_leaves_the_longer_one() {
         gate.start();
         gate.kill();
     }
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    start_waits(&mut gate, 34, Duration::from_secs(5));
 }
 
 #[test]
@@ -277,12 +278,12 @@ fn a_stop_waits_for_what_is_in_flight() {
 
 #[test]
 fn a_stop_that_runs_out_of_time_is_unclean() {
-    let (stub, mut gate) = start_with(Setup::default().settle_after("2s").top("shutdown_timeout: 200ms"));
-    let old = put("/orders/1", 33).field("x-stub-delay", "1.5").spawn(gate.port);
+    let (stub, mut gate) = start_with(Setup::default().settle_after("6s").top("shutdown_timeout: 200ms"));
+    let old = put("/orders/1", 33).field("x-stub-delay", "4").spawn(gate.port);
     stub.wait_for_head(33);
     assert_eq!(gate.stop(), Some(1));
     assert!(old.join().unwrap().is_err());
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    start_waits(&mut gate, 34, Duration::from_secs(6));
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -313,16 +314,16 @@ fn a_stop_waits_for_doubts() {
 
 #[test]
 fn a_stop_with_a_doubt_that_outlasts_it_is_unclean() {
-    let (_stub, mut gate) = start_with(Setup::default().settle_after("2s").top("shutdown_timeout: 200ms"));
+    let (_stub, mut gate) = start_with(Setup::default().settle_after("5s").top("shutdown_timeout: 200ms"));
     gate.send(put("/orders/1", 33).field("x-stub-drop", "never"))
         .is(502, "upstream-failed");
     assert_eq!(gate.stop(), Some(1));
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    start_waits(&mut gate, 34, Duration::from_secs(5));
 }
 
 #[test]
 fn a_stop_within_the_wait_waits_for_its_end_or_is_unclean() {
-    let (_stub, mut gate) = settling("1500ms");
+    let (_stub, mut gate) = settling("5s");
     gate.send(put("/orders/1", 33)).is_ok();
     gate.kill();
     gate.setup.top.push("shutdown_timeout: 100ms".into());
@@ -332,22 +333,14 @@ fn a_stop_within_the_wait_waits_for_its_end_or_is_unclean() {
     let since = Instant::now();
     gate.start();
     assert_eq!(gate.stop(), Some(0));
-    assert!(
-        since.elapsed() >= Duration::from_millis(1500),
-        "{:?}",
-        since.elapsed()
-    );
+    assert!(since.elapsed() >= Duration::from_secs(5), "{:?}", since.elapsed());
     gate.setup.settle_after = "60s".into();
     start_waits_for_nothing(&mut gate, 34);
 }
 
 #[test]
 fn an_upload_that_a_stop_cuts_leaves_it_clean() {
-    let (stub, mut gate) = start_with(
-        Setup::default()
-            .settle_after("60s")
-            .top("shutdown_timeout: 300ms"),
-    );
+    let (stub, mut gate) = start_with(Setup::default().settle_after("60s").top("shutdown_timeout: 2s"));
     let mut upload = Conn::open(gate.port);
     upload
         .send(head("PUT", "/orders/1", Some(33), Some(1000), &[]))

@@ -158,14 +158,14 @@ fn an_answer_whose_head_is_too_large_is_a_502() {
 fn a_slow_but_steady_upload_outlives_every_timeout() {
     let stub = Stub::start();
     let gate = Setup::default()
-        .upstream("response_timeout: 1s")
-        .listener("limits: { header_timeout: 1s, idle_timeout: 1s }")
+        .upstream("response_timeout: 3s")
+        .listener("limits: { header_timeout: 3s, idle_timeout: 3s }")
         .start(stub.port);
     let mut conn = Conn::open(gate.port);
     let start = Instant::now();
     conn.send(head("PUT", "/orders/1", Some(1), Some(30), &[]));
     for piece in 1..=30 {
-        gate::sleep_until(start + piece * Duration::from_millis(100));
+        gate::sleep_until(start + piece * Duration::from_millis(250));
         conn.send("x");
     }
     conn.reply().is_ok();

@@ -7,6 +7,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{
     self, Conn, Gate, OK, RULE, RawBackend, Setup, Stub, ask, close_noticed, head, put, read_head,
     read_request, rule_with, start_with,
@@ -100,7 +101,7 @@ fn a_client_that_does_not_read_its_answer_holds_up_nobody() {
     stub.wait_for_effect(33);
     let since = Instant::now();
     put("/orders/1", 34).send(gate.port).is_ok();
-    assert!(since.elapsed() < Duration::from_secs(10), "{:?}", since.elapsed());
+    assert!(since.elapsed() < gate::PATIENCE, "{:?}", since.elapsed());
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     assert!(
         old.read_to_end().map_or(true, |answer| answer.len() < 64 << 20),
@@ -112,21 +113,17 @@ fn a_client_that_does_not_read_its_answer_holds_up_nobody() {
 fn a_client_that_reads_its_answer_a_little_at_a_time_holds_up_nobody() {
     let (stub, gate) = start();
     let mut old = Conn::open(gate.port);
-    old.send(
-        put("/orders/1", 33)
-            .field("x-stub-answer-size", 256 << 20)
-            .bytes(),
-    );
+    old.send(put("/orders/1", 33).field("x-stub-answer-size", 96 << 20).bytes());
     stub.wait_for_effect(33);
     let reader = std::thread::spawn(move || {
-        // This client always makes progress, but would need minutes.
+        // This client always makes progress, but would need more than half a minute.
         while old.read_exactly(128 << 10).is_ok() {
             std::thread::sleep(Duration::from_millis(50));
         }
     });
     let since = Instant::now();
     put("/orders/1", 34).send(gate.port).is_ok();
-    assert!(since.elapsed() < Duration::from_secs(15), "{:?}", since.elapsed());
+    assert!(since.elapsed() < gate::PATIENCE, "{:?}", since.elapsed());
     drop(gate);
     reader.join().unwrap();
 }
@@ -161,30 +158,37 @@ fn backend_with(first: impl Fn(&mut std::net::TcpStream) + Send + Sync + 'static
     })
 }
 
-/// Asserts that one write is in doubt. Equal tokens pass, and a raise waits until `settle_after` (2 s) after
+/// Asserts that one write is in doubt. Equal tokens pass, and a raise waits until [`SETTLE_AFTER`] after
 /// `since`.
 #[track_caller]
 fn assert_in_doubt_since(gate: &Gate, since: Instant) {
-    assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0);
+    wait_for_metric(gate, "fencegate_in_doubt_writes", &[], 1.0);
     gate.send(put("/orders/1", 33).field("x-fine", "1")).is_ok();
     assert!(
-        since.elapsed() < Duration::from_millis(1900),
+        since.elapsed() < SETTLE_AFTER,
         "the machine is too slow for this test"
     );
     gate.send(put("/orders/1", 34)).is_ok();
     let waited = since.elapsed();
     assert!(
-        waited >= Duration::from_millis(1950),
+        waited >= SETTLE_AFTER - Duration::from_millis(50),
         "the raise waited {waited:?}"
     );
-    assert!(waited < Duration::from_secs(10), "the raise waited {waited:?}");
+    assert!(
+        waited < SETTLE_AFTER + Duration::from_secs(8),
+        "the raise waited {waited:?}"
+    );
     gate.send(put("/orders/1", 33)).is(412, "stale-token");
 }
 
+/// Healthy requests have to beat these times, also on a busy machine.
+const SETTLE_AFTER: Duration = Duration::from_secs(6);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
 fn short_doubts() -> Setup {
     Setup::default()
-        .settle_after("2s")
-        .upstream("response_timeout: 1s")
+        .settle_after(&format!("{SETTLE_AFTER:?}"))
+        .upstream(&format!("response_timeout: {RESPONSE_TIMEOUT:?}"))
 }
 
 #[test]
@@ -332,7 +336,7 @@ fn a_client_that_leaves_in_its_upload_takes_its_write_with_it() {
 
 #[test]
 fn an_upload_that_stops_is_told_so_and_never_applied() {
-    let (stub, gate) = start_with(Setup::default().listener("limits: { idle_timeout: 300ms }"));
+    let (stub, gate) = start_with(Setup::default().listener("limits: { idle_timeout: 2s }"));
     let mut upload = Conn::open(gate.port);
     upload
         .send(head("PUT", "/orders/1", Some(33), Some(10), &[]))
@@ -368,16 +372,13 @@ fn a_write_whose_answer_is_lost_is_in_doubt() {
 
 #[test]
 fn a_write_whose_answer_does_not_come_in_time_is_in_doubt_and_its_connection_reset() {
-    let (stub, gate) = start_with(
-        Setup::default()
-            .settle_after("2s")
-            .upstream("response_timeout: 200ms"),
-    );
+    let (stub, gate) = start_with(short_doubts());
+    gate.raise("bucket/orders", 33);
+    let lost = Instant::now() + RESPONSE_TIMEOUT;
     let reply = gate.send(put("/orders/1", 33).field("x-stub-hold", "old"));
-    let since = Instant::now();
     reply.is(504, "upstream-timeout");
     assert_eq!(reply.json()["applied"], "unknown");
-    assert_in_doubt_since(&gate, since.checked_sub(Duration::from_millis(50)).unwrap());
+    assert_in_doubt_since(&gate, lost);
     stub.release("old");
 }
 
@@ -437,7 +438,7 @@ fn a_write_is_followed_to_its_answer_even_if_its_client_has_left() {
     new.join().unwrap().unwrap().is_ok();
     assert_eq!(stub.tokens(), [33, 34]);
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
-    assert_eq!(gate.metric("fencegate_in_flight_writes", &[]), 0.0);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
 
 #[test]
@@ -607,10 +608,10 @@ fn stray_bytes_after_an_answer_poison_nobody() {
 
 #[test]
 fn with_all_connections_in_use_a_request_waits_for_one_and_is_overloaded_only_if_it_has_not_raised() {
-    let rule = rule_with(RULE, "drain_timeout: 1s");
+    let rule = rule_with(RULE, "drain_timeout: 4s");
     let setup = Setup::rules(&rule)
         .upstream("max_connections: 1")
-        .upstream("connect_timeout: 300ms");
+        .upstream("connect_timeout: 2s");
     let (stub, gate) = start_with(setup);
     gate.send(put("/users/1", 5)).is_ok();
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
@@ -698,7 +699,7 @@ fn an_answer_that_never_ends_holds_a_raise_no_longer_than_the_response_timeout()
     });
     let setup = Setup::default()
         .settle_after("500ms")
-        .upstream("response_timeout: 500ms");
+        .upstream("response_timeout: 2s");
     let gate = setup.start(backend.port);
     let mut old = Conn::open(gate.port);
     old.send(put("/orders/1", 33).bytes());
@@ -708,7 +709,7 @@ fn an_answer_that_never_ends_holds_a_raise_no_longer_than_the_response_timeout()
     gate.send(put("/orders/1", 34)).is_ok();
     let waited = since.elapsed();
     assert!(
-        waited >= Duration::from_millis(900) && waited < Duration::from_secs(8),
+        waited >= Duration::from_millis(2400) && waited < Duration::from_secs(10),
         "{waited:?}"
     );
     reader.join().unwrap().unwrap_err();

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::frames::{Frames, Outcome, frame, head};
 use crate::harness::gate::h2::{Client, wait};
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{
     self, Conn, Gate, OK, RawBackend, Setup, Stub, ask, frames, pattern, put, read_head, read_request,
     start_with,
@@ -358,7 +359,7 @@ fn an_answer_broken_off_by_the_backend_never_looks_whole() {
             let _request = read_request(&mut reader);
             writer.write_all(answer).unwrap();
         });
-        let gate = Setup::default().start(backend.port);
+        let gate = Setup::default().settle_after("60s").start(backend.port);
         let mut client = Frames::open(gate.port);
         client.headers(1, &head("PUT", "/orders/1"), true);
         let outcome = client.outcome(1);
@@ -366,7 +367,7 @@ fn an_answer_broken_off_by_the_backend_never_looks_whole() {
             matches!(outcome, Outcome::Reset(_, None | Some(200))),
             "{outcome:?}"
         );
-        assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0);
+        wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
         // Other streams of the connection still work.
         client.headers(3, &head("PUT", "/top"), true);
         assert!(matches!(client.outcome(3), Outcome::Answered(403, _)));
@@ -406,17 +407,22 @@ fn refused_uploads_take_no_room_from_those_that_follow() {
     gate.send(put("/orders/1", 34)).is_ok();
     let client = Client::open(gate.port);
     for _ in 0..5 {
+        let began = Instant::now();
         let exchanges: Vec<_> = (0..100)
             .map(|_| client.begin(&put("/orders/1", 33).body("late")))
             .collect();
         for exchange in exchanges {
             let (reply, mut body, mut send) = exchange.head();
             reply.is(412, "stale-token");
-            while wait(body.data()).is_some() {}
+            while let Some(Ok(_)) = wait(body.data()) {}
             // The client sends the rest of the body although its request was refused.
-            send.send_data("late".into(), true).unwrap();
+            if let Err(error) = send.send_data("late".into(), true) {
+                // The gate waits a second for it, and then ends this stream alone.
+                assert!(began.elapsed() >= Duration::from_secs(1), "{error}");
+            }
         }
     }
+    client.send(put("/orders/1", 34)).is_ok();
 }
 
 // ---- S4, S5, S8: drain, commit point, client gone
@@ -495,7 +501,7 @@ fn an_upload_that_its_client_resets_never_takes_effect() {
     stub.wait(|state| state.incomplete.len() == 3);
     gate.send(put("/orders/1", 36)).is_ok();
     assert_eq!(stub.tokens(), [36]);
-    assert_eq!(gate.metric("fencegate_in_flight_writes", &[]), 0.0);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
 
 #[test]
@@ -1111,7 +1117,7 @@ fn a_client_that_answers_nothing_does_not_hold_up_a_stop() {
 fn an_idle_connection_is_told_to_go() {
     let stub = Stub::start();
     let gate = Setup::default()
-        .listener("limits: { idle_timeout: 300ms }")
+        .listener("limits: { idle_timeout: 2s }")
         .start(stub.port);
     let client = Client::open(gate.port);
     client.send(put("/orders/1", 1)).is_ok();

@@ -234,7 +234,7 @@ fn a_client_that_never_reads_holds_little() {
 fn a_client_that_never_opens_its_window_is_dropped_in_time() {
     let stub = Stub::start();
     let gate = Setup::default()
-        .listener("limits: { idle_timeout: 500ms }")
+        .listener("limits: { idle_timeout: 2s }")
         .start(stub.port);
     put("/orders/1", 9)
         .body(vec![b'x'; 1 << 20])
@@ -416,7 +416,7 @@ fn streams_that_were_reset_while_they_waited_keep_no_place_from_others() {
 fn a_head_that_does_not_end_has_header_timeout_and_no_more() {
     let stub = Stub::start();
     let gate = Setup::default()
-        .listener("limits: { header_timeout: 300ms, idle_timeout: 10m }")
+        .listener("limits: { header_timeout: 2s, idle_timeout: 10m }")
         .start(stub.port);
     let whole = frame(HEADERS, END_STREAM, 1, &block(&head("DELETE", "/orders/1")));
     for part in [whole.len(), whole.len() / 2, 5] {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, Gate, PATIENCE, Setup, ask, head, is_long_run, put, start_with};
 use crate::harness::ports::FILES_MAX;
 use socket2::{Domain, Socket, Type};
@@ -33,7 +34,7 @@ fn dribble(conns: &[Conn], stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<()
             for stream in &mut streams {
                 let _refused = stream.write(b"x");
             }
-            std::thread::sleep(Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(50));
         }
     })
 }
@@ -42,7 +43,7 @@ fn dribble(conns: &[Conn], stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<()
 
 #[test]
 fn a_head_that_comes_a_byte_at_a_time_is_refused_however_steadily_it_comes() {
-    let (_stub, gate) = start_with(limits("header_timeout: 500ms"));
+    let (_stub, gate) = start_with(limits("header_timeout: 2s"));
     let mut slow: Vec<Conn> = (0..200).map(|_| Conn::open(gate.port)).collect();
     let stop = Arc::new(AtomicBool::new(false));
     let dribbling = dribble(&slow, &stop);
@@ -57,7 +58,7 @@ fn a_head_that_comes_a_byte_at_a_time_is_refused_however_steadily_it_comes() {
 
 #[test]
 fn a_body_that_stalls_is_cut_and_one_that_is_slow_gets_through() {
-    let (stub, gate) = start_with(limits("idle_timeout: 1s"));
+    let (stub, gate) = start_with(limits("idle_timeout: 3s"));
     let mut stalled: Vec<Conn> = (0..100).map(|_| Conn::open(gate.port)).collect();
     for conn in &mut stalled {
         conn.send(head("PUT", "/stalled/1", Some(7), Some(1000), &[]))
@@ -70,7 +71,7 @@ fn a_body_that_stalls_is_cut_and_one_that_is_slow_gets_through() {
             conn.send(head("PUT", "/slow/1", Some(8), Some(40), &[]));
             for _ in 0..40 {
                 conn.send("x");
-                std::thread::sleep(Duration::from_millis(50));
+                std::thread::sleep(Duration::from_millis(150));
             }
             conn.reply()
         }
@@ -81,7 +82,7 @@ fn a_body_that_stalls_is_cut_and_one_that_is_slow_gets_through() {
     slow.join().unwrap().is_ok();
     stub.wait(|state| state.incomplete.len() == 100);
     assert_eq!(stub.tokens(), [8], "no stalled write may take effect");
-    assert!(gate.metric("fencegate_in_flight_writes", &[]) == 0.0);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
 
 // ---- many connections

@@ -134,7 +134,7 @@ fn run(front: Front, rounds: usize) {
     let (rounds, pause) = if gate::is_long_run() { (40, 5) } else { (rounds, 3) };
     let stub = Stub::start();
     let mut gate = Setup::rules(RULES)
-        .settle_after("1s")
+        .settle_after("2s")
         .front(front)
         .start(stub.port);
     let shared = Arc::new(Shared {

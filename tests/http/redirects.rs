@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::channel;
 
 use crate::harness::backends::run;
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{
     Ask, Conn, Gate, RULE, RawBackend, Reply, Setup, Stub, ask, h2, pattern, program, put, read_head,
     read_rest, rule_with, wait_until, waiting,
@@ -182,7 +183,7 @@ fn new_holder_waits_for_the_end_of_a_refused_redirect() {
     finish.send(false).unwrap();
     let lost = new.join().unwrap().unwrap();
     assert_eq!(lost.is(502, "upstream-failed").json()["applied"], "unknown");
-    assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0);
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
 }
 
 #[test]

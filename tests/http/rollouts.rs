@@ -66,6 +66,16 @@ fn says(output: &Output, code: i32, words: &[&str]) {
     assert!(is_right, "{}: {text}", output.status);
 }
 
+/// Waits until the command prints these words. Each gate learns of the others through etcd, at its own pace.
+#[track_caller]
+fn will_say(gate: &Gate, command: &str, words: &[&str]) {
+    wait_until(&format!("{words:?} from `{command}`"), || {
+        let output = run(gate, command);
+        let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        output.status.success() && words.iter().all(|word| text.contains(word))
+    });
+}
+
 #[track_caller]
 fn wait_for_standby(gate: &Gate, words: &[&str]) {
     wait_until("a reason to stand by", || {
@@ -94,11 +104,7 @@ fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_them_
     let new = stage.start("all", &renamed());
     wait_for_standby(&new, &[&name(&old), "listener \"store\"", "reload"]);
     new.send(put("/orders/1", 1)).is(503, "not-owner");
-    says(
-        &run(&new, "fences gates"),
-        0,
-        &["standby", "names some resources"],
-    );
+    will_say(&new, "fences gates", &["standby", "names some resources"]);
     old.setup.rules = renamed();
     old.reload();
     wait_active(&new);
@@ -127,9 +133,9 @@ fn a_standby_of_one_active_gate_can_reload_and_names_the_active_one() {
     wait_for_standby(&second, &[&name(&first)]);
     second.setup.rules = renamed();
     second.reload();
-    says(
-        &run(&second, "fences gates"),
-        0,
+    will_say(
+        &second,
+        "fences gates",
         &[&name(&first), "(this gate)", "standby"],
     );
 }
@@ -194,7 +200,12 @@ fn harmless_differences_let_a_gate_in_and_another_kind_of_token_does_not() {
 fn every_gate_lists_the_gates_and_says_which_one_a_raise_waits_for() {
     let stage = Stage::new();
     let hasty = format!("{RULE}        drain_timeout: 1s\n");
-    let (slow, asked, idle) = (stage.ready(RULE), stage.ready(&hasty), stage.ready(RULE));
+    let slow = stage
+        .setup("all", RULE)
+        .upstream("response_timeout: 3m")
+        .start(stage.stub.port);
+    wait_active(&slow);
+    let (asked, idle) = (stage.ready(&hasty), stage.ready(RULE));
     let held = put("/orders/1", 1).field("x-stub-hold", "old").spawn(slow.port);
     stage.stub.wait_for_head(1);
     wait_until("a refusal that names its cause", || {
@@ -206,16 +217,16 @@ fn every_gate_lists_the_gates_and_says_which_one_a_raise_waits_for() {
     });
     for command in ["fences waiting", "fences show bucket/orders", "fences list"] {
         for gate in [&asked, &idle] {
-            says(&run(gate, command), 0, &["bucket/orders", &name(&slow)]);
+            will_say(gate, command, &["bucket/orders", &name(&slow)]);
         }
-        says(&run(&slow, command), 0, &["older writes at this gate"]);
+        will_say(&slow, command, &["older writes at this gate"]);
     }
     for gate in [&slow, &asked, &idle] {
         wait_until("three gates", || {
             gate.metric("fencegate_gates", &["active"]) > 2.5
         });
         let own = format!("{} (this gate)", name(gate));
-        says(&run(gate, "fences gates"), 0, &[&name(&slow), &name(&idle), &own]);
+        will_say(gate, "fences gates", &[&name(&slow), &name(&idle), &own]);
     }
     stage.stub.release("old");
     held.join().unwrap().unwrap().is_ok();

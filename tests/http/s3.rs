@@ -105,7 +105,7 @@ fn the_store_gets_the_body_as_it_came_in_every_framing() {
 
 #[test]
 fn a_body_that_is_too_large_or_too_slow_is_refused() {
-    let (stub, gate) = start_with(setup().listener("limits: { idle_timeout: 1s }"));
+    let (stub, gate) = start_with(setup().listener("limits: { idle_timeout: 3s }"));
     let mut conn = Conn::open(gate.port);
     conn.send(delete_head((2 << 20) + 1, ""))
         .reply()

@@ -165,6 +165,8 @@ fn a_wrong_end_never_makes_a_whole_request() {
             let mut conn = Conn::open(gate.port);
             // The 100 shows that the exchange with the store has begun.
             conn.send(first).read_head().unwrap();
+            // It is the gate's own 100 if the store is slow.
+            stub.wait(|state| state.arrived.len() == heads + usize::from(length > 0));
             let reply = conn.send(rest).reply();
             let problem = reply.is(400, "bad-request").json();
             assert!(problem["detail"].as_str().unwrap().contains(said), "{problem}");

@@ -5,11 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::etcd::{Etcd, Forwarder, Mode};
+use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
 use crate::harness::gate::{self, Conn, Gate, Setup, Stub, ask, head, put, wait_until};
 
-const TTL: Duration = Duration::from_secs(2);
-const SETTLE: Duration = Duration::from_secs(1);
+/// With shorter times, a busy machine makes a healthy owner lose its lease, or a write outlast `settle_after`.
+const TTL: Duration = Duration::from_secs(4);
+const SETTLE: Duration = Duration::from_secs(3);
 /// Additional time for a busy machine.
 const ROOM: Duration = Duration::from_secs(8);
 
@@ -26,7 +27,10 @@ const TOKEN_OR_NOT: &str = r#"
 "#;
 
 fn setup(endpoints: &[String]) -> Setup {
-    with_lease(endpoints, TTL)
+    Setup {
+        rules: gate::rule_with(TOKEN_OR_NOT, "drain_timeout: 15s"),
+        ..with_lease(endpoints, TTL).settle_after(&format!("{SETTLE:?}"))
+    }
 }
 
 pub fn with_lease(endpoints: &[String], owner_ttl: Duration) -> Setup {
@@ -155,8 +159,8 @@ fn killed_the_owner_is_followed_and_a_raise_waits_until_what_it_had_sent_has_set
         .field("x-stub-hold", "lost")
         .spawn(pair.first.port);
     pair.stub.wait(|state| state.arrived.len() == 2);
-    pair.first.kill();
     let since = Instant::now();
+    pair.first.kill();
     assert!(lost.join().unwrap().is_err());
     pair.wait_for_takeover();
     let owner_after = since.elapsed();
@@ -364,22 +368,25 @@ fn without_etcd_equal_tokens_go_on_and_raises_are_refused_and_nothing_is_lost() 
 /// killed or stopped. `FENCEGATE_LONG=1` makes this test long.
 #[test]
 fn whatever_happens_to_two_instances_applied_tokens_never_go_down() {
-    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicU64, Ordering};
     let Pair {
         etcd: _etcd,
         stub,
         mut first,
         mut second,
     } = Pair::start();
-    let (issued, stop, accepted) = (AtomicU64::new(1), AtomicBool::new(false), AtomicU64::new(0));
+    let (issued, accepted) = (AtomicU64::new(1), AtomicU64::new(0));
     let ports = std::sync::Mutex::new([first.port, second.port]);
     let rounds = if gate::is_long_run() { 40 } else { 4 };
     std::thread::scope(|scope| {
+        // The writers stop when this is dropped, also after a panic.
+        let running = std::sync::Arc::new(());
         for number in 0..8u64 {
-            let (issued, stop, accepted, ports) = (&issued, &stop, &accepted, &ports);
+            let (issued, accepted, ports) = (&issued, &accepted, &ports);
+            let running = std::sync::Arc::downgrade(&running);
             scope.spawn(move || {
                 let mut turn = number;
-                while !stop.load(Ordering::Relaxed) {
+                while running.strong_count() > 0 {
                     turn += 1;
                     if turn % 7 == 0 {
                         issued.fetch_add(1, Ordering::SeqCst);
@@ -411,16 +418,22 @@ fn whatever_happens_to_two_instances_applied_tokens_never_go_down() {
                 }
             });
         }
+        let let_writers_work = || {
+            let enough = accepted.load(Ordering::Relaxed) + 11;
+            wait_for("accepted writes", || {
+                (accepted.load(Ordering::Relaxed) >= enough).then_some(())
+            });
+        };
         for round in 0..rounds {
-            std::thread::sleep(Duration::from_millis(1500));
+            let_writers_work();
             let gates = [&mut first, &mut second];
             let owner = usize::from(role(gates[1]).1 == "active");
             let [one, two] = gates;
             let gate = if owner == 0 { one } else { two };
             match round % 3 {
                 0 => {
-                    gate.signal(libc::SIGSTOP);
-                    std::thread::sleep(TTL + SETTLE + Duration::from_millis(500));
+                    gate.freeze_while_idle();
+                    std::thread::sleep(2 * TTL + SETTLE + Duration::from_millis(500));
                     gate.signal(libc::SIGCONT);
                 }
                 1 => {
@@ -435,8 +448,7 @@ fn whatever_happens_to_two_instances_applied_tokens_never_go_down() {
             let port = gate.port;
             ports.lock().unwrap()[owner] = port;
         }
-        std::thread::sleep(TTL + SETTLE + Duration::from_millis(500));
-        stop.store(true, Ordering::Relaxed);
+        let_writers_work();
     });
     gate::assert_never_backwards(&stub.journal());
     let (accepted, highest) = (accepted.into_inner(), issued.into_inner());

@@ -265,7 +265,7 @@ fn slow_readers_can_not_keep_a_holder_from_the_store() {
     let (stub, gate) = start_with(
         Setup::default()
             .upstream("max_connections: 16")
-            .upstream("connect_timeout: 300ms"),
+            .upstream("connect_timeout: 2s"),
     );
     gate.send(put("/orders/1", 34)).is_ok();
     let slow: Vec<Conn> = (0..40)

@@ -210,7 +210,7 @@ fn a_handshake_that_never_ends_is_closed_after_header_timeout() {
     let stub = Stub::start();
     let gate = Setup::default()
         .listener(&pki.listener("server"))
-        .listener("limits: { header_timeout: 300ms, idle_timeout: 60s }")
+        .listener("limits: { header_timeout: 2s, idle_timeout: 60s }")
         .start(stub.port);
     let mut silent = Conn::open(gate.port);
     let mut half = Conn::open(gate.port);

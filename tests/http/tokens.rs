@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::backends::free_port;
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{self, Conn, Gate, RULE, Setup, Stub, ask, head, put, rule_with, start_with};
 
 fn start() -> (Stub, Gate) {
@@ -115,7 +116,7 @@ fn lower_tokens_are_refused_at_once_also_while_the_raise_still_waits() {
 
 #[test]
 fn who_waits_too_long_gets_503_and_the_raise_goes_on_by_itself() {
-    let (stub, gate) = start_with(Setup::rules(&rule_with(RULE, "drain_timeout: 1s")));
+    let (stub, gate) = start_with(Setup::rules(&rule_with(RULE, "drain_timeout: 3s")));
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let reply = gate.send(put("/orders/1", 34));
@@ -416,7 +417,7 @@ fn a_write_without_a_token_is_drained_by_a_raise() {
 
 #[test]
 fn a_write_without_a_token_waits_while_a_raise_drains() {
-    let rules = rule_with(RULE, "missing: pass") + "        drain_timeout: 1s\n";
+    let rules = rule_with(RULE, "missing: pass") + "        drain_timeout: 3s\n";
     let (stub, gate) = start_with(Setup::rules(&rules));
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
@@ -474,7 +475,7 @@ fn resources_that_never_saw_a_token_leave_nothing_behind() {
     }
     gate.send(put("/orders/1", 1)).is_ok();
     assert_eq!(gate.metric("fencegate_fences", &[]), 1.0);
-    assert_eq!(gate.metric("fencegate_in_flight_writes", &[]), 0.0);
+    wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
 
 // ---- requests without a rule, observe mode
@@ -674,7 +675,7 @@ fn a_refusal_comes_instead_of_the_100() {
 
 #[test]
 fn another_resource_never_waits() {
-    let (stub, gate) = start();
+    let (stub, gate) = start_with(Setup::default().settle_after("60s"));
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let new = put("/orders/1", 34).spawn(gate.port);
@@ -682,7 +683,7 @@ fn another_resource_never_waits() {
     let since = Instant::now();
     gate.send(put("/users/1", 50)).is_ok();
     gate.send(put("/users/1", 51)).is_ok();
-    assert!(since.elapsed() < Duration::from_secs(2));
+    assert!(since.elapsed() < gate::PATIENCE);
     assert!(!new.is_finished());
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();

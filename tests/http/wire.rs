@@ -613,7 +613,7 @@ fn answers_with_two_readings_are_not_relayed() {
         b"\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
     ] {
         let (backend, _received) = RawBackend::answering(answer);
-        let gate = Setup::default().start(backend.port);
+        let gate = Setup::default().settle_after("60s").start(backend.port);
         let shown = String::from_utf8_lossy(answer);
         let reply = gate.send(put("/orders/1", 1));
         assert_eq!(
@@ -882,7 +882,7 @@ fn a_holder_that_turns_stale_while_it_expects_a_100_gets_412() {
 fn a_head_that_does_not_come_gets_408() {
     let (stub, _) = start();
     let gate = Setup::default()
-        .listener("limits: { header_timeout: 200ms }")
+        .listener("limits: { header_timeout: 2s }")
         .start(stub.port);
     let mut conn = Conn::open(gate.port);
     conn.send("PUT /orders/1 HTTP/1.1\r\nHost: a");
@@ -896,7 +896,7 @@ fn a_head_that_does_not_come_gets_408() {
 fn an_idle_connection_is_closed_without_a_word() {
     let (stub, _) = start();
     let gate = Setup::default()
-        .listener("limits: { idle_timeout: 200ms }")
+        .listener("limits: { idle_timeout: 2s }")
         .start(stub.port);
     let mut conn = Conn::open(gate.port);
     conn.is_closed();

@@ -14,7 +14,7 @@ import servers
 from programs import INSTALLED
 
 HERE = Path(__file__).resolve().parent
-JOB_SECONDS_MAX = 180
+JOB_SECONDS_MAX = 600
 ROWS = b"id,day,name\n1,mon,Ada\n2,mon,Bo\n3,tue,Cy\n4,wed,Di\n"
 # More than the 16 MiB at which mc begins a multipart upload.
 BIG = random.Random(0).randbytes(17 << 20)

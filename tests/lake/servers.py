@@ -78,7 +78,7 @@ def serve(stack, log, command, variables, address, health):
     while not is_healthy(address, health):
         if server.poll() is not None or time.monotonic() > end:
             raise SystemExit(f"lake: {command[0]} has not started:\n{log.read_text()}")
-        time.sleep(0.05)
+        time.sleep(0.2)
 
 
 def start(stack, command, **options):

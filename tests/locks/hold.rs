@@ -15,8 +15,8 @@ use crate::harness::redis::{self, Client, RULES, Server};
 
 /// The ttl for tests that wait until a lease runs out or is renewed. With a shorter one, a busy machine can delay a
 /// renewal so much that `hold` loses the lock.
-pub const SHORT_TTL: &str = "6s";
-pub const LONGER_THAN_SHORT_TTL: Duration = Duration::from_secs(7);
+pub const SHORT_TTL: &str = "9s";
+pub const LONGER_THAN_SHORT_TTL: Duration = Duration::from_secs(10);
 
 /// The command `hold` with this lock, these options and a shell script as its job.
 pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
@@ -139,7 +139,7 @@ fn it_queues_with_etcdctl_and_gives_up_in_time() {
         .unwrap();
     text_of(&began);
     assert_eq!(run(hold(&lock, &["--try"], "true")).0, 75);
-    assert_eq!(run(hold(&lock, &["--wait", "300ms"], "true")).0, 75);
+    assert_eq!(run(hold(&lock, &["--wait", "2s"], "true")).0, 75);
     let waiting = hold(&lock, &[], "echo mine")
         .stdout(Stdio::piped())
         .spawn()
@@ -204,7 +204,7 @@ fn a_job_whose_lock_service_is_gone_has_ended_before_the_lease_could() {
         "trap '' TERM; (trap '' TERM; sleep 60) & echo $$ $! > {}; while :; do sleep 0.1; done",
         began.display()
     );
-    let mut held = hold(&nightly(&etcd), &["--ttl", "4s", "--grace", "1s"], &script)
+    let mut held = hold(&nightly(&etcd), &["--ttl", SHORT_TTL, "--grace", "1s"], &script)
         .spawn()
         .unwrap();
     let pids = text_of(&began);

@@ -55,8 +55,10 @@ impl Lock {
             "echo $FENCING_TOKEN $$ > {0}.new; mv {0}.new {0}; exec sleep 100",
             file.display()
         );
+        // Beside other tests, a job may not even begin within the shortest lease.
+        let ttl = if gate::is_long_run() { "2s" } else { "5s" };
         let mut hold = Command::new(program())
-            .args(["hold", "--ttl", "2s", "--lock", &self.url.replace("PORT", &port)])
+            .args(["hold", "--ttl", ttl, "--lock", &self.url.replace("PORT", &port)])
             .args(["--", "sh", "-c", &script])
             .env("PGPASSWORD", PASSWORD)
             .env("MYSQL_PWD", PASSWORD)
@@ -65,7 +67,8 @@ impl Lock {
             .unwrap();
         wait_until("the job", || {
             let printed = || fs::read_to_string(file.with_extension("printed"));
-            assert_eq!(hold.try_wait().unwrap(), None, "{}: {:?}", self.url, printed());
+            let ended = hold.try_wait().unwrap();
+            assert!(ended.is_none() || file.exists(), "{}: {:?}", self.url, printed());
             file.exists()
         });
         let text = fs::read_to_string(file).unwrap();

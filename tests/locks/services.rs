@@ -123,7 +123,7 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
         printed.contains(&holder.words[0]),
         "the holder's number is missing: {printed}"
     );
-    assert_eq!(lock.run(&["--wait", "300ms"], "true").0, 75);
+    assert_eq!(lock.run(&["--wait", "2s"], "true").0, 75);
     // A lock with the short ttl is still held after this only if `hold` has renewed it.
     std::thread::sleep(LONGER_THAN_SHORT_TTL);
     assert_eq!(lock.run(&["--try"], "true").0, 75);

@@ -112,7 +112,7 @@ fn a_job_that_was_stopped_until_its_lock_ran_out_never_goes_on() {
     let lock = format!("redis://127.0.0.1:{}/nightly", server.port);
     let folder = tempfile::tempdir().unwrap();
     let script = "echo $$ > began; until [ -e next ]; do sleep 0.05; done; echo late";
-    let (held, job) = start(&lock, &["--ttl", "4s"], &folder, script);
+    let (held, job) = start(&lock, &["--ttl", "6s"], &folder, script);
     signal(&held, libc::SIGTSTP);
     let next = format!(": > {}", folder.path().join("next").display());
     assert_eq!(run(hold(&lock, &[], &next)).0, 0);

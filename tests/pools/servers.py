@@ -125,7 +125,7 @@ class Site:
             with suppress(OSError, psycopg2.OperationalError, pymysql.OperationalError, redis.ConnectionError):
                 greet()
                 return
-            time.sleep(0.05)
+            time.sleep(0.2)
         raise SystemExit(f"pools: {name} has not started:\n{self.log(name)}")
 
     def run(self, command, user=NOBODY):

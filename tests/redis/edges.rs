@@ -74,10 +74,10 @@ fn a_server_that_is_busy_for_long_makes_clients_wait_and_refuses_them_nothing() 
 
 #[test]
 fn a_server_that_says_nothing_for_response_timeout_is_not_waited_for() {
-    let (server, gate) = start_with(setup(RULES).upstream("response_timeout: 300ms"));
+    let (server, gate) = start_with(setup(RULES).upstream("response_timeout: 2s"));
     server.pause();
     let reply = Client::of(gate.port).ask("SET free:1 b");
-    says(&reply, &["-FENCED upstream unreachable", "within 300ms"]);
+    says(&reply, &["-FENCED upstream unreachable", "within 2s"]);
     server.go_on();
     until(|| Client::of(gate.port).ask("SET free:1 b") == "+OK");
 }
@@ -604,7 +604,7 @@ fn nothing_follows_a_command_that_was_cut_in_the_middle_also_if_it_waited_alread
 /// unblocks clients.
 #[test]
 fn a_blocking_pop_is_ended_also_after_the_server_has_closed_what_was_idle() {
-    let server = Server::with(&["timeout 1"]);
+    let server = Server::with(&["timeout 4"]);
     let gate = setup(RULES).settle_after("60s").start(server.port);
     let mut new = Client::holder(&gate, 2);
     let mut old = Client::holder(&gate, 1);

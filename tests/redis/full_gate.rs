@@ -11,7 +11,7 @@ const RULES: &str = r#"
 fn limited(rules: &str, max_connections: usize) -> Setup {
     let mut setup = setup(rules);
     setup.upstream.retain(|key| !key.starts_with("connect_timeout"));
-    let setup = setup.upstream("connect_timeout: 500ms");
+    let setup = setup.upstream("connect_timeout: 2s");
     setup.upstream(&format!("max_connections: {max_connections}"))
 }
 

@@ -1,6 +1,7 @@
 //! A holder that was paused tries to write too late, in every way that Redis has. The server is a real Redis.
 
 use crate::harness::backends;
+use crate::harness::gate::sessions::wait_for_metric;
 use std::time::{Duration, Instant};
 
 use crate::harness::gate::{self, PATIENCE};
@@ -244,21 +245,21 @@ fn a_new_token_on_the_same_connection_waits_for_its_own_older_writes() {
 fn without_proof_a_lost_reply_is_in_doubt_for_settle_after() {
     let rules = setup(RULES)
         .upstream("proof: false")
-        .settle_after("1500ms")
-        .upstream("response_timeout: 1500ms");
+        .settle_after("4s")
+        .upstream("response_timeout: 4s");
     let (server, gate) = start_with(rules);
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("SET orders:1 a"), "+OK");
     server.pause();
+    let lost = Instant::now() + Duration::from_secs(4);
     old.send("SET orders:1 old");
     assert_eq!(old.reply(), "END", "the client can't learn the result");
-    let lost = Instant::now();
-    assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0);
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     server.go_on();
     let mut new = Client::holder(&gate, 2);
     assert_eq!(new.ask("SET orders:1 new"), "+OK");
     assert!(
-        lost.elapsed() >= Duration::from_millis(1400),
+        lost.elapsed() >= Duration::from_millis(3900),
         "{:?}",
         lost.elapsed()
     );

@@ -29,7 +29,7 @@ fn stale_reads_of_a_stub_keep_no_former_owner_sending() {
 fn assert_stops_sending(active: &str) {
     let (etcd, stub, member) = (Etcd::one(), Stub::start(), Arc::new(Member::default()));
     let start = |endpoint: String| {
-        let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], active: {active}, owner_ttl: 2s }}");
+        let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], active: {active}, owner_ttl: 3s }}");
         let setup = Setup {
             store,
             ..Setup::rules(RULE)

@@ -100,7 +100,9 @@ fn a_stale_session_is_reset_with_no_connection_to_the_backend() {
     let mut other = session(&gate, "b", 1, b"z");
     backend.wait_for(1, b"z");
     assert_eq!(backend.came().len(), 2);
-    assert!(gate.metric("fencegate_requests_total", &["by-tlv", "\"stale\""]) > 0.9);
+    gate::wait_until("the count", || {
+        gate.metric("fencegate_requests_total", &["by-tlv", "\"stale\""]) > 0.9
+    });
     other.write_all(b"z").unwrap();
     backend.wait_for(1, b"zz");
 }
@@ -187,18 +189,18 @@ fn a_session_that_the_backend_resets_is_in_doubt_for_settle_after() {
             resets: true,
             ..Manners::default()
         },
-        "1s",
+        "4s",
     );
     let began = Instant::now();
     let mut old = session(&gate, "a", 1, b"old");
     is_reset(&mut old);
-    assert!(gate.metric("fencegate_in_doubt_writes", &[]) > 0.9);
+    wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     // Requests with the same token pass during this time.
     is_reset(&mut session(&gate, "a", 1, b"old"));
     backend.wait_for(1, b"old");
     let _new = session(&gate, "a", 2, b"new");
     backend.wait_for(2, b"new");
-    assert!(began.elapsed() >= Duration::from_secs(1));
+    assert!(began.elapsed() >= Duration::from_secs(4));
 }
 
 #[test]
@@ -360,7 +362,7 @@ fn a_header_that_does_not_come_in_time_is_reset() {
     ] {
         let backend = echo_backend();
         let gate = tcp(rules)
-            .listener("limits: { header_timeout: 200ms }")
+            .listener("limits: { header_timeout: 2s }")
             .start(backend.port);
         is_reset(&mut open(&gate, bytes));
         gate.wait_for_log("did not arrive within header_timeout");
@@ -430,7 +432,7 @@ fn a_silent_client_has_no_token_where_one_may_be_missing() {
     });
     let rules = "\n      - { name: r, resource: db, token: { preface: true }, missing: pass }\n";
     let gate = tcp(rules)
-        .listener("limits: { header_timeout: 200ms }")
+        .listener("limits: { header_timeout: 2s }")
         .start(backend.port);
     let mut silent = open(&gate, b"");
     reads(&mut silent, b"220 ready\r\n");
@@ -617,7 +619,9 @@ fn whoever_waits_for_too_long_is_reset_and_the_raise_goes_on() {
     backend.wait_for(0, b"old");
     is_reset(&mut session(&gate, "a", 2, b"new"));
     is_reset(&mut session(&gate, "a", 1, b"old"));
-    assert!(gate.metric("fencegate_requests_total", &["\"unavailable\""]) > 0.9);
+    gate::wait_until("the count", || {
+        gate.metric("fencegate_requests_total", &["\"unavailable\""]) > 0.9
+    });
     backend.release();
     let _new = open_until_admitted(&gate, 2, b"new");
     backend.wait(|came| came.last().is_some_and(|last| last.bytes == b"new"));
@@ -752,7 +756,7 @@ fn tokens_are_taken_from_allowed_networks_alone_by_the_sockets_address() {
 fn an_idle_session_stays_unless_it_is_told_otherwise() {
     let backend = echo_backend();
     let gate = tcp(BY_TLV)
-        .listener("limits: { idle_timeout: 300ms }")
+        .listener("limits: { idle_timeout: 2s }")
         .start(backend.port);
     let mut client = session(&gate, "a", 1, b"x");
     reads(&mut client, b"x");

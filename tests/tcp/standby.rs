@@ -16,7 +16,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// The same setup with its marks in etcd.
 fn with_etcd(setup: Setup, endpoints: &[String]) -> Setup {
     Setup {
-        store: format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: 2s }}"),
+        store: format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: 4s }}"),
         ..setup
     }
     .settle_after("1s")
@@ -55,7 +55,7 @@ impl Pair {
 
     fn tcp(manners: Manners) -> (Backend, Pair) {
         let backend = Backend::start(manners);
-        let pair = Pair::start(&tcp(BY_TLV), backend.port);
+        let pair = Pair::start(&tcp(&gate::rule_with(BY_TLV, "drain_timeout: 15s")), backend.port);
         (backend, pair)
     }
 

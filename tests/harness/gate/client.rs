@@ -1,6 +1,6 @@
 //! A client for HTTP/1.1 that sends exactly the bytes that a test wants.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -10,6 +10,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
 use super::PATIENCE;
+use super::raw::read_some;
 
 #[derive(Clone, Debug)]
 pub struct Reply {
@@ -248,8 +249,8 @@ impl Conn {
     fn fill(&mut self) -> io::Result<usize> {
         let mut room = vec![0; 256 * 1024];
         let read = match &mut self.tls {
-            None => self.stream.read(&mut room)?,
-            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read(&mut room)?,
+            None => read_some(&mut self.stream, &mut room)?,
+            Some(tls) => read_some(&mut rustls::Stream::new(tls, &mut self.stream), &mut room)?,
         };
         self.inbox.extend_from_slice(&room[..read]);
         Ok(read)
@@ -359,6 +360,14 @@ impl Ask {
 
     pub fn try_send(&self, port: u16) -> io::Result<Reply> {
         let mut conn = Conn::try_open(port)?;
+        if self
+            .fields
+            .iter()
+            .any(|(name, _)| name.starts_with("x-stub-") && name.ends_with("hold"))
+        {
+            // The answer comes only after many other steps of the test, each with its own patience.
+            conn.patience(super::HOLD_MAX);
+        }
         conn.try_send(self.bytes())?;
         conn.try_reply(self.method == "HEAD")
     }

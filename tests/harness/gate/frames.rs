@@ -1,10 +1,11 @@
 //! HTTP/2 frames written byte by byte, for requests that no library sends. Each header field is written as a
 //! literal that is never indexed, without the Huffman code.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::TcpStream;
 
 use super::PATIENCE;
+use super::raw::read_some;
 
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
@@ -168,7 +169,7 @@ impl Frames {
 
     fn fill(&mut self) -> io::Result<bool> {
         let mut room = [0; 16 * 1024];
-        match self.stream.read(&mut room) {
+        match read_some(&mut self.stream, &mut room) {
             Ok(read) => {
                 self.inbox.extend_from_slice(&room[..read]);
                 Ok(read > 0)

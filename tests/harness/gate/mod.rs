@@ -28,6 +28,8 @@ pub use self::tls::{Pki, client_config_of};
 
 /// Every wait of a test ends after this time. It is long because other tests may keep the machine busy.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+/// How long the stub holds a request that the test doesn't release.
+const HOLD_MAX: Duration = Duration::from_secs(180);
 
 /// Starts a store that keeps a journal, and a gate in front of it.
 pub fn start_with(setup: Setup) -> (Stub, Gate) {

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{Ask, Front, PATIENCE, Reply};
 use crate::harness::backends::free_port;
-use crate::harness::processes::send_signal;
+use crate::harness::processes::{all_threads_wait, send_signal};
 
 /// The rules of most tests: each bucket is one resource.
 pub const RULE: &str = r#"
@@ -315,6 +315,20 @@ impl Gate {
 
     pub fn signal(&self, signal: i32) {
         send_signal(self.pid(), signal);
+    }
+
+    /// Sends SIGSTOP at a moment at which all threads wait. A gate that is frozen between its last comparison and its
+    /// last byte sends a late write, and no gate can avoid that (`docs/several-instances.md`).
+    #[track_caller]
+    pub fn freeze_while_idle(&self) {
+        super::wait_until("an idle gate", || {
+            self.signal(libc::SIGSTOP);
+            let is_idle = all_threads_wait(self.pid());
+            if !is_idle {
+                self.signal(libc::SIGCONT);
+            }
+            is_idle
+        });
     }
 
     pub fn kill(&mut self) {

@@ -187,10 +187,20 @@ pub fn close_noticed(stream: TcpStream) {
 pub fn ends_by_reset(reader: &mut impl Read) -> bool {
     let mut waste = [0; 4096];
     loop {
-        match reader.read(&mut waste) {
+        match read_some(reader, &mut waste) {
             Ok(0) => return false,
             Ok(_) => {}
             Err(error) => return error.kind() == io::ErrorKind::ConnectionReset,
+        }
+    }
+}
+
+/// One read. With a timeout, the system doesn't repeat it after a signal, such as the SIGCHLD of another test.
+pub fn read_some(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match reader.read(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            read => return read,
         }
     }
 }

@@ -237,9 +237,7 @@ pub fn is_reset(stream: &mut TcpStream) {
 /// Waits until the metric has this value.
 #[track_caller]
 pub fn wait_for_metric(gate: &Gate, name: &str, parts: &[&str], value: f64) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while (gate.metric(name, parts) - value).abs() > 0.1 {
-        assert!(std::time::Instant::now() < end, "{name} did not become {value}");
-        thread::sleep(Duration::from_millis(5));
-    }
+    super::wait_until(&format!("{name} {value}"), || {
+        (gate.metric(name, parts) - value).abs() <= 0.1
+    });
 }

@@ -200,7 +200,7 @@ impl Shared {
         let state = self.state.lock().unwrap();
         drop(
             self.changed
-                .wait_timeout_while(state, 3 * PATIENCE, |state| !state.released.contains(name)),
+                .wait_timeout_while(state, super::HOLD_MAX, |state| !state.released.contains(name)),
         );
     }
 
@@ -261,10 +261,11 @@ fn serve(reader: impl Read, mut writer: impl Write, shared: &Arc<Shared>) {
     let mut reader = BufReader::with_capacity(64 * 1024, reader);
     while let Ok(Some(request)) = read_head(&mut reader) {
         shared.change(|state| state.arrived.push(request.clone()));
-        if request.field("expect").is_some() && writer.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").is_err() {
-            return;
-        }
-        let body = match read_rest(&mut reader, &request) {
+        let invited = match request.field("expect") {
+            Some(_) => writer.write_all(b"HTTP/1.1 100 Continue\r\n\r\n"),
+            None => Ok(()),
+        };
+        let body = match invited.and_then(|()| read_rest(&mut reader, &request)) {
             Ok(body) => body,
             Err(error) => {
                 let reset = error.kind() == io::ErrorKind::ConnectionReset;

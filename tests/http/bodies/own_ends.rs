@@ -131,7 +131,7 @@ fn an_http2_stream_without_its_end_is_followed_in_the_same_way() {
 #[test]
 fn a_write_that_its_client_breaks_off_is_followed_too() {
     for how in ["leaves", "malformed", "stops"] {
-        let setup = long_settle_after().listener("limits: { idle_timeout: 1s }");
+        let setup = long_settle_after().listener("limits: { idle_timeout: 2s }");
         let (gate, at_work) = start(setup, "}");
         let mut old = begin_json(&gate);
         let mut store = at_work.recv_timeout(PATIENCE).unwrap();

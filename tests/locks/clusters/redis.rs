@@ -88,7 +88,7 @@ impl Cluster for Redlock {
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_secs(4)
+        Duration::from_secs(6)
     }
 
     fn suffer(&mut self, accident: Accident) {

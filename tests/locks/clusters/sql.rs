@@ -118,7 +118,7 @@ impl Cluster for Replicated {
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_secs(4)
+        Duration::from_secs(6)
     }
 
     fn suffer(&mut self, accident: Accident) {

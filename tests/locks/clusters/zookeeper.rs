@@ -6,13 +6,16 @@ use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
 use crate::harness::etcd::Mode;
 use crate::harness::gate::wait_until;
 use crate::harness::locks::zookeeper::{Zookeeper, ZookeeperClient};
+use crate::locks::etcd::busy_machine;
 use crate::locks::services::{Holder, Lock};
 use crate::locks::zookeeper::{Guard, hold, run};
 
 #[test]
 fn zookeeper_keeps_its_word_with_a_follower_that_is_cut_off() {
-    // The follower serves its clients for twenty seconds more.
-    let mut cluster = Ensemble::start(0, "tickTime=2000\ninitLimit=10\nsyncLimit=10\n", 8);
+    // The follower serves its clients for thirty seconds more.
+    let mut cluster = Ensemble::start(0, "tickTime=2000\ninitLimit=10\nsyncLimit=15\n", 12);
+    // The move to another member has to fit between a renewal and the start of the grace.
+    cluster.options = busy_machine();
     assert_keeps_its_word(&mut cluster, &[Accident::CutOff(Role::Follower)]);
     cluster.assert_a_frozen_follower_stops_nothing();
 }
@@ -80,6 +83,7 @@ const USUAL: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n";
 struct Ensemble {
     servers: Zookeeper,
     ttl: Duration,
+    options: &'static [&'static str],
     /// Whether the ttl outlasts the change of a leader.
     survives_leader: bool,
     /// The mode of the member that suffers in place of a follower.
@@ -93,6 +97,7 @@ impl Ensemble {
         Ensemble {
             servers: Zookeeper::start(3, observers, settings),
             ttl: Duration::from_secs(ttl),
+            options: &[],
             survives_leader: true,
             follower: "follower",
             victim: None,
@@ -117,7 +122,7 @@ impl Ensemble {
         let url = self.url(&[victim, (victim + 1) % 3, (victim + 2) % 3]);
         let lock = Lock {
             url: format!("{url}/locks/job"),
-            ttl: "8s",
+            ttl: "15s",
         };
         let (gate, holder) = (Guard::new(&url), Holder::start(&lock));
         let number = holder.words[0].parse().unwrap();
@@ -139,10 +144,14 @@ impl Cluster for Ensemble {
     }
 
     fn lock(&self, members: &[usize], name: &str) -> Option<Vec<String>> {
-        Some(vec![
-            "--lock".into(),
-            format!("{}/jobs/{name}", self.url(members)),
-        ])
+        let url = format!("{}/jobs/{name}", self.url(members));
+        Some(
+            ["--lock", &url]
+                .iter()
+                .chain(self.options)
+                .map(|word| (*word).to_owned())
+                .collect(),
+        )
     }
 
     fn variables(&self) -> Vec<(String, String)> {

@@ -36,13 +36,15 @@ fn a_job_and_a_gate_outlast_a_restart_and_a_compaction() {
     };
     let account = cluster.account("job", &["get", "create", "update"], &[]);
     let (url, compacted) = (url_with("restart", &account), gate::Compacted::before(&cluster));
+    // The lease has to outlast the server's start, which can take a minute on a busy machine.
     let (job, number) = start(hold(
         &url,
-        &["--ttl", "45s", "--grace", "1s"],
+        &["--ttl", "120s", "--grace", "1s"],
         "echo $FENCING_TOKEN; exec cat",
     ));
-    let renewal_is_due = Instant::now() + Duration::from_secs(15);
-    let mut waiter = Running::start(job_of(&url, "45s"));
+    // A Lease is renewed after an eighth of its ttl.
+    let renewal_is_due = Instant::now() + Duration::from_secs(17);
+    let mut waiter = Running::start(job_of(&url, "120s"));
     cluster.compact();
     cluster.kill();
     sleep_until(renewal_is_due);

@@ -30,10 +30,10 @@ fn a_hung_connection_ends_no_job_and_fails_no_release() {
     let (server, long) = (Server::start(), Duration::from_secs(60));
     let relay = Relay::before(server.port, 1, long);
     let url = format!("redis://127.0.0.1:{}", relay.port);
-    let job = Job::start(hold(&url, "docs").args(["--ttl", "4s"]));
+    let job = Job::start(hold(&url, "docs").args(["--ttl", "6s"]));
     relay.hold_open(Way::Down, long, 1);
     // Time is the subject: without a renewal, the job would have been ended.
-    std::thread::sleep(Duration::from_secs(4));
+    std::thread::sleep(Duration::from_secs(6));
     relay.hold_open(Way::Up, long, 1);
     job.finish();
     assert_eq!(server.client().ask("EXISTS docs"), ":0");

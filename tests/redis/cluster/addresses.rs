@@ -8,7 +8,7 @@ use std::process::Stdio;
 use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, listener, listeners, names};
 use crate::harness::backends::{self, free_port};
 use crate::harness::failover::{assert_has_primary, wait_for_upstream};
-use crate::harness::gate::Pki;
+use crate::harness::gate::{Conn, Pki};
 use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until, written};
 
 const LISTINGS: [&str; 3] = ["CLUSTER SLOTS", "cluster shards", "CLUSTER NODES"];
@@ -233,6 +233,13 @@ fn a_cluster_with_tls_ports_works_also_under_hold() {
     // Replies have the listeners' IP address, and their certificate doesn't.
     pki.issue("named", &["localhost"]);
     let all = listeners(secured.listener(&pki.listener("named")), &tls_ports);
+    // Each listener first parses its server's table of commands. `hold` waits only five seconds for a handshake.
+    for (port, key) in all.ports.iter().zip(KEYS) {
+        let mut conn = Conn::open_tls(*port, &pki.client(None));
+        conn.send(written(&[b"GET", key.as_bytes()]))
+            .read_exactly(1)
+            .unwrap();
+    }
     let url = format!(
         "rediss://localhost:{}?ssl_ca_certs={}",
         all.ports[0],

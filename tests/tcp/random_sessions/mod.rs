@@ -371,6 +371,10 @@ fn run(uses_preface: bool, short: u64, long: u64) {
     }
     relay.calm();
     sleep_until(Instant::now() + Duration::from_secs(2));
+    // A busy machine needs longer for a run that means something.
+    crate::harness::etcd::wait_for("sessions that end normally", || {
+        (world.reported.load(Ordering::Relaxed) > 10).then_some(())
+    });
     world.stop.store(true, Ordering::Relaxed);
     let mut sent = HashMap::new();
     for client in clients {
