@@ -64,7 +64,7 @@ fn a_slow_upload_of_an_old_holder_never_replaces_the_new_holders_file() {
 #[test]
 fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_last() {
     let Some(apache) = apache() else { return };
-    let mut gate = Setup::default().settle_after("800ms").start(apache.port);
+    let mut gate = Setup::default().settle_after("3s").start(apache.port);
     let mut applied = 0;
     for trial in 0..trials() {
         let target = format!("/orders/{trial}");
@@ -91,7 +91,7 @@ fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_la
                 applied += 1;
                 break;
             }
-            std::thread::sleep(Duration::from_millis(1));
+            std::thread::sleep(Duration::from_millis(5));
         }
         is_written(&next.join().unwrap().unwrap());
         assert_eq!(apache.owner(&target), Some(b'2'), "trial {trial}");

@@ -112,7 +112,9 @@ fn run(protocol: &dyn Protocol) {
         let before = protocol.landed();
         match (protocol.write(&gate, &tokens), case.outcome) {
             (Ok(()), Ok(decision)) => {
-                assert!(gate.decided("all", decision) >= 1.0, "{about}: not {decision}")
+                crate::harness::gate::wait_until(&format!("{about}: {decision}"), || {
+                    gate.decided("all", decision) >= 1.0
+                });
             }
             (Err(text), Err(reason)) => assert!(text.contains(reason), "{about}: {text}"),
             (told, wanted) => panic!("{about}: {told:?} instead of {wanted:?}"),

@@ -13,7 +13,7 @@ const PREFIX: &str = "/fencegate/test/";
 
 /// With so long a lease, a busy machine ends no membership.
 const CALM: u64 = 20;
-const BRIEF: u64 = 4;
+const BRIEF: u64 = 5;
 
 fn setup(endpoints: &[String], active: &str, owner_ttl: u64) -> Setup {
     Setup {

@@ -262,10 +262,7 @@ fn a_stop_waits_for_what_is_in_flight() {
     stub.wait_for_head(5);
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("stopping");
-    let end = Instant::now() + gate::PATIENCE;
-    while Conn::try_open(gate.port).is_ok() {
-        assert!(Instant::now() < end, "the listener is still open");
-    }
+    gate::wait_until("a closed listener", || Conn::try_open(gate.port).is_err());
     upload.send("i");
     let reply = upload.reply();
     assert_eq!(reply.is_ok().field("connection"), Some("close"));

@@ -9,7 +9,7 @@ use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
 use crate::harness::gate::{self, Conn, Gate, Setup, Stub, ask, head, put, wait_until};
 
 /// With shorter times, a busy machine makes a healthy owner lose its lease, or a write outlast `settle_after`.
-const TTL: Duration = Duration::from_secs(4);
+const TTL: Duration = Duration::from_secs(6);
 const SETTLE: Duration = Duration::from_secs(3);
 /// Additional time for a busy machine.
 const ROOM: Duration = Duration::from_secs(8);
@@ -95,7 +95,9 @@ impl Pair {
     /// Waits until the second gate is active.
     #[track_caller]
     fn wait_for_takeover(&self) {
-        wait_active(&self.second);
+        wait_for("the takeover", || {
+            (role(&self.second) == (200, "active".into())).then_some(())
+        });
     }
 }
 

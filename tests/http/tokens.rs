@@ -2,7 +2,7 @@
 //! tests rules S1, S3, S7, S11, S12 and S15 of `docs/guarantees.md`, and the answers that `docs/answers.md`
 //! describes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::harness::backends::free_port;
 use crate::harness::gate::sessions::wait_for_metric;

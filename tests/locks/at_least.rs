@@ -30,9 +30,9 @@ fn after_its_job(lock: &str, at_least: &str, ttl: &str) -> Child {
 fn the_lock_is_renewed_until_the_time_is_over() {
     let server = Server::start();
     let since = Instant::now();
-    let mut held = after_its_job(&nightly(&server), "7s", "5s");
+    let mut held = after_its_job(&nightly(&server), "11s", "9s");
     assert_eq!(run(hold(&nightly(&server), &[], "true")).0, 0);
-    assert!(since.elapsed() >= Duration::from_secs(7));
+    assert!(since.elapsed() >= Duration::from_secs(11));
     assert_eq!(held.wait().unwrap().code(), Some(3));
 }
 

@@ -29,7 +29,8 @@ class Site:
 
     def __init__(self, stack, folder, program):
         self.stack, self.folder, self.program = stack, folder, program
-        self.ports = {usual: free_port() for usual in [*STORE_PORTS.values(), *GATE_PORTS.values(), PGBOUNCER, ZOOKEEPER, ADMIN]}
+        usual_ports = [*STORE_PORTS.values(), *GATE_PORTS.values(), PGBOUNCER, ZOOKEEPER, ADMIN]
+        self.ports = {usual: free_port(stack) for usual in usual_ports}
         self.started, self.sessions = set(), {}
         self.redis = redis.Redis("127.0.0.1", self.ports[6379], retry=None)
         self.next_order = 1
@@ -160,8 +161,9 @@ def connections(pid, port):
     return own & {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{port:04X}")}
 
 
-def free_port():
-    """A closed connection keeps the port for a minute, so that no other test gets it. A server can still listen on it."""
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
-        listener.accept()[0].close()
-        return listener.getsockname()[1]
+def free_port(stack):
+    """A bound socket keeps the port, so that no other test gets it. A server can still listen on it."""
+    keeper = stack.enter_context(socket.socket())
+    keeper.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    keeper.bind(("127.0.0.1", 0))
+    return keeper.getsockname()[1]

@@ -268,7 +268,7 @@ fn without_proof_a_lost_reply_is_in_doubt_for_settle_after() {
 
 #[test]
 fn without_proof_a_new_holder_waits_out_what_was_on_its_way_at_a_kill_9() {
-    let (server, mut gate) = start_with(setup(RULES).settle_after("1500ms").upstream("proof: false"));
+    let (server, mut gate) = start_with(setup(RULES).settle_after("4s").upstream("proof: false"));
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("SET orders:1 a"), "+OK");
     server.pause();
@@ -283,7 +283,7 @@ fn without_proof_a_new_holder_waits_out_what_was_on_its_way_at_a_kill_9() {
     server.go_on();
     assert_eq!(new.reply(), "+OK");
     assert!(
-        killed.elapsed() >= Duration::from_millis(1400),
+        killed.elapsed() >= Duration::from_millis(3900),
         "{:?}",
         killed.elapsed()
     );

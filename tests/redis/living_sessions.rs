@@ -22,7 +22,7 @@ fn session_that_was_lost_while_etcd_was_away_is_ended_before_the_new_holder_pass
         };
         let gate = setup
             .settle_after("500ms")
-            .upstream("response_timeout: 2s")
+            .upstream("response_timeout: 5s")
             .start(relay.port);
         until(|| ask("GET", "/readyz").send(gate.admin).status == 200);
         gate

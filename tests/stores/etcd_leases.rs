@@ -123,7 +123,9 @@ fn an_owner_that_has_long_been_without_etcd_stops_without_an_error() {
 fn an_owner_whose_renewals_arrive_but_are_answered_too_late_makes_room() {
     let etcd = Etcd::one();
     let path = Forwarder::before(etcd.members[0].client_port);
-    let (mut first, _owner) = Instance::owning(brief(vec![path.endpoint()]));
+    let mut lease = settings(vec![path.endpoint()]);
+    lease.owner_ttl = Duration::from_secs(3);
+    let (mut first, _owner) = Instance::owning(lease);
     let mut second = Instance::start(settings(etcd.endpoints()));
     // This is too late for a renewal, and soon enough for other requests.
     path.set(Mode::LateAnswers(Duration::from_millis(550)));

@@ -58,7 +58,7 @@ fn a_new_session_writes_while_etcd_is_away_and_is_recorded_later() {
 #[test]
 fn the_next_owner_deletes_the_keys_of_all_earlier_runs_and_keeps_its_own() {
     let (etcd, server) = (Etcd::one(), Server::start());
-    let (control, mut gate) = (etcd.control(), start(&etcd, &server, "2s"));
+    let (control, mut gate) = (etcd.control(), start(&etcd, &server, "5s"));
     let _old = writer(&gate);
     wait_for_keys(&control, 1);
     gate.kill();

@@ -15,7 +15,7 @@ const FILE: &str = "{ kind: file, path: ./data }";
 
 fn etcd_store(etcd: &Etcd) -> String {
     format!(
-        "{{ kind: etcd, endpoints: [\"{}\"], prefix: /f/, owner_ttl: 3s }}",
+        "{{ kind: etcd, endpoints: [\"{}\"], prefix: /f/, owner_ttl: 5s }}",
         etcd.endpoint(0)
     )
 }

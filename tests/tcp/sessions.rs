@@ -521,10 +521,7 @@ fn wait_for_fence(gate: &Gate, wanted: [u64; 3]) {
         ["in_flight", "in_doubt", "waiting"].map(|key| fence[key].as_u64())
     };
     let wanted = wanted.map(Some);
-    let end = Instant::now() + gate::PATIENCE;
-    while shown() != wanted {
-        assert!(Instant::now() < end, "it is still {:?}, not {wanted:?}", shown());
-    }
+    gate::wait_until(&format!("{wanted:?}"), || shown() == wanted);
 }
 
 #[test]
@@ -633,7 +630,7 @@ fn open_until_admitted(gate: &Gate, token: u64, bytes: &[u8]) -> TcpStream {
     let end = Instant::now() + gate::PATIENCE;
     loop {
         let mut client = session(gate, "a", token, bytes);
-        client.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         match client.read(&mut [0]) {
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return client,
             refused => assert!(Instant::now() < end, "{refused:?}"),

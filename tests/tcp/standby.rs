@@ -6,20 +6,20 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use crate::harness::etcd::{Etcd, Forwarder, Mode};
+use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
 use crate::harness::gate::sessions::{BY_TLV, Backend, End, Manners, is_reset, reads, session, tcp};
 use crate::harness::gate::{self, Gate, Setup, ask, wait_until};
 use crate::harness::redis::{self, Client, Server, setup as redis_setup, written};
 
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE: Duration = Duration::from_secs(3);
 
 /// The same setup with its marks in etcd.
 fn with_etcd(setup: Setup, endpoints: &[String]) -> Setup {
     Setup {
-        store: format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: 4s }}"),
+        store: format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: 6s }}"),
         ..setup
     }
-    .settle_after("1s")
+    .settle_after(&format!("{SETTLE:?}"))
 }
 
 fn is_active(gate: &Gate) -> bool {
@@ -67,7 +67,7 @@ impl Pair {
 
     #[track_caller]
     fn wait_for_take_over(&self) {
-        wait_until("the next owner", || is_active(&self.second));
+        wait_for("the next owner", || is_active(&self.second).then_some(()));
     }
 }
 

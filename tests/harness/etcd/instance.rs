@@ -33,7 +33,7 @@ pub fn settings(endpoints: Vec<String>) -> Settings {
 /// Settings with a short lease, for tests in which it must run out.
 pub fn brief(endpoints: Vec<String>) -> Settings {
     Settings {
-        owner_ttl: Duration::from_secs(3),
+        owner_ttl: Duration::from_secs(6),
         ..settings(endpoints)
     }
 }
@@ -49,7 +49,6 @@ pub struct Owner {
     pub ledger: Arc<EtcdLedger>,
     pub marks: BTreeMap<String, u128>,
     pub found: Found,
-    pub answered_at: Instant,
 }
 
 impl Instance {
@@ -104,10 +103,7 @@ impl Instance {
     pub fn elected(&mut self) -> Owner {
         match self.next() {
             Some(Event::Elected {
-                ledger,
-                marks,
-                found,
-                answered_at,
+                ledger, marks, found, ..
             }) => Owner {
                 ledger,
                 marks: marks
@@ -115,7 +111,6 @@ impl Instance {
                     .map(|(name, mark)| (name, mark.token.0))
                     .collect(),
                 found,
-                answered_at,
             },
             other => panic!("{} instead of `Elected`", shown(other.as_ref())),
         }

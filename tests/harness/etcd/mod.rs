@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub use far::far_away;
 pub use forwarder::{Forwarder, Mode};
-pub use instance::{Instance, Owner, brief, mark, raise, reset, settings};
+pub use instance::{Instance, brief, mark, raise, reset, settings};
 pub use member::{Control, Etcd, Setup};
 pub use users::PASSWORD;
 

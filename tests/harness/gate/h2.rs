@@ -5,7 +5,6 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::OnceLock;
 use std::task::Poll;
-use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
@@ -188,11 +187,6 @@ impl Exchange {
     #[track_caller]
     pub fn try_reply(self) -> Result<Reply, h2::Error> {
         wait(self.read())
-    }
-
-    /// Waits for the answer in a new thread.
-    pub fn spawn(self) -> JoinHandle<Result<Reply, h2::Error>> {
-        std::thread::spawn(move || self.try_reply())
     }
 
     /// Waits for the answer's head. The caller reads the body.

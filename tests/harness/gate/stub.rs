@@ -18,7 +18,7 @@ use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -29,12 +29,10 @@ use crate::harness::ports::incoming;
 /// A write that took effect.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    pub method: String,
     pub target: String,
     pub token: Option<u64>,
     /// The token of the second resource, which is the last segment of the path.
     pub other_token: Option<u64>,
-    pub at: Instant,
     /// The first 64 bytes of the body.
     pub start: String,
     pub len: usize,
@@ -219,11 +217,9 @@ impl Shared {
                 return state.store.get(&request.target).cloned().unwrap_or_default();
             }
             state.journal.push(Applied {
-                method: request.method.clone(),
                 target: request.target.clone(),
                 token: request.token,
                 other_token: request.field("other-token").and_then(|value| value.parse().ok()),
-                at: Instant::now(),
                 start: String::from_utf8_lossy(&body[..body.len().min(64)]).into_owned(),
                 len: body.len(),
             });

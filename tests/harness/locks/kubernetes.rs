@@ -28,7 +28,7 @@ pub struct Kubernetes {
     server: Mutex<Option<Process>>,
     flags: Vec<String>,
     etcd_port: u16,
-    etcd: Mutex<Etcd>,
+    _etcd: Mutex<Etcd>,
 }
 
 /// A program of Kubernetes. It is killed when it is dropped.
@@ -76,7 +76,7 @@ impl Kubernetes {
             server: Mutex::new(None),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             etcd_port: etcd.members[0].client_port,
-            etcd: Mutex::new(etcd),
+            _etcd: Mutex::new(etcd),
         };
         cluster.kubeconfig_with("admin", &json!({ "token": Kubernetes::ADMIN }));
         cluster.run();
@@ -140,11 +140,6 @@ impl Kubernetes {
     pub fn restart(&self) {
         self.kill();
         self.run();
-    }
-
-    /// While the server is paused, it accepts connections, but answers nothing.
-    pub fn pause(&self, paused: bool) {
-        self.server.lock().unwrap().as_ref().unwrap().pause(paused);
     }
 
     /// Lets etcd forget all versions before the present one. The server's cache has them until a restart.
