@@ -25,3 +25,8 @@ pub(crate) use labels::Labels;
 pub use reason::Reason;
 pub use secret::Secret;
 pub use token::{Malformed, Token, TokenFormat};
+
+/// Two lower-case hex digits for each byte.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

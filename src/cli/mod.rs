@@ -31,6 +31,7 @@ use self::failed::Failed;
 use crate::base::url::Parts;
 use crate::config::{self, Problem};
 use crate::gate::Config;
+use crate::net::task;
 use crate::{protocols, server};
 
 /// A reverse proxy that checks fencing tokens in front of an unmodified store.
@@ -189,8 +190,7 @@ fn is_about_the_folder(warning: &Problem) -> bool {
 
 /// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.
 fn runtime() -> Result<Runtime, Failed> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failed::now(format!("the async runtime can't be started: {error}")))
+    task::runtime().map_err(|error| Failed::now(format!("the async runtime can't be started: {error}")))
 }
 
 /// The verb failed while it ran.

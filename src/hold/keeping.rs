@@ -2,7 +2,6 @@
 //! runs, and for the time of `--at-least` after it.
 
 use std::cell::Cell;
-use std::fmt;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +27,8 @@ pub(super) struct Keepers<'a> {
 }
 
 /// A lock can't be kept.
+#[derive(Debug, thiserror::Error)]
+#[error("{shown} is lost: {why}")]
 pub(super) struct Loss {
     /// The lock's place in the order.
     pub(super) index: usize,
@@ -87,12 +88,6 @@ impl<'a> Keepers<'a> {
                 say!("warning: the command has ended, but {shown} is lost before --at-least is over: {why}");
             }
         }
-    }
-}
-
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is lost: {}", self.shown, self.why)
     }
 }
 

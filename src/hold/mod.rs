@@ -42,6 +42,7 @@ use self::via::Via;
 use crate::base::url::Redactor;
 use crate::decide::rules::is_field_name;
 use crate::locks::{self, Lease};
+use crate::net::task;
 
 /// What the user asks for. `cli/hold.rs` describes each option.
 pub(crate) struct Options {
@@ -99,7 +100,7 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     locks::warnings::show_with(|text| say!("warning: {text}"));
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.
-    let ended = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let ended = match task::runtime() {
         Ok(runtime) => runtime.block_on(hold(options)),
         Err(error) => Err(Stop::failed(format!(
             "the async runtime can't be started: {error}"

@@ -5,9 +5,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{AsciiSet, percent_encode};
 
 use super::Options;
+use crate::base::percent;
 use crate::decide::rules::BY_LOCK;
 use crate::locks::Number;
 
@@ -116,14 +117,7 @@ pub(super) fn holder(program: &OsStr) -> String {
 }
 
 pub(super) fn encoded(bytes: &[u8]) -> String {
-    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-        .remove(b'-')
-        .remove(b'.')
-        .remove(b'_')
-        .remove(b'~')
-        .remove(b'/')
-        .remove(b':')
-        .remove(b'@');
+    const ENCODED: &AsciiSet = &percent::ENCODED.remove(b'/').remove(b':').remove(b'@');
     percent_encode(bytes, ENCODED).collect()
 }
 

@@ -464,7 +464,7 @@ pub(crate) fn random_id() -> String {
     let random = RandomState::new();
     format!(
         "{:016x}{:016x}",
-        random.hash_one(1),
+        random.hash_one(0),
         random.hash_one(std::process::id())
     )
 }

@@ -1,11 +1,11 @@
-//! One HTTP request on a connection of its own, and the whole answer to it.
+//! A client of HTTP/1.1 for our own requests. It reads each answer whole.
 
 use std::error::Error;
 use std::io;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::handshake;
+use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
@@ -22,25 +22,45 @@ pub async fn ask(
     request: Request<Full<Bytes>>,
     bytes_max: usize,
 ) -> io::Result<Response<Bytes>> {
-    let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
-    let (mut sender, connection) = handshake(stream).await.map_err(|error| explained(&error))?;
-    // The connection's task ends with this function. Its errors come out of the sender too.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-    let answer = sender
-        .send_request(request)
-        .await
-        .map_err(|error| explained(&error))?;
-    let (head, body) = answer.into_parts();
-    let body = Limited::new(body, bytes_max)
-        .collect()
-        .await
-        .map_err(|error| explained(&*error))?;
-    Ok(Response::from_parts(head, body.to_bytes()))
+    HttpClient::new(stream).await?.ask(request, bytes_max).await
+}
+
+/// One connection, which ends when this is dropped.
+pub(crate) struct HttpClient {
+    sender: SendRequest<Full<Bytes>>,
+    /// Its errors come out of the sender too.
+    _task: JoinSet<hyper::Result<()>>,
+}
+
+impl HttpClient {
+    pub(crate) async fn new(stream: Stream) -> io::Result<HttpClient> {
+        let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
+        let (sender, connection) = handshake(stream).await.map_err(explained)?;
+        let mut task = JoinSet::new();
+        task.spawn(connection);
+        Ok(HttpClient { sender, _task: task })
+    }
+
+    /// Waits until the connection takes another request.
+    pub(crate) async fn ready(&mut self) -> io::Result<()> {
+        self.sender.ready().await.map_err(explained)
+    }
+
+    pub(crate) async fn ask(
+        &mut self,
+        request: Request<Full<Bytes>>,
+        bytes_max: usize,
+    ) -> io::Result<Response<Bytes>> {
+        let answer = self.sender.send_request(request).await;
+        let (head, body) = answer.map_err(explained)?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        let body = body.map_err(|error| explained(&*error))?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
 }
 
 /// The library's own text is short. The cause, a refused certificate for example, is in the error's source.
-fn explained(error: &dyn Error) -> io::Error {
+fn explained(error: impl Error) -> io::Error {
     io::Error::other(match error.source() {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),

@@ -11,6 +11,7 @@ pub(crate) mod race;
 mod session;
 mod splice_pipe;
 mod syscalls;
+pub(crate) mod task;
 mod tcp_info;
 mod tls;
 mod window;
@@ -29,6 +30,7 @@ use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
 pub use self::alarm::Alarm;
+pub(crate) use self::ask::HttpClient;
 pub use self::ask::ask;
 pub(crate) use self::dial::{dial, dial_with};
 pub use self::duplex::Duplex;

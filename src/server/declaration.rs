@@ -5,7 +5,6 @@
 //! password and no file's content.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
@@ -319,11 +318,7 @@ fn without_variables(value: Value) -> Value {
 }
 
 pub(super) fn digest_of(text: &str) -> String {
-    let sum = digest(&SHA256, text.as_bytes());
-    sum.as_ref()[..16].iter().fold(String::new(), |mut hex, byte| {
-        let _to_a_string = write!(hex, "{byte:02x}");
-        hex
-    })
+    crate::base::hex(&digest(&SHA256, text.as_bytes()).as_ref()[..16])
 }
 
 const FORMAT: u64 = 1;

@@ -51,6 +51,7 @@ use crate::marks::keeper::Keeper;
 use crate::marks::ledger::etcd;
 use crate::marks::ledger::file;
 use crate::marks::ledger::{SettleAfter, StoreError};
+use crate::net::task;
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
 
@@ -111,10 +112,7 @@ pub enum Failure {
 /// # Errors
 /// [`Failure`]: it could not start, or its stop was unclean.
 pub fn run(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(serve(config, source, log))
+    task::runtime()?.block_on(serve(config, source, log))
 }
 
 async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -31,7 +32,7 @@ use crate::gate::{Config, Phase};
 use crate::marks::keeper::CurrentKeeper;
 use crate::marks::ledger::SettleAfter;
 use crate::marks::watcher::Watcher;
-use crate::net::limit_splice_pipes;
+use crate::net::{limit_splice_pipes, task};
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
 use crate::server::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
@@ -160,21 +161,21 @@ impl Running {
             reloads: order,
         };
         let (admin_stop, admin_stopped) = oneshot::channel::<()>();
-        let admin = tokio::spawn(admin::serve(admin_socket, admin, async {
+        let admin = task::spawn(admin::serve(admin_socket, admin, async {
             drop(admin_stopped.await);
             drop(note);
         }));
         let mut tasks = JoinSet::new();
-        tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
-        tasks.spawn(Arc::clone(&proof).poll_upstreams());
-        tasks.spawn(Naming::maintain(Arc::clone(&naming)));
-        tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
+        tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()).boxed());
+        tasks.spawn(Arc::clone(&proof).poll_upstreams().boxed());
+        tasks.spawn(Naming::maintain(Arc::clone(&naming)).boxed());
+        tasks.spawn(sum_up_refusals(Arc::clone(&metrics)).boxed());
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
         let role = if keeper.is_owner() { "active" } else { "standby" };
         tracing::info!(role, fences = keeper.fences(), admin = %bind, "{}", record::READY);
         Ok(Running {
-            certificates: tokio::spawn(Certificates::of(&config, &metrics).watch()),
+            certificates: task::spawn(Certificates::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
             admin: (admin_stop, admin),
             current_keeper,
@@ -205,7 +206,7 @@ impl Running {
         let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
         let heartbeat = self
             .tasks
-            .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
+            .spawn(self.systemd.clone().heartbeat(cores, current_keeper).boxed());
         let outcome = loop {
             // No branch loses anything if another one wins.
             let order = tokio::select! {
@@ -313,7 +314,7 @@ impl Running {
         self.metrics.limit_raises(config.log.max_raises_per_second);
         self.log.set_level(config.log.level);
         self.certificates.abort();
-        self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
+        self.certificates = task::spawn(Certificates::of(&config, &self.metrics).watch());
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.

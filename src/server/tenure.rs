@@ -126,7 +126,7 @@ impl Tenures {
         }
         self.note(Turn::Elected, "it owns the store");
         self.forget_hold();
-        self.hold = Some(tokio::spawn(end_hold(
+        self.hold = Some(crate::net::task::spawn(end_hold(
             Arc::clone(&keeper),
             self.settle_after.clone(),
         )));

@@ -45,15 +45,13 @@ pub struct DemoArgs {
 
 /// Plays the story. It succeeds when all came out as told; with `--keep`, when it is then ended by Ctrl-C.
 pub fn run(args: &DemoArgs) -> ExitCode {
-    match block_on(play_until_signal(args)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.report(),
-    }
+    block_on(play_until_signal(args))
 }
 
 /// Runs on this thread alone: the kernel kills the demo's processes when the thread that started them ends.
-fn block_on<T>(task: impl Future<Output = Result<T, Failed>>) -> Result<T, Failed> {
-    super::runtime()?.block_on(task)
+fn block_on(task: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+    let ended = super::runtime().and_then(|runtime| runtime.block_on(task));
+    ended.map_or_else(|failed| failed.report(), |()| ExitCode::SUCCESS)
 }
 
 async fn play_until_signal(args: &DemoArgs) -> Result<(), Failed> {

@@ -28,10 +28,7 @@ pub struct StoreArgs {
 
 /// Prints `listening ADDRESS`, and serves until the process is ended.
 pub fn run(args: &StoreArgs) -> ExitCode {
-    match super::block_on(serve(args)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.report(),
-    }
+    super::block_on(serve(args))
 }
 
 async fn serve(args: &StoreArgs) -> Result<(), Failed> {

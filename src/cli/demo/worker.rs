@@ -38,10 +38,7 @@ pub fn run(args: &WorkerArgs) -> ExitCode {
             .await
             .map_err(because(format!("worker {} failed", args.name)))
     };
-    match super::block_on(booking) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => failed.report(),
-    }
+    super::block_on(booking)
 }
 
 async fn book(args: &WorkerArgs) -> io::Result<()> {

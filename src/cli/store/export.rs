@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::lines::Lines;
-use crate::base::TokenFormat;
 use crate::base::time::rfc3339;
+use crate::base::{TokenFormat, hex};
 use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries};
 use crate::observe::Progress;
@@ -148,7 +148,7 @@ pub(super) fn write(
         marks: marks.len(),
         resets: resets.len(),
         floors: count(floors),
-        sha256: hex(sum),
+        sha256: hex(sum.finish().as_ref()),
     });
     out.write_all(&last.text()?)
 }
@@ -228,7 +228,7 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
             Line::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
                     || last.floors != count(&export.floors)
-                    || !lines.sums().any(|sum| hex(sum) == last.sha256)
+                    || !lines.sums().any(|sum| hex(sum.finish().as_ref()) == last.sha256)
                 {
                     return Err("the checksum or the number of lines is wrong, so the export was changed; export again, and name the file instead of redirecting the output".into());
                 }
@@ -339,11 +339,6 @@ fn mark(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, String> {
             format.as_str()
         )),
     }
-}
-
-fn hex(sum: Context) -> String {
-    let sum = sum.finish();
-    sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The version of the export's format.

@@ -8,7 +8,8 @@ use super::location::Location;
 use super::{Snapshot, marker_text};
 use crate::base::time::rfc3339;
 use crate::cli::text::{plain, table};
-use crate::marks::ledger::{AuditEntry, Floor, Mark};
+use crate::marks::ledger::{AuditEntry, Mark};
+use crate::server::admin::floors;
 
 /// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
 pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit: usize) -> Value {
@@ -28,7 +29,7 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
         "more": matching.next().is_some(),
         "resets": resets,
         "memos": snapshot.memos,
-        "floors": snapshot.whole.floors.all().iter().map(floor).collect::<Value>(),
+        "floors": snapshot.whole.floors.all().iter().map(floors::shown).collect::<Value>(),
     });
     for (name, text) in &snapshot.details {
         value[name] = text.as_str().into();
@@ -39,15 +40,6 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
 fn mark((name, mark): (&String, &Mark)) -> Value {
     json!({
         "resource": name,
-        "token": mark.format.show(mark.token).to_string(),
-        "format": mark.format.as_str(),
-        "raised_at": rfc3339(mark.raised_at_ms),
-    })
-}
-
-fn floor(Floor { pattern, mark }: &Floor) -> Value {
-    json!({
-        "pattern": pattern.as_str(),
         "token": mark.format.show(mark.token).to_string(),
         "format": mark.format.as_str(),
         "raised_at": rfc3339(mark.raised_at_ms),

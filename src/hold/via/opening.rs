@@ -17,13 +17,18 @@ pub(super) struct Endpoint {
 }
 
 /// Why a connection is not forwarded.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum NotOpened {
+    #[error("the client has left")]
     ClientLeft,
     /// The client breaks its protocol.
-    Malformed(Malformed),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
     /// The connection to the gate failed.
-    Unreachable(io::Error),
-    Unsettled(Silence),
+    #[error(transparent)]
+    Unreachable(#[from] io::Error),
+    #[error(transparent)]
+    Unsettled(#[from] Silence),
 }
 
 impl Endpoint {
@@ -81,24 +86,6 @@ impl Endpoint {
 
     pub(super) fn into_duplex(self) -> Duplex {
         Duplex::new(self.stream, self.inbox)
-    }
-}
-
-impl From<io::Error> for NotOpened {
-    fn from(error: io::Error) -> NotOpened {
-        NotOpened::Unreachable(error)
-    }
-}
-
-impl From<Silence> for NotOpened {
-    fn from(silence: Silence) -> NotOpened {
-        NotOpened::Unsettled(silence)
-    }
-}
-
-impl From<Malformed> for NotOpened {
-    fn from(malformed: Malformed) -> NotOpened {
-        NotOpened::Malformed(malformed)
     }
 }
 

@@ -5,19 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use http_body_util::Full;
 use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::task::JoinSet;
 
 use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
 use super::super::url::{Url, name_and_port};
 use super::super::{Trouble, variable};
-use crate::base::Buf;
 use crate::base::percent::encoded;
-use crate::net::{ClientFiles, ClientTls, Duplex, Stream, dial};
+use crate::net::{ClientFiles, ClientTls, HttpClient, Stream, dial};
 
 /// Agents of one datacenter.
 pub(super) struct Agents(Members<Agent>);
@@ -29,13 +25,7 @@ pub(super) struct Agent {
     token: Option<String>,
     datacenter: Option<String>,
     /// The connection, while no question is open on it. A new one would cost up to three round trips.
-    idle: RefCell<Option<Connection>>,
-}
-
-struct Connection {
-    sender: SendRequest<Full<Bytes>>,
-    /// The connection ends when this is dropped.
-    _task: JoinSet<hyper::Result<()>>,
+    idle: RefCell<Option<HttpClient>>,
 }
 
 pub(super) type Answer = Response<Bytes>;
@@ -121,31 +111,20 @@ impl Agent {
         request.map_err(|error| Trouble::Refused(format!("the token or the key: {error}")))
     }
 
-    async fn connect(&self) -> Result<Connection, Trouble> {
+    async fn connect(&self) -> Result<HttpClient, Trouble> {
         let socket = dial(&self.host).await?;
         let stream = match &self.tls {
             None => Stream::tcp(socket),
             Some(tls) => tls.connect(socket).await?,
         };
-        let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
-        let (sender, connection) = handshake(stream).await.map_err(|error| broken(&error))?;
-        let mut task = JoinSet::new();
-        task.spawn(connection);
-        Ok(Connection { sender, _task: task })
+        Ok(HttpClient::new(stream).await?)
     }
 
-    async fn send(
-        &self,
-        mut connection: Connection,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Answer, Trouble> {
-        connection.sender.ready().await.map_err(|error| broken(&error))?;
-        let answer = connection.sender.send_request(request).await;
-        let (head, body) = answer.map_err(|error| broken(&error))?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| broken(&*error))?.to_bytes();
-        self.idle.replace(Some(connection));
-        Ok(Response::from_parts(head, body))
+    async fn send(&self, mut client: HttpClient, request: Request<Full<Bytes>>) -> Result<Answer, Trouble> {
+        client.ready().await?;
+        let answer = client.ask(request, ANSWER_BYTES_MAX).await?;
+        self.idle.replace(Some(client));
+        Ok(answer)
     }
 
     fn checked(&self, answer: Answer) -> Result<Answer, Trouble> {
@@ -169,14 +148,6 @@ impl Agent {
         };
         Err(Trouble::Refused(format!("{text}; {cure}")))
     }
-}
-
-/// The library's own text is short. The cause is in the error's source.
-fn broken(error: &dyn std::error::Error) -> Trouble {
-    Trouble::Away(match error.source() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    })
 }
 
 fn token_of(url: &Url, option: Option<&str>) -> Result<Option<String>, String> {

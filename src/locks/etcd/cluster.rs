@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, Error, KeyValue, LeaseGrantOptions, ResponseHeader, TlsOptions, Txn, TxnOp,
-    TxnOpResponse, WatchOptions, WatchStream,
+    Client, ConnectOptions, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader,
+    TlsOptions, Txn, TxnOp, TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -95,9 +95,18 @@ impl Cluster {
         })
     }
 
+    pub(super) async fn get(&self, key: &[u8], options: Option<GetOptions>) -> Result<GetResponse, Trouble> {
+        self.ask(async |mut client| client.get(key, options.clone()).await)
+            .await
+    }
+
+    pub(super) async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Trouble> {
+        self.ask(async |mut client| client.txn(txn.clone()).await).await
+    }
+
     /// Runs a transaction.
     pub(super) async fn transact<const GETS: usize>(&self, txn: Txn) -> Result<Found<GETS>, Trouble> {
-        let answer = self.ask(async |mut client| client.txn(txn.clone()).await).await?;
+        let answer = self.txn(&txn).await?;
         let revision = answer.header().map_or(0, ResponseHeader::revision);
         let mut found = answer
             .op_responses()
@@ -149,7 +158,7 @@ impl Cluster {
 
     /// The Raft term that the quorum confirms. `key` is any key that this user may read.
     pub(super) async fn term(&self, key: &str) -> Result<u64, Trouble> {
-        let answer = self.ask(async |mut client| client.get(key, None).await).await?;
+        let answer = self.get(key.as_bytes(), None).await?;
         Ok(answer.header().map_or(0, ResponseHeader::raft_term))
     }
 
@@ -182,10 +191,7 @@ impl Cluster {
     }
 
     /// The first answer of any member. The request may arrive more than once.
-    pub(super) async fn ask<T>(
-        &self,
-        question: impl AsyncFn(Client) -> Result<T, Error>,
-    ) -> Result<T, Trouble> {
+    async fn ask<T>(&self, question: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, Trouble> {
         self.race(Pace::Usual, question).await
     }
 

@@ -106,8 +106,7 @@ impl EtcdElection {
 
     async fn read(&self) -> Result<Snapshot, Trouble> {
         let all = Some(GetOptions::new().with_prefix());
-        let reading = (self.etcd).ask(async |mut client| client.get(&*self.prefix, all.clone()).await);
-        let mut answer = reading.await?;
+        let mut answer = self.etcd.get(self.prefix.as_ref(), all).await?;
         let mut keys = answer.take_kvs();
         keys.sort_by_key(KeyValue::create_revision);
         Ok(Snapshot {
@@ -244,10 +243,7 @@ impl EtcdElection {
         };
         let gets = revisions.map(|revision| TxnOp::get(&*self.prefix, Some(count(revision))));
         let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
-        let answer = self
-            .etcd
-            .ask(async |mut client| client.txn(txn.clone()).await)
-            .await?;
+        let answer = self.etcd.txn(&txn).await?;
         for response in answer.op_responses() {
             match response {
                 TxnOpResponse::Get(get) if get.count() == 0 => self.revision += 1,

@@ -31,10 +31,7 @@ impl Observer for EtcdObserver {
                     .map(|lock| oldest(&format!("{lock}/")))
                     .collect::<Vec<_>>(),
             );
-            let answer = self
-                .etcd
-                .ask(async |mut client| client.txn(txn.clone()).await)
-                .await?;
+            let answer = self.etcd.txn(&txn).await?;
             let states = answer.op_responses().into_iter().map(|response| match response {
                 TxnOpResponse::Get(get) => LockState::of(created(get.kvs()).map(number), true),
                 _ => LockState::Unclear,
@@ -97,10 +94,7 @@ impl EtcdObserver {
                 .with_keys_only()
                 .with_limit(PAGE)
                 .with_revision(revision);
-            let page = self
-                .etcd
-                .ask(async |mut client| client.get(&*after, Some(options.clone())).await)
-                .await?;
+            let page = self.etcd.get(&after, Some(options)).await?;
             if revision == 0 {
                 revision = page.header().map_or(0, |header| header.revision());
             }

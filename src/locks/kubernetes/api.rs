@@ -32,11 +32,13 @@ pub(super) struct Api {
 }
 
 /// Why there is no list, or no next event.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Miss {
     /// The server no longer has that version (410).
+    #[error("the API server no longer has the version that was asked for")]
     Compacted,
-    Trouble(Trouble),
+    #[error(transparent)]
+    Trouble(#[from] Trouble),
 }
 
 /// The Leases at one version of the cluster.
@@ -315,18 +317,10 @@ impl Event {
     }
 }
 
-impl From<Trouble> for Miss {
-    fn from(trouble: Trouble) -> Miss {
-        Miss::Trouble(trouble)
-    }
-}
-
 impl From<Miss> for Trouble {
     fn from(miss: Miss) -> Trouble {
         match miss {
-            Miss::Compacted => {
-                Trouble::Away("the API server no longer has the version that was asked for".into())
-            }
+            Miss::Compacted => Trouble::Away(miss.to_string()),
             Miss::Trouble(trouble) => trouble,
         }
     }

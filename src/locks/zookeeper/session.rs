@@ -114,7 +114,7 @@ impl Session {
         });
         Session {
             id: random_id(),
-            task: tokio::spawn(Arc::clone(&shared).run(ensemble)),
+            task: crate::net::task::spawn(Arc::clone(&shared).run(ensemble)),
             shared,
         }
     }

@@ -4,7 +4,6 @@
 //! Memos belong to no tenure, and no request waits for one. All calls block the thread.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -185,11 +184,7 @@ pub(super) fn decode<T: DeserializeOwned>(place: &str, text: Option<&[u8]>) -> R
 }
 
 fn checksum(entries: &Value) -> String {
-    let sum = digest(&SHA256, entries.to_string().as_bytes());
-    sum.as_ref().iter().fold(String::new(), |mut hex, byte| {
-        let _to_a_string = write!(hex, "{byte:02x}");
-        hex
-    })
+    crate::base::hex(digest(&SHA256, entries.to_string().as_bytes()).as_ref())
 }
 
 struct InFolder(PathBuf);

@@ -20,6 +20,7 @@ pub mod vacant;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -213,6 +214,15 @@ pub(crate) fn change_floors_now(ledger: &dyn Ledger, change: FloorChange) -> Res
     let (reply, answer) = std::sync::mpsc::sync_channel(1);
     ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
     answer.recv().unwrap_or(Err(StoreError::Closed))
+}
+
+fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
+    for done in callers {
+        let result = result.clone();
+        if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
+            tracing::error!("a callback of the ledger panicked; this is a bug");
+        }
+    }
 }
 
 /// Whole milliseconds, rounded up, so that a wait can become longer but never shorter.

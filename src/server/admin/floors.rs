@@ -90,7 +90,8 @@ fn chosen(keeper: &Keeper, order: &Order) -> Result<Floor, Problem> {
     }
 }
 
-fn shown(Floor { pattern, mark }: &Floor) -> Value {
+/// A floor as the admin address and `fencegate store inspect` show it.
+pub(crate) fn shown(Floor { pattern, mark }: &Floor) -> Value {
     json!({
         "pattern": pattern.as_str(),
         "token": mark.format.show(mark.token).to_string(),

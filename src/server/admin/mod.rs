@@ -9,7 +9,7 @@ mod body;
 mod effective;
 mod events;
 mod fences;
-mod floors;
+pub(crate) mod floors;
 mod gates;
 mod guard;
 mod listeners;

@@ -63,7 +63,7 @@ fn sealed(lines: &[&str]) -> Vec<u8> {
     let (marks, resets) = (count("\"is\":\"mark\""), count("\"is\":\"reset\""));
     let end = format!(
         "{{\"is\":\"end\",\"marks\":{marks},\"resets\":{resets},\"sha256\":\"{}\"}}\n",
-        hex(sum)
+        hex(sum.finish().as_ref())
     );
     [body, end].concat().into_bytes()
 }

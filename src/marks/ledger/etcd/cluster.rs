@@ -145,6 +145,11 @@ impl Cluster {
             .await
     }
 
+    pub(super) async fn grant(&self, seconds: i64) -> Result<LeaseGrantResponse, Failure> {
+        self.ask(async |mut client| client.lease_grant(seconds, None).await)
+            .await
+    }
+
     /// Learns etcd's present revision, so that no later answer counts that is older than this call.
     ///
     /// A member that was paused can answer a linearizable read from its old state (etcd-io/etcd#20418). A deletion

@@ -1,6 +1,5 @@
 //! The requests from the ledger to the agent's thread, and the callers that wait for their answers.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use super::pages::{ReadError, audit_trail, scan};
 use super::values;
-use crate::marks::ledger::{AuditEntry, Change, Done, FloorChange, NamedMarks, StoreError};
+use crate::marks::ledger::{AuditEntry, Change, Done, FloorChange, NamedMarks, StoreError, tell};
 
 /// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
@@ -44,11 +43,7 @@ impl Caller {
     }
 
     pub(super) fn tell(&mut self, result: Result<(), StoreError>) {
-        if let Some(done) = self.0.take()
-            && catch_unwind(AssertUnwindSafe(|| done(result))).is_err()
-        {
-            tracing::error!("a callback of the ledger panicked; this is a bug");
-        }
+        tell(self.0.take(), &result);
     }
 }
 
@@ -91,11 +86,11 @@ pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
             after,
             limit,
             reply,
-        } => tokio::task::spawn_local(async move {
+        } => crate::net::task::spawn_local(async move {
             let found = scan(&cluster, (&prefix, after.as_deref()), limit, 0).await;
             let _gone = reply.send(found.map_err(|unread| unread.told()));
         }),
-        Job::AuditTrail(limit, reply) => tokio::task::spawn_local(async move {
+        Job::AuditTrail(limit, reply) => crate::net::task::spawn_local(async move {
             let found = audit_trail(&cluster, limit, 0).await;
             let _gone = reply.send(found.map_err(|unread| unread.told()));
         }),

@@ -97,7 +97,7 @@ impl Lifecycle {
         if !self.has_checked_versions.replace(true) {
             for at in self.cluster.order() {
                 // It ends with this thread at the latest.
-                tokio::task::spawn_local(version::check(self.cluster.clone(), at));
+                crate::net::task::spawn_local(version::check(self.cluster.clone(), at));
             }
         }
         self.status.lock().owner.clone_from(&seen.owner);
@@ -119,7 +119,7 @@ impl Lifecycle {
                 return self.fatal(error);
             }
             failing.reset();
-            return Next::Wait(failing.jittered(POLL));
+            return Next::Wait(Pause::jittered(POLL));
         }
         if self.too_slow.take() {
             return Next::Wait(OTHERS_FIRST);
@@ -129,7 +129,7 @@ impl Lifecycle {
                 failing.reset();
                 Next::Own(Box::new(won))
             }
-            Ok(None) => Next::Wait(failing.jittered(POLL)),
+            Ok(None) => Next::Wait(Pause::jittered(POLL)),
             Err(failure) => {
                 self.cluster.unanswered(&failure);
                 Next::Wait(failing.next())
@@ -161,10 +161,10 @@ impl Lifecycle {
                 failing.reset();
                 next
             }
-            Err(EnterError::Late) => Next::Wait(failing.jittered(POLL / 4)),
+            Err(EnterError::Late) => Next::Wait(Pause::jittered(POLL / 4)),
             Err(EnterError::Barred(why)) => {
                 self.bar(Some(why));
-                Next::Wait(failing.jittered(POLL))
+                Next::Wait(Pause::jittered(POLL))
             }
             Err(EnterError::Failure(failure)) => {
                 self.cluster.unanswered(&failure);
@@ -245,7 +245,7 @@ impl Lifecycle {
                 }
                 // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
                 // any more.
-                tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
+                crate::net::task::spawn_local(async move { while queue.recv().await.is_some() {} });
                 true
             }
             WriterExit::Closed(reply, result) => {

@@ -27,7 +27,7 @@ pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() + Send) {
     let keys = cluster.keys.clone();
     let memos = Memos::at(InEtcd { keys, requests });
     let start = move || {
-        tokio::task::spawn_local(async move {
+        crate::net::task::spawn_local(async move {
             while let Some((transaction, reply)) = queue.recv().await {
                 let _gone = reply.send(Box::pin(transact(&cluster, &transaction)).await);
             }

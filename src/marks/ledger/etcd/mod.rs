@@ -54,6 +54,7 @@ use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Memos, NamedMarks, Presence,
     Sessions, StoreError,
 };
+use crate::net::task;
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -310,9 +311,7 @@ fn spawn<F: Future<Output = ()>>(
 }
 
 fn new_runtime() -> Result<Runtime, OpenError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
+    task::runtime()
         .map_err(|error| OpenError::Failed(format!("the client of etcd can't be started: {error}")))
 }
 

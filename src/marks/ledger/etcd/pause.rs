@@ -1,8 +1,9 @@
 //! Growing, random pauses between attempts. They keep one instance from sending requests without end, and
 //! they spread the requests of many instances that have lost etcd at the same time.
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+
+use super::values::random_number;
 
 /// Pauses that double each time, up to a bound.
 #[derive(Debug)]
@@ -10,8 +11,6 @@ pub(super) struct Pause {
     first: Duration,
     most: Duration,
     next: Duration,
-    random: RandomState,
-    count: u64,
 }
 
 impl Pause {
@@ -20,8 +19,6 @@ impl Pause {
             first,
             most,
             next: first,
-            random: RandomState::new(),
-            count: 0,
         }
     }
 
@@ -34,13 +31,12 @@ impl Pause {
     pub(super) fn next(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.most);
-        self.jittered(pause)
+        Pause::jittered(pause)
     }
 
     /// A random time between half of `wait` and one and a half of it.
-    pub(super) fn jittered(&mut self, wait: Duration) -> Duration {
-        self.count = self.count.wrapping_add(1);
-        let part = self.random.hash_one(self.count) % 1000;
+    pub(super) fn jittered(wait: Duration) -> Duration {
+        let part = random_number() % 1000;
         wait / 2 + wait * u32::try_from(part).expect("less than 1000") / 1000
     }
 }

@@ -12,6 +12,7 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Marker;
 use crate::decide::proof::Session;
 use crate::decide::rules::NamePattern;
+use crate::locks::random_id;
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
 
 /// The format of the values: the oldest version of the format whose readers understand all of it. A new field
@@ -422,11 +423,6 @@ pub fn json<T: Serialize>(value: &T) -> Vec<u8> {
 /// A cluster's id as `etcdctl --hex` shows it.
 pub fn shown_cluster(id: u64) -> String {
     format!("{id:016x}")
-}
-
-/// 128 random bits in hex.
-pub fn random_id() -> String {
-    format!("{:016x}{:016x}", random_number(), random_number())
 }
 
 /// 64 random bits, not all zero.

@@ -12,7 +12,7 @@ use super::journal::Edit;
 use super::journal_state::{DELAY_MIN, Note};
 use super::writer::Writer;
 use crate::decide::proof::NameId;
-use crate::marks::ledger::{Change, Done, StoreError};
+use crate::marks::ledger::{Change, Done, StoreError, tell};
 
 /// The journal's part in one commit.
 pub(super) struct Turn {
@@ -103,7 +103,7 @@ impl Writer {
         let answer = result
             .clone()
             .or_else(|error| late.as_ref().map(drop).ok_or(error));
-        super::writer::tell(waiting.into_iter().chain(late.into_iter().flatten()), &answer);
+        tell(waiting.into_iter().chain(late.into_iter().flatten()), &answer);
     }
 
     /// Refuses the callers that wait, and all later ones.
@@ -112,7 +112,7 @@ impl Writer {
         pending.is_closed = true;
         let waiting = std::mem::take(&mut pending.waiting);
         drop(pending);
-        super::writer::tell(waiting, &Err(StoreError::Closed));
+        tell(waiting, &Err(StoreError::Closed));
     }
 
     fn cover_of_journal(&self) -> Cover {

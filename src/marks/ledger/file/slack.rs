@@ -2,17 +2,9 @@
 //! but seldom gives it back.
 
 /// What a mark takes in a file without unused room.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Slack {
     bytes_per_mark: u64,
-}
-
-impl Default for Slack {
-    fn default() -> Slack {
-        Slack {
-            bytes_per_mark: BYTES_PER_MARK_MIN,
-        }
-    }
 }
 
 impl Slack {
@@ -20,13 +12,13 @@ impl Slack {
     pub(super) fn is_large(&self, len: u64, marks: u64) -> bool {
         let needed = marks
             .saturating_add(SPARE_MARKS)
-            .saturating_mul(self.bytes_per_mark);
+            .saturating_mul(self.bytes_per_mark.max(BYTES_PER_MARK_MIN));
         marks <= COPIED_MARKS_MAX && len / 4 > needed
     }
 
     /// The file has this size after a copy, or after a failed attempt. Long names then cause no endless copies.
     pub(super) fn learn(&mut self, len: u64, marks: u64) {
-        self.bytes_per_mark = (len / marks.saturating_add(SPARE_MARKS)).max(BYTES_PER_MARK_MIN);
+        self.bytes_per_mark = len / marks.saturating_add(SPARE_MARKS);
     }
 }
 

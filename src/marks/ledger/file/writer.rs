@@ -8,7 +8,6 @@
 //! It also acknowledges nothing while the open files are not the ones at the store's path, and then it puts
 //! no other file there.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
@@ -25,7 +24,7 @@ use super::journal_state::JournalState;
 use super::record::Head;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
-use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError};
+use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError, tell};
 
 /// What the ledger's thread shares with the threads that use the ledger.
 pub(super) struct Shared {
@@ -406,15 +405,6 @@ impl Writer {
         };
         *self.shared.store.write() = Err(error.clone());
         Err(error)
-    }
-}
-
-pub(super) fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
-    for done in callers {
-        let result = result.clone();
-        if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
-            tracing::error!("a callback of the ledger panicked; this is a bug");
-        }
     }
 }
 

@@ -198,9 +198,7 @@ pub(in crate::marks::ledger::etcd) async fn enter(
 /// A lease for the key `all:alive/ID`.
 pub(super) async fn grant(cluster: &Cluster) -> Result<Lease, Failure> {
     let seconds = cluster.settings.ttl_seconds().min(ALIVE_SECONDS);
-    let granted = cluster
-        .ask(async |mut client| client.lease_grant(seconds, None).await)
-        .await?;
+    let granted = cluster.grant(seconds).await?;
     Ok(Lease {
         id: granted.id(),
         ttl: Duration::from_secs(granted.ttl().unsigned_abs()),

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::acts::{self, Subject};
@@ -35,6 +34,7 @@ use crate::marks::ledger::etcd::jobs::Caller;
 use crate::marks::ledger::etcd::jobs::{Job, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::next_audit;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
+use crate::net::task::spawn_local;
 
 pub(super) struct TransactionWriter {
     member: Rc<Membership>,

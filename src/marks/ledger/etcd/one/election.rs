@@ -10,13 +10,14 @@ use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, TxnResponse};
 use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
 use crate::decide::owner::{Marker, Overlap, Revision, Validity, take_over};
+use crate::locks::random_id;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::{Leases, revoke};
 use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::standby::{Seen, unchanged};
 use crate::marks::ledger::etcd::tenure::{Lease, Tenure};
-use crate::marks::ledger::etcd::values::{self, IdentityValue, MarkerValue, OwnerValue, random_id};
+use crate::marks::ledger::etcd::values::{self, IdentityValue, MarkerValue, OwnerValue};
 
 /// This instance has become the owner.
 pub(in crate::marks::ledger::etcd) struct Won {
@@ -39,9 +40,7 @@ pub(in crate::marks::ledger::etcd) async fn stand(
     let ttl = cluster.settings.ttl_seconds();
     // The lease counts from before its request is sent.
     let sent_at = boot_now();
-    let granted = cluster
-        .ask(async |mut client| client.lease_grant(ttl, None).await)
-        .await?;
+    let granted = cluster.grant(ttl).await?;
     let lease = Lease {
         id: granted.id(),
         ttl: Duration::from_secs(granted.ttl().unsigned_abs()),
