@@ -62,6 +62,25 @@ impl Options {
         named.map(|one| &*one.value)
     }
 
+    /// Removes the options with these names. Returns their values that are not empty.
+    pub(crate) fn take(&mut self, names: &str) -> Vec<String> {
+        let values = self
+            .0
+            .extract_if(.., |one| one.is_named(names))
+            .map(|one| one.value);
+        values.filter(|value| !value.is_empty()).collect()
+    }
+
+    /// The same for an option that can have only one value.
+    pub(crate) fn take_one(&mut self, names: &str) -> Result<Option<String>, String> {
+        let (mut values, name) = (self.take(names), first(names));
+        values.dedup();
+        match values.len() {
+            0 | 1 => Ok(values.pop()),
+            _ => Err(format!("the URL has the option {name} twice; leave one out")),
+        }
+    }
+
     /// Gives the option this value, unless it has one.
     pub(crate) fn complete(&mut self, name: &str, value: Option<String>) {
         if self.get(name).is_none() {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::url::{Host, Parts, is_secret};
+use crate::clients::options::{Options, flag};
 use crate::locks::url::{Form, Url, name_and_port};
 use crate::locks::variable;
 use crate::locks::warnings::warn;
@@ -46,13 +47,10 @@ pub(super) struct Login {
     pub(super) password: String,
 }
 
-/// The options that have not been read yet.
-struct Options(Vec<(String, String)>);
-
 impl Target {
     pub(super) fn read(url: &Url, hedge_delay: Duration) -> Result<Target, String> {
         let scheme = Scheme::read(&url.scheme)?;
-        let (mut options, mut path) = (Options(url.options.clone()), url.database.clone());
+        let (mut options, mut path) = (Options::new(&url.options), url.database.clone());
         let master = master_name(&scheme, &mut path, &mut options)?;
         let hosts = hosts(url, master.is_some(), &mut options)?;
         let mut access = Access {
@@ -64,7 +62,7 @@ impl Target {
             hedge_delay,
         };
         access.tls_for(&hosts[0])?;
-        let own_login = login_in_options(&mut options, ["username", "user"], "password")?;
+        let own_login = login_in_options(&mut options, "username user", "password")?;
         let kind = match master {
             Some(master) => {
                 let sentinels = access.share_logins(url, &scheme, own_login, &mut options)?;
@@ -79,7 +77,7 @@ impl Target {
                 kind_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
             }
         };
-        options.refuse_rest(url)?;
+        refuse_rest(&options, url)?;
         let access = Arc::new(access);
         Ok(Target { kind, hosts, access })
     }
@@ -90,7 +88,7 @@ impl Target {
 pub(crate) fn sentinel_service(parts: Parts<'_>) -> Option<(bool, Vec<String>, String)> {
     let url = Url::with_options(parts, 26379, Form::Name).ok()?;
     let scheme = Scheme::read(&url.scheme).ok()?;
-    let (mut options, mut path) = (Options(url.options.clone()), url.database.clone());
+    let (mut options, mut path) = (Options::new(&url.options), url.database.clone());
     let master = master_name(&scheme, &mut path, &mut options).ok()??;
     let hosts = hosts(&url, true, &mut options).ok()?;
     let says_no_more = database(&path, &mut options) == Ok(0) && options.0.is_empty() && url.name.is_empty();
@@ -128,8 +126,8 @@ impl Scheme {
 fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Result<Option<String>, String> {
     let mut names = Vec::new();
     if scheme.is_sentinel {
-        let last = options.0.last_mut().filter(|(name, _)| !is_secret(name));
-        let end = last.map_or(&mut *path, |(_, value)| value);
+        let last = options.0.last_mut().filter(|one| !is_secret(&one.written_name));
+        let end = last.map_or(&mut *path, |one| &mut one.value);
         if let Some((before, name)) = end.clone().split_once('#') {
             names.push(name.to_owned());
             before.clone_into(end);
@@ -142,7 +140,7 @@ fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Res
         names.extend(words);
         *path = numbers.join("/");
     }
-    names.extend(options.all(&["sentinelmasterid", "mastername", "servicename", "master"]));
+    names.extend(options.take("sentinelmasterid mastername servicename master"));
     names.dedup();
     match &names[..] {
         [] if !scheme.is_sentinel => Ok(None),
@@ -154,7 +152,7 @@ fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Res
 /// go-redis names further hosts with `addr`.
 fn hosts(url: &Url, are_sentinels: bool, options: &mut Options) -> Result<Vec<String>, String> {
     let mut hosts = url.written.clone();
-    for more in options.all(&["addr"]) {
+    for more in options.take("addr") {
         let host = Host::read(&more).filter(|host| !host.name.is_empty());
         hosts.push(host.ok_or("the option addr must be HOST:PORT")?);
     }
@@ -187,7 +185,7 @@ fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, String> {
 
 /// Clients disagree on whether the path or the option counts, so both must say the same.
 fn database(path: &str, options: &mut Options) -> Result<u32, String> {
-    let mut all = options.all(&["db", "database"]);
+    let mut all = options.take("db database");
     all.extend(Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty()));
     let mut numbers = all.iter().map(|text| text.parse()).collect::<Result<Vec<u32>, _>>().map_err(|_| {
         "this URL must not name a lock, and after its host only the number of a database can stand, as in \
@@ -203,17 +201,17 @@ fn database(path: &str, options: &mut Options) -> Result<u32, String> {
 
 fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>, String> {
     let is_off = |value: &str| {
-        ["false", "0", "no", "off", "none", "cert_none"].contains(&&*value.to_ascii_lowercase())
+        flag(value) == Some(false) || matches!(&*value.to_ascii_lowercase(), "none" | "cert_none")
     };
-    let has_tls = match options.one(&["ssl", "tls"])? {
+    let has_tls = match options.take_one("ssl tls")? {
         Some(value) if is_off(&value) && has_tls => {
             return Err("the URL turns TLS on and off; leave one out".into());
         }
         Some(value) => !is_off(&value),
         None => has_tls,
     };
-    let checks = options.all(&["sslcertreqs", "sslcheckhostname", "verifypeer"]);
-    let skips = options.all(&["skipverify"]);
+    let checks = options.take("sslcertreqs sslcheckhostname verifypeer");
+    let skips = options.take("skipverify");
     if has_tls && (checks.iter().any(|check| is_off(check)) || skips.iter().any(|skip| !is_off(skip))) {
         warn(
             "the certificate of Redis is checked although the URL turns that off; name its authority with ssl_ca_certs=FILE",
@@ -221,7 +219,7 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
     }
     let mut file = |name| {
         options
-            .one(&[name])
+            .take_one(name)
             .map(|path| path.map(crate::locks::named_file))
     };
     let (ca, cert, key) = (file("sslcacerts")?, file("sslcertfile")?, file("sslkeyfile")?);
@@ -239,8 +237,8 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
 /// A user and a password.
 type Given = (Option<String>, Option<String>);
 
-fn login_in_options(options: &mut Options, user: [&str; 2], password: &str) -> Result<Given, String> {
-    Ok((options.one(&user)?, options.one(&[password])?))
+fn login_in_options(options: &mut Options, user: &str, password: &str) -> Result<Given, String> {
+    Ok((options.take_one(user)?, options.take_one(password)?))
 }
 
 fn login(user: Option<String>, password: Option<String>, in_variable: &str) -> Option<Login> {
@@ -263,8 +261,7 @@ impl Access {
         options: &mut Options,
     ) -> Result<Access, String> {
         let in_url = (url.user.clone(), url.password());
-        let of_sentinels =
-            login_in_options(options, ["sentinelusername", "sentineluser"], "sentinelpassword")?;
+        let of_sentinels = login_in_options(options, "sentinelusername sentineluser", "sentinelpassword")?;
         let either = |(user, password): Given, other: Given| (user.or(other.0), password.or(other.1));
         let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
             true => (either(in_url, own), of_sentinels),
@@ -307,54 +304,26 @@ impl Access {
     }
 }
 
-impl Options {
-    /// Takes the values of the options that have one of these plain names.
-    fn all(&mut self, names: &[&str]) -> Vec<String> {
-        let found = self.0.extract_if(.., |(name, _)| names.contains(&&*plain(name)));
-        found
-            .map(|(_, value)| value)
-            .filter(|value| !value.is_empty())
-            .collect()
-    }
-
-    fn one(&mut self, names: &[&str]) -> Result<Option<String>, String> {
-        let mut values = self.all(names);
-        values.dedup();
-        match values.len() {
-            0 | 1 => Ok(values.pop()),
-            _ => Err(format!(
-                "the URL has the option {} twice; leave one out",
-                names[0]
-            )),
-        }
-    }
-
-    fn refuse_rest(&self, url: &Url) -> Result<(), String> {
-        let is_harmless = |name: &str| {
-            let name = plain(name);
-            HARMLESS
-                .split(' ')
-                .any(|known| known == name.strip_prefix("sentinel").unwrap_or(&name))
-        };
-        let Some((name, _)) = self.0.iter().find(|(name, _)| !is_harmless(name)) else {
-            return Ok(());
-        };
-        // What follows a plain `&` in a password looks like an option.
-        let mut before = url.options.iter().take_while(|(other, _)| other != name);
-        let shown = match before.any(|(other, _)| is_secret(other)) {
-            true => "after its password, in which & must be written %26".to_owned(),
-            false => format!("{name:?}"),
-        };
-        Err(format!(
-            "the URL has an unknown option {shown}; leave it out if it doesn't change the lock. The options are \
+/// `options` are those that have not been taken.
+fn refuse_rest(options: &Options, url: &Url) -> Result<(), String> {
+    let is_harmless = |name: &str| {
+        let name = name.strip_prefix("sentinel").unwrap_or(name);
+        HARMLESS.split(' ').any(|known| known == name)
+    };
+    let unknown = options.0.iter().find(|one| !is_harmless(&one.name));
+    let Some(name) = unknown.map(|one| &one.written_name) else {
+        return Ok(());
+    };
+    // What follows a plain `&` in a password looks like an option.
+    let mut before = url.options.iter().take_while(|(other, _)| other != name);
+    let shown = match before.any(|(other, _)| is_secret(other)) {
+        true => "after its password, in which & must be written %26".to_owned(),
+        false => format!("{name:?}"),
+    };
+    Err(format!(
+        "the URL has an unknown option {shown}; leave it out if it doesn't change the lock. The options are \
              db, username, password, ssl_ca_certs, ssl_certfile, ssl_keyfile, sentinel_username and sentinel_password"
-        ))
-    }
-}
-
-/// Clients spell one option in several ways: `client_name`, `clientName`.
-fn plain(name: &str) -> String {
-    name.replace(['_', '-'], "").to_ascii_lowercase()
+    ))
 }
 
 const PASSWORD: &str = "REDISCLI_AUTH";
