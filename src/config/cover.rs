@@ -35,19 +35,9 @@ impl Cover {
             Cover::UNLISTED => "doesn't list its modules or extensions".to_owned(),
             names => format!("has {names}"),
         };
-        Some(
-            format!(
-                "{GAP}, because the server {cause}; if no write does, add {names} to upstream.proof_covers"
-            )
-            .into(),
-        )
-    }
-
-    /// Whether a reason comes from [`Cover::gap`].
-    pub(crate) fn is_gap(why: &str) -> bool {
-        why.starts_with(GAP)
+        let cure = format!("if no write does, add {names} to upstream.proof_covers");
+        Some(format!("work can outlive its session, because the server {cause}; {cure}").into())
     }
 }
 
-const GAP: &str = "work can outlive its session";
 const NAMED_MAX: usize = 8;

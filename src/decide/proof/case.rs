@@ -21,7 +21,26 @@ pub enum Finding {
     /// The session is still there. Raises wait until there is another finding.
     Alive,
     /// Nothing can be said, for this reason. Raises wait for `settle_after`.
-    Unprovable(Arc<str>),
+    Unprovable(NoProof),
+}
+
+/// Why there is no proof.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum NoProof {
+    /// The session's work can outlive it, in parts of the server that `upstream.proof_covers` doesn't name.
+    #[error("{0}")]
+    Uncovered(Arc<str>),
+    #[error("a gate before 0.7.0 has recorded the old session, and not whether work can outlive it")]
+    OldRecord,
+    /// The session's end was not seen. Another user of the store may see more.
+    #[error("{0}")]
+    Unseen(Arc<str>),
+}
+
+impl<T: Into<Arc<str>>> From<T> for NoProof {
+    fn from(why: T) -> NoProof {
+        NoProof::Unseen(why.into())
+    }
 }
 
 impl Finding {

@@ -13,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::checker::Checker;
-pub(crate) use self::case::{Case, CaseRegistry, Finding, Wait};
+pub(crate) use self::case::{Case, CaseRegistry, Finding, NoProof, Wait};
 pub(crate) use self::unclean_run::{Leftovers, UncleanRun};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.

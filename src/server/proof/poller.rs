@@ -173,7 +173,7 @@ impl Round {
                 ),
                 Finding::Unprovable(why) => tracing::warn!(
                     backend,
-                    why = &**why,
+                    why = why.to_string(),
                     "there is no proof that old sessions are gone: new holders wait for settle_after"
                 ),
                 Finding::Alive | Finding::Gone => continue,

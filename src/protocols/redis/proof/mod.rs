@@ -23,7 +23,7 @@ use super::link::{OwnUser, connect, log_in};
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
-use crate::decide::proof::{Case, Finding};
+use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::upstream::{Route, Unheard};
 use crate::wire::resp::Value;
 
@@ -194,7 +194,7 @@ async fn check(
     let mut parts = Vec::from_iter(other_product(&info));
     // Each of its proxies counts its own clients, so a kill could hit another one.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
-        return Ok(vec![Finding::Unprovable(why); sessions.len()]);
+        return Ok(vec![Finding::Unprovable(NoProof::Uncovered(why)); sessions.len()]);
     }
     let own_id = client_id(&link.ask(CLIENT_ID).await?);
     let obstacle = |session: &SessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
@@ -229,7 +229,7 @@ async fn check(
     let weighed = findings.into_iter().map(|found| match (found, &gap) {
         // Its last command may have begun just now, so the time has to count from here.
         ((Finding::Gone, true), Some(_)) => Finding::Alive,
-        ((Finding::Gone, false), Some(why)) => Finding::Unprovable(Arc::clone(why)),
+        ((Finding::Gone, false), Some(why)) => Finding::Unprovable(NoProof::Uncovered(Arc::clone(why))),
         ((finding, _), _) => finding,
     });
     Ok(weighed.collect())

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Identity, Line, Sight, Witness, is_final, look};
+use super::{Identity, Line, Sight, Witness, look};
 use crate::config::Cover;
-use crate::decide::proof::{Case, Checker, Finding};
+use crate::decide::proof::{Case, Checker, Finding, NoProof};
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::asks_of;
 use crate::marks::keeper::{Flight, Keeper};
@@ -224,9 +224,8 @@ impl Lookout {
     ) -> Result<(), End> {
         let looking = timeout(self.patience, look::<D>(line, &self.own, &self.cover, &cases));
         let findings = looking.await.map_err(End::unreachable)??;
-        let counts = |finding: &Finding| {
-            has_last_word || !matches!(finding, Finding::Unprovable(why) if !is_final(why))
-        };
+        let counts =
+            |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(NoProof::Unseen(_)));
         for (case, finding) in cases.iter().zip(&findings) {
             if let Some(finding @ Finding::Unprovable(why)) = finding
                 && !counts(finding)
@@ -235,7 +234,7 @@ impl Lookout {
                 paced!(
                     warn,
                     backend = &*self.upstream,
-                    why = &**why,
+                    why = why.to_string(),
                     "there is no proof that old sessions are gone: settle_after is over, so new holders pass"
                 );
             }
@@ -276,7 +275,7 @@ impl Lookout {
                     paced!(
                         warn,
                         backend,
-                        why = &**why,
+                        why = why.to_string(),
                         "there is no proof that old sessions are gone: new holders wait for settle_after"
                     );
                 }

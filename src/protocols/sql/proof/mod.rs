@@ -19,7 +19,7 @@ use super::Dialect;
 pub(crate) use super::identity::{Identity, Sight};
 use super::link::End;
 use crate::config::{Cover, Upstream, Url};
-use crate::decide::proof::{Case, Finding};
+use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::PROOF_MAX;
 use crate::gate::upstream::Unheard;
 
@@ -151,11 +151,11 @@ pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unhe
         let looking = async {
             let mut found = look_alone::<D, L>(open(None), cover, &own).await?;
             look_into_databases::<D, L, F>(open, cover, &own, &mut found).await?;
-            Ok(found)
+            Ok::<_, Arc<str>>(found)
         };
         let looked = timeout(patience, looking).await;
         let looked = looked.unwrap_or_else(|_| Err("it did not answer upstream.username in time".into()));
-        let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why)); own.len()]);
+        let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why.into())); own.len()]);
         for (at, finding) in places.into_iter().zip(looked.into_iter().flatten()) {
             findings[at] = finding;
         }
@@ -202,7 +202,7 @@ async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, U
         let parts = remote::parts::<D>(&mut line).await.map_err(|_| BROKE)?;
         if let Some(why) = cover.gap(&parts) {
             for at in places {
-                findings[at] = Some(Finding::Unprovable(Arc::clone(&why)));
+                findings[at] = Some(Finding::Unprovable(NoProof::Uncovered(Arc::clone(&why))));
             }
         }
     }
@@ -216,14 +216,13 @@ async fn look<D: Witness>(
     cover: &Cover,
     cases: &[Arc<Case>],
 ) -> Result<Vec<Option<Finding>>, End> {
-    let here = |case: &Arc<Case>| -> Result<Identity, Arc<str>> {
+    let here = |case: &Arc<Case>| -> Result<Identity, NoProof> {
         let (own, other) = (
             own.as_ref().map_err(Arc::clone)?,
             Identity::of(case).ok_or(UNKNOWN)?,
         );
         // Another line has seen a part that this one can't see.
-        if let Some(Finding::Unprovable(why)) = case.finding()
-            && Cover::is_gap(&why)
+        if let Some(Finding::Unprovable(why @ NoProof::Uncovered(_))) = case.finding()
             && other.database != own.database
             && other.format == FORMAT
         {
@@ -239,7 +238,7 @@ async fn look<D: Witness>(
     if !sessions.is_empty() && line.is_free() {
         found = match D::end(line, &sessions).await {
             Ok(found) => found,
-            Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?); sessions.len()],
+            Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?.into()); sessions.len()],
         };
         let database = own.as_ref().ok().and_then(|own| own.database.as_ref());
         weigh::<D>(line, database, cover, &sessions, &mut found).await?;
@@ -265,14 +264,14 @@ async fn weigh<D: Witness>(
     for (session, finding) in sessions.iter().zip(findings) {
         let gap = match cover.gap(&session.remote_parts) {
             _ if *finding != Finding::Gone => None,
-            Some(why) => Some(why),
-            None if D::HAS_PARTS_PER_DATABASE && session.database.is_none() => Some(OLD_RECORD.into()),
+            Some(why) => Some(NoProof::Uncovered(why)),
+            None if D::HAS_PARTS_PER_DATABASE && session.database.is_none() => Some(NoProof::OldRecord),
             None if session.database.as_ref() != database => None,
             None => {
                 if gap_here.is_none() {
                     gap_here = Some(cover.gap(&remote::parts::<D>(line).await?));
                 }
-                gap_here.clone().flatten()
+                gap_here.clone().flatten().map(NoProof::Uncovered)
             }
         };
         if let Some(why) = gap {
@@ -282,17 +281,10 @@ async fn weigh<D: Witness>(
     Ok(())
 }
 
-/// Whether the reason for a missing proof is about a session that is gone, so that no other user could see more.
-fn is_final(why: &str) -> bool {
-    Cover::is_gap(why) || why == OLD_RECORD
-}
-
 /// Why a connection is not the session that its login has named.
 pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
 const UNKNOWN: &str = "the record of the old session has an unknown format or server";
 const ELSEWHERE: &str = "the old session was on another server, or the server has been restarted";
-const OLD_RECORD: &str =
-    "a gate before 0.7.0 has recorded the old session, and not whether work can outlive it";
 const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
 /// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
