@@ -28,9 +28,9 @@ pub(super) struct GateUrl {
     /// `USER:PASSWORD@`, or nothing.
     login: String,
     /// The client looks at the server behind each host, and chooses one. So each host needs a local port.
-    is_choosy: bool,
+    client_picks_host: bool,
     /// The host and the path may be pieces of a password with a plain `/`.
-    is_doubtful: bool,
+    may_show_password: bool,
 }
 
 /// How a gate takes the token.
@@ -100,25 +100,25 @@ impl GateUrl {
 
     fn of(parts: &Parts<'_>) -> Result<GateUrl, String> {
         let scheme = Scheme::read(parts)?;
-        let is_doubtful = parts.has_late_login();
+        let may_show_password = parts.has_late_login();
         let mut options = Options::read(parts, scheme.protocol);
         let hosts = hosts::take(parts, &scheme, &mut options)?;
         let tls = take_tls(&scheme, &mut options)?;
         let places = hosts.into_iter().map(|host| Place::new(host, &scheme, &tls));
         let places = places
             .collect::<Result<_, _>>()
-            .map_err(|error| match is_doubtful {
+            .map_err(|error| match may_show_password {
                 true => "the host or a file for TLS is wrong".into(),
                 false => error,
             })?;
         Ok(GateUrl {
             protocol: scheme.protocol,
             places,
-            is_choosy: options.has(&["targetsessionattrs", "targetservertype"]),
+            client_picks_host: options.has(&["targetsessionattrs", "targetservertype"]),
             rest: options.rest(),
             scheme: scheme.local(parts.scheme),
             login: parts.login.to_owned(),
-            is_doubtful,
+            may_show_password,
         })
     }
 
@@ -128,7 +128,11 @@ impl GateUrl {
             places: places.to_vec(),
             ..self.clone()
         };
-        let at_once = if self.is_choosy { 1 } else { self.places.len() };
+        let at_once = if self.client_picks_host {
+            1
+        } else {
+            self.places.len()
+        };
         self.places.chunks(at_once).map(for_one).collect()
     }
 
@@ -165,12 +169,12 @@ impl GateUrl {
     pub(super) fn shown(&self) -> Option<String> {
         let path = self.rest.split(['?', '#']).next().unwrap_or_default();
         let place = &self.places[0];
-        (!self.is_doubtful).then(|| format!("{}://{}{path}", place.scheme, place.host))
+        (!self.may_show_password).then(|| format!("{}://{}{path}", place.scheme, place.host))
     }
 
     /// The message for a gate that can't be reached.
     pub(super) fn unreachable(&self, error: impl Display) -> String {
-        if self.is_doubtful {
+        if self.may_show_password {
             return format!("the gate can't be reached: {error}. {ENCODE}");
         }
         let hosts: Vec<_> = self.places.iter().map(|place| &*place.host).collect();

@@ -20,7 +20,7 @@ use crate::locks::{Lease, Lock, Next, Trouble};
 
 /// Keeps the locks that were taken. They are renewed only while one of its functions is awaited.
 #[derive(Default)]
-pub(super) struct Keepers<'a> {
+pub(super) struct Renewals<'a> {
     /// One future for each lock and for the whole time, so that no renewal is dropped in the middle.
     renewing: FuturesUnordered<LocalBoxFuture<'a, Loss>>,
     leases: Vec<Rc<Cell<Lease>>>,
@@ -38,7 +38,7 @@ pub(super) struct Loss {
     pub(super) kill_at: Moment,
 }
 
-impl<'a> Keepers<'a> {
+impl<'a> Renewals<'a> {
     pub(super) fn add(&mut self, chosen: &'a mut Chosen, lease: Lease) {
         let (index, lease) = (self.leases.len(), Rc::new(Cell::new(lease)));
         self.leases.push(Rc::clone(&lease));

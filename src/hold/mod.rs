@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
-use self::keeping::{Keepers, Loss};
+use self::keeping::{Loss, Renewals};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
@@ -172,11 +172,11 @@ async fn attempt(
     waits_since: Instant,
     signals: &mut Signals,
 ) -> Attempt {
-    let (mut keepers, mut held) = (Keepers::default(), Vec::new());
+    let (mut renewals, mut held) = (Renewals::default(), Vec::new());
     for (at, chosen) in locks.iter_mut().enumerate() {
         let taken = tokio::select! {
             biased;
-            loss = keepers.loss() => return Attempt::Lost(at, loss),
+            loss = renewals.loss() => return Attempt::Lost(at, loss),
             taken = take(chosen, plan.options, waits_since, signals) => match taken {
                 Ok(taken) => taken,
                 Err(why) => return Attempt::NotTaken(at, why),
@@ -191,9 +191,9 @@ async fn attempt(
             lease.renew_early();
         }
         lease.renewed(taken.asked_at);
-        keepers.add(chosen, lease);
+        renewals.add(chosen, lease);
     }
-    Attempt::Ran(run_under_locks(keepers, &held, plan, signals).await)
+    Attempt::Ran(run_under_locks(renewals, &held, plan, signals).await)
 }
 
 impl Plan<'_> {

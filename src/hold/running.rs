@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::job::{Job, Rest};
-use super::keeping::Keepers;
+use super::keeping::Renewals;
 use super::presented::{Held, Presented};
 use super::say::say;
 use super::signals::{Signal, Signals};
@@ -18,7 +18,7 @@ use crate::base::clock::boot_now;
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
 /// closed and the command has ended.
 pub(super) async fn run_under_locks(
-    mut keepers: Keepers<'_>,
+    mut renewals: Renewals<'_>,
     held: &[Held],
     plan: &Plan<'_>,
     signals: &mut Signals,
@@ -29,7 +29,7 @@ pub(super) async fn run_under_locks(
     let (mut job, began) = (None, boot_now());
     let lost = tokio::select! {
         biased;
-        lost = keepers.loss() => lost,
+        lost = renewals.loss() => lost,
         outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
             ports.close().await;
             if outcome.is_ok() {
@@ -37,13 +37,13 @@ pub(super) async fn run_under_locks(
             }
             let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
             if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
-                keepers.keep_until(began.plus(at_least), signals).await;
+                renewals.keep_until(began.plus(at_least), signals).await;
             }
             return judge(outcome, &ports);
         }
     };
     // The job ends before any of the leases does.
-    drop(keepers);
+    drop(renewals);
     ports.close().await;
     say!("{lost}");
     if let Some(job) = &mut job {

@@ -1,5 +1,5 @@
 //! A barrier: a number of parties start together, and end together. The services differ only in how they
-//! store it ([`Meeting`]).
+//! store it ([`BarrierClient`]).
 //!
 //! Each party has a place that vanishes with it. Once enough places are there, one of the parties opens a
 //! round and names the oldest places as its members. All members share the number of that step, so a late
@@ -20,9 +20,9 @@ pub(super) struct Barrier<M> {
 
 /// A lock service, as a barrier needs it. [`LockClient::keep`] renews the lease of this party's place, and
 /// [`LockClient::release`] gives the place back.
-pub(super) trait Meeting: LockClient {
+pub(super) trait BarrierClient: LockClient {
     /// This party's place, made anew if there is none, and the moment from which on its lease lasts. This
-    /// function or [`Meeting::wait`] renews the lease of a party that waits.
+    /// function or [`BarrierClient::wait`] renews the lease of a party that waits.
     async fn place(&mut self) -> Result<(String, Moment), Trouble>;
 
     /// Forgets a place that is gone.
@@ -62,7 +62,7 @@ impl Round {
     }
 }
 
-impl<M: Meeting> Barrier<M> {
+impl<M: BarrierClient> Barrier<M> {
     pub(super) fn new(meeting: M, parties: usize) -> Barrier<M> {
         Barrier {
             meeting,
@@ -72,7 +72,7 @@ impl<M: Meeting> Barrier<M> {
     }
 }
 
-impl<M: Meeting> LockClient for Barrier<M> {
+impl<M: BarrierClient> LockClient for Barrier<M> {
     async fn take(&mut self, _wait: bool) -> Result<Option<Taken>, Trouble> {
         loop {
             let (place, asked_at) = self.meeting.place().await?;

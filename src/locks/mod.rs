@@ -65,7 +65,7 @@ pub trait Lock {
     /// service.
     fn is_cut(&self) -> bool;
 
-    /// Whether the service is usually away for seconds when it restarts, so that renewals should come early.
+    /// Whether the service is usually down for seconds when it restarts, so that renewals should come early.
     fn restarts_slowly(&self) -> bool {
         false
     }

@@ -28,8 +28,8 @@ pub trait Observer {
         self.changes(prefix)
     }
 
-    /// Whether a change to [`LockState::Held`] has only a floor: the holder has that number or a higher one, and
-    /// every earlier holder had a lower one.
+    /// Whether a change to [`LockState::Held`] has only a lower bound: the holder has that number or a higher one,
+    /// and every earlier holder had a lower one.
     fn tells_floors(&self) -> bool {
         false
     }

@@ -149,7 +149,7 @@ impl Url {
         let written = plain.map(|host| Host::read(host?)).collect::<Option<_>>();
         let mut url = Url::new(parts, written.ok_or(NO_HOST)?, port, Form::Name)?;
         url.name = decoded(path)?;
-        let doubt = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
+        let warning = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
             format!("the @ after the host is part of the lock's name; {ENCODE}")
         } else if hosts.contains(['?', '#']) {
             "the options directly after the host are ignored, and the lock's name is all after the first /"
@@ -163,7 +163,7 @@ impl Url {
             return Ok(url);
         };
         warnings.push(format!(
-            "this is probably not the lock that you mean: {doubt}. {APART}"
+            "this is probably not the lock that you mean: {warning}. {APART}"
         ));
         Ok(url)
     }

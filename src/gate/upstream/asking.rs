@@ -17,14 +17,14 @@ pub(crate) trait Member: Send + Sync + 'static {
     type Link: Send;
     type Answer: Send + 'static;
 
-    fn open(&self) -> impl Future<Output = Result<Self::Link, Unheard>> + Send;
+    fn open(&self) -> impl Future<Output = Result<Self::Link, PollError>> + Send;
 
-    fn ask(&self, link: &mut Self::Link) -> impl Future<Output = Result<Self::Answer, Unheard>> + Send;
+    fn ask(&self, link: &mut Self::Link) -> impl Future<Output = Result<Self::Answer, PollError>> + Send;
 }
 
 /// Why a server has given no answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Unheard {
+pub(crate) enum PollError {
     /// Nothing listens at its address, so it takes no writes.
     Down,
     /// It runs, and refuses the gate's login or question. The text has the cure.
@@ -35,47 +35,47 @@ pub(crate) enum Unheard {
 
 /// One answer.
 #[derive(Clone, Debug)]
-pub(crate) struct Heard<A> {
-    pub(crate) answer: Result<A, Unheard>,
+pub(crate) struct Polled<A> {
+    pub(crate) answer: Result<A, PollError>,
     /// The answer shows the server's state at this moment, or a later one.
     pub(crate) asked_at: Instant,
 }
 
 /// How a server is asked.
 #[derive(Clone, Copy)]
-pub(crate) struct Rhythm {
+pub(crate) struct PollTimes {
     /// The pause between an answer and the next question.
     pub(crate) pause: Duration,
     /// After so long without an answer, the server counts as silent.
     pub(crate) patience: Duration,
 }
 
-impl Rhythm {
+impl PollTimes {
     /// For a server that may become the primary, or knows of it.
-    pub(crate) fn of_search(patience: Duration) -> Rhythm {
+    pub(crate) fn of_search(patience: Duration) -> PollTimes {
         let pause = Duration::from_millis(250);
-        Rhythm { pause, patience }
+        PollTimes { pause, patience }
     }
 }
 
 /// Sends each answer with this label, until nobody takes them. `hurry` ends a pause.
 pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
     member: &M,
-    rhythm: Rhythm,
+    times: PollTimes,
     hurry: &Notify,
     (label, answers): (L, Answers<L, M>),
 ) {
     let mut link = None;
     loop {
         let asked_at = Instant::now();
-        let silent = || Err(Unheard::Silent("no answer within connect_timeout".into()));
+        let silent = || Err(PollError::Silent("no answer within connect_timeout".into()));
         // A late answer is still awaited, because MySQL blocks a host that breaks off many logins.
-        let mut asking = pin!(timeout(rhythm.patience.max(GIVE_UP), ask(member, link.take())));
-        let asked = match timeout(rhythm.patience, &mut asking).await {
+        let mut asking = pin!(timeout(times.patience.max(GIVE_UP), ask(member, link.take())));
+        let asked = match timeout(times.patience, &mut asking).await {
             Ok(asked) => asked,
             Err(_late) => {
                 let answer = silent();
-                let _ends_below = answers.send((label.clone(), Heard { answer, asked_at })).await;
+                let _ends_below = answers.send((label.clone(), Polled { answer, asked_at })).await;
                 asking.await
             }
         };
@@ -88,11 +88,11 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
             Err(_given_up) => silent(),
         };
         let pause = match answer {
-            Err(Unheard::Refuses(_)) => rhythm.pause * REFUSED_PAUSES,
-            _ => rhythm.pause,
+            Err(PollError::Refuses(_)) => times.pause * REFUSED_PAUSES,
+            _ => times.pause,
         };
         if answers
-            .send((label.clone(), Heard { answer, asked_at }))
+            .send((label.clone(), Polled { answer, asked_at }))
             .await
             .is_err()
         {
@@ -107,13 +107,13 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
 }
 
 /// Takes the answers of a member, each with a label.
-type Answers<L, M> = mpsc::Sender<(L, Heard<<M as Member>::Answer>)>;
+type Answers<L, M> = mpsc::Sender<(L, Polled<<M as Member>::Answer>)>;
 
 /// A connection, and when it was opened.
 type Kept<M> = (<M as Member>::Link, Instant);
 
 /// Asks on the open connection, or else on a new one.
-async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer, Kept<M>), Unheard> {
+async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer, Kept<M>), PollError> {
     let mut spare = None;
     if let Some((mut link, opened_at)) = kept
         && let Ok(answer) = member.ask(&mut link).await
@@ -126,12 +126,12 @@ async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer,
     match (member.open().await, spare) {
         (Ok(mut link), _) => Ok((member.ask(&mut link).await?, (link, Instant::now()))),
         // A server without a free connection still has its role.
-        (Err(Unheard::Silent(_)), Some(spare)) => Ok(spare),
+        (Err(PollError::Silent(_)), Some(spare)) => Ok(spare),
         (Err(unheard), _) => Err(unheard),
     }
 }
 
-impl Unheard {
+impl PollError {
     /// A sentence about this server.
     pub(crate) fn of(&self, server: &Url) -> String {
         format!("{server}: {self}")
@@ -147,25 +147,25 @@ impl Unheard {
     }
 }
 
-impl fmt::Display for Unheard {
+impl fmt::Display for PollError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unheard::Down => f.write_str("nothing listens there"),
-            Unheard::Refuses(why) | Unheard::Silent(why) => f.write_str(why),
+            PollError::Down => f.write_str("nothing listens there"),
+            PollError::Refuses(why) | PollError::Silent(why) => f.write_str(why),
         }
     }
 }
 
-impl From<io::Error> for Unheard {
-    fn from(error: io::Error) -> Unheard {
+impl From<io::Error> for PollError {
+    fn from(error: io::Error) -> PollError {
         match error.kind() {
-            io::ErrorKind::ConnectionRefused => Unheard::Down,
-            io::ErrorKind::InvalidData => Unheard::Refuses(format!(
+            io::ErrorKind::ConnectionRefused => PollError::Down,
+            io::ErrorKind::InvalidData => PollError::Refuses(format!(
                 "TLS fails: {}; its certificate must be signed by ca_file, and be valid for its host or for server_name",
-                Unheard::quoted(error)
+                PollError::quoted(error)
             )),
-            io::ErrorKind::TimedOut => Unheard::Silent("no answer within connect_timeout".into()),
-            _ => Unheard::Silent(Unheard::quoted(error)),
+            io::ErrorKind::TimedOut => PollError::Silent("no answer within connect_timeout".into()),
+            _ => PollError::Silent(PollError::quoted(error)),
         }
     }
 }

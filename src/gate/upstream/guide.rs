@@ -229,7 +229,7 @@ impl Guide {
             return;
         }
         let closed = match self.route.is_followed() {
-            true => self.route.lead_to(finding.server.as_ref()),
+            true => self.route.switch_to(finding.server.as_ref()),
             false => 0,
         };
         let before = last_used

@@ -27,13 +27,13 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-pub(crate) use self::asking::{Heard, Member, Rhythm, Unheard, keep_asking};
+pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
 pub use self::connect::connect;
 pub(crate) use self::guide::{Finding, Following, Guide, Search};
 pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
+use self::route::Registration;
 pub(crate) use self::route::Route;
-use self::route::Tether;
 pub(crate) use self::writable::{Standing, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
@@ -48,7 +48,7 @@ pub use QueuedRequest as Ride;
 pub struct Conn {
     /// These two stand before the stream, so that they are dropped first.
     silence: Option<SilenceWatch>,
-    tether: Option<Box<Tether>>,
+    registration: Option<Box<Registration>>,
     stream: Stream,
     /// How long the backend may owe an acknowledgement.
     patience: Duration,
@@ -353,7 +353,9 @@ impl Conn {
 
     /// The server that it leads to, if its backend can be several.
     pub(crate) fn server(&self) -> Option<&Url> {
-        self.tether.as_ref().map(|tether| &tether.server)
+        self.registration
+            .as_ref()
+            .map(|registration| &registration.server)
     }
 
     /// Makes it ready for another request of the client that it belongs to. False where it can't be used any
@@ -403,15 +405,20 @@ impl Conn {
         }
         // A handshake that fails closes the socket.
         self.silence = None;
-        self.tether.iter().for_each(|tether| tether.loosen());
-        let host = self.tether.as_ref().and_then(|tether| tether.server.host());
+        self.registration
+            .iter()
+            .for_each(|registration| registration.detach());
+        let host = self
+            .registration
+            .as_ref()
+            .and_then(|registration| registration.server.host());
         self.stream = tls
             .for_host(host.unwrap_or_default())
             .upgrade(self.stream)
             .await?;
-        self.tether
+        self.registration
             .iter()
-            .try_for_each(|tether| tether.tie(&self.stream))?;
+            .try_for_each(|registration| registration.attach(&self.stream))?;
         self.silence = SilenceWatch::start(&self.stream, self.patience)?;
         Ok(self)
     }
@@ -420,9 +427,9 @@ impl Conn {
     #[must_use]
     pub fn same_server(&self, upstream: &Upstream) -> Upstream {
         let mut server = upstream.at(self
-            .tether
+            .registration
             .as_ref()
-            .map_or(&upstream.url, |tether| &tether.server));
+            .map_or(&upstream.url, |registration| &registration.server));
         if let Some(address) = self.stream.peer_address() {
             server.url.target = Target::Tcp {
                 host: address.ip().to_string(),
@@ -466,7 +473,7 @@ impl Conn {
 
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
-        (self.silence, self.tether) = (None, None);
+        (self.silence, self.registration) = (None, None);
         self.stream.give_up_after(self.patience);
         self.stream.forgive();
         self.stream.close();

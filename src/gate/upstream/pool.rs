@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::connect::{connect, is_fixed};
 use super::demand::Demand;
-use super::route::{Route, Tether};
+use super::route::{Registration, Route};
 use super::silence::SilenceWatch;
 use super::{AGE_MAX, Conn};
 use crate::base::Buf;
@@ -331,7 +331,7 @@ impl Pool {
     /// [`NoConn`]; nothing was sent.
     pub async fn connect(&self, what: Use, patience: Duration) -> Result<Conn, NoConn> {
         let slot = self.slots.take(what, patience).await.ok_or(NoConn::Full)?;
-        let (stream, tether) = match &self.route {
+        let (stream, registration) = match &self.route {
             Some(route) => Box::pin(self.connect_along(route)).await?,
             None => (connect(&self.upstream).await?, None),
         };
@@ -339,7 +339,7 @@ impl Pool {
         let patience = super::patience(self.upstream.settle_after);
         let conn = Conn {
             silence: SilenceWatch::start(&stream, patience)?,
-            tether,
+            registration,
             stream,
             patience,
             has_leased_write: false,
@@ -351,18 +351,19 @@ impl Pool {
             retires_at: (!is_fixed(&self.upstream)).then(|| now + AGE_MAX),
             slot,
         };
-        conn.tether
+        conn.registration
             .iter()
-            .try_for_each(|tether| tether.tie(&conn.stream))?;
+            .try_for_each(|registration| registration.attach(&conn.stream))?;
         Ok(conn)
     }
 
     /// Waits up to `connect_timeout` for a primary, so that a short failover refuses no new client.
-    async fn connect_along(&self, route: &Arc<Route>) -> io::Result<(Stream, Option<Box<Tether>>)> {
-        let tether = tokio::time::timeout(self.upstream.connect_timeout, route.tether()).await;
-        let tether = tether.map_err(|_| io::Error::other("no server is known to be the primary"))?;
-        let stream = connect(&self.upstream.at(&tether.server)).await?;
-        Ok((stream, Some(Box::new(tether))))
+    async fn connect_along(&self, route: &Arc<Route>) -> io::Result<(Stream, Option<Box<Registration>>)> {
+        let registration = tokio::time::timeout(self.upstream.connect_timeout, route.registration()).await;
+        let registration =
+            registration.map_err(|_| io::Error::other("no server is known to be the primary"))?;
+        let stream = connect(&self.upstream.at(&registration.server)).await?;
+        Ok((stream, Some(Box::new(registration))))
     }
 
     /// Logs that the backend can't be connected. Each request notices it, so most of these lines are left

@@ -33,7 +33,7 @@ pub async fn probe(upstream: &Upstream) -> Result<(), Amiss> {
     let found = match (&upstream.url.target, &upstream.tls) {
         (Target::Unix { path }, _) => is_socket(path),
         (Target::Tcp { host, port }, None) => {
-            let knocked = dial_with((&**host, *port), upstream.connect_timeout, knock);
+            let knocked = dial_with((&**host, *port), upstream.connect_timeout, try_connect);
             let knocked = tokio::time::timeout(upstream.connect_timeout, knocked).await;
             knocked.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
         }
@@ -79,7 +79,7 @@ fn is_socket(path: &Path) -> io::Result<()> {
     }
 }
 
-async fn knock(address: SocketAddr) -> io::Result<()> {
+async fn try_connect(address: SocketAddr) -> io::Result<()> {
     let socket = resetting_socket(address)?;
     // The kernel then waits for bytes to send its last packet with, and sends a reset instead.
     socket.set_tcp_quickack(false)?;

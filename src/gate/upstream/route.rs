@@ -32,16 +32,16 @@ struct State {
     /// Grows when a server is left.
     term: u64,
     left_at: Option<Instant>,
-    /// The sockets of this term, by the numbers of their tethers.
+    /// The sockets of this term, by the numbers of their registrations.
     open: HashMap<u64, RawFd>,
     next: u64,
     /// The listener's routes before a reload changed its URL. Their sessions must not stay on an old primary.
     earlier: Vec<Weak<Route>>,
 }
 
-/// Ties one connection to a route. It must be loosened or dropped before the connection's socket is closed.
+/// Registers one connection with a route. It must be detached or dropped before the connection's socket is closed.
 #[derive(Debug)]
-pub(super) struct Tether {
+pub(super) struct Registration {
     route: Arc<Route>,
     pub(super) server: Url,
     term: u64,
@@ -64,7 +64,7 @@ impl Route {
             found: Notify::new(),
         };
         if !route.is_followed {
-            route.lead_to(Some(url));
+            route.switch_to(Some(url));
         }
         Arc::new(route)
     }
@@ -87,7 +87,7 @@ impl Route {
     }
 
     /// New connections go to this server from now on. Resets all connections to others, and gives their number.
-    pub(super) fn lead_to(&self, server: Option<&Url>) -> usize {
+    pub(super) fn switch_to(&self, server: Option<&Url>) -> usize {
         let mut state = self.state.lock();
         let mut closed = 0;
         if state.server.as_ref() != server {
@@ -105,15 +105,15 @@ impl Route {
         closed
     }
 
-    /// Waits for a server, and gives the tether for a new connection to it. The caller has to limit the time.
-    pub(super) async fn tether(self: &Arc<Self>) -> Tether {
+    /// Waits for a server, and gives the registration for a new connection to it. The caller has to limit the time.
+    pub(super) async fn registration(self: &Arc<Self>) -> Registration {
         loop {
             let found = self.found.notified();
             {
                 let mut state = self.state.lock();
                 if let Some(server) = state.server.clone() {
                     state.next += 1;
-                    return Tether {
+                    return Registration {
                         route: Arc::clone(self),
                         server,
                         term: state.term,
@@ -146,12 +146,12 @@ impl State {
     }
 }
 
-impl Tether {
+impl Registration {
     /// From now on this connection is reset when its server is left.
     ///
     /// # Errors
     /// The server has been left already. The connection must be dropped.
-    pub(super) fn tie(&self, stream: &Stream) -> io::Result<()> {
+    pub(super) fn attach(&self, stream: &Stream) -> io::Result<()> {
         let mut state = self.route.state.lock();
         if state.term != self.term {
             return Err(io::Error::other("the server is no longer the primary"));
@@ -162,15 +162,15 @@ impl Tether {
         Ok(())
     }
 
-    /// Undoes [`Tether::tie`].
-    pub(super) fn loosen(&self) {
+    /// Undoes [`Registration::attach`].
+    pub(super) fn detach(&self) {
         self.route.state.lock().open.remove(&self.number);
     }
 }
 
-impl Drop for Tether {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.loosen();
+        self.detach();
     }
 }
 

@@ -41,12 +41,12 @@ pub(super) enum Denied {
 pub(super) struct Guard {
     /// The lock's number, the list of several locks, or the mark of a followed command.
     token: String,
-    strangers: Mutex<Strangers>,
+    other_jobs: Mutex<OtherJobs>,
 }
 
 /// Processes that have the number of another lock.
 #[derive(Debug, Default)]
-struct Strangers {
+struct OtherJobs {
     ids: Vec<i32>,
     found_at: Option<Instant>,
 }
@@ -55,7 +55,7 @@ impl Guard {
     pub(super) fn new(token: String) -> Guard {
         Guard {
             token,
-            strangers: Mutex::default(),
+            other_jobs: Mutex::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Guard {
         if socket.user != rustix::process::geteuid().as_raw() {
             return Err(Denied::OtherUser);
         }
-        match self.find_stranger(socket.inode) {
+        match self.find_other_job(socket.inode) {
             Some(id) => Err(Denied::OtherLock(id)),
             None => Ok(()),
         }
@@ -80,8 +80,8 @@ impl Guard {
 
     /// Finds a process that has this socket open and the number of another lock, and was not started by this
     /// process. Processes with another number are rare, so this costs little.
-    fn find_stranger(&self, inode: u64) -> Option<i32> {
-        let mut known = self.strangers.lock();
+    fn find_other_job(&self, inode: u64) -> Option<i32> {
+        let mut known = self.other_jobs.lock();
         if known.found_at.is_none_or(|at| at.elapsed() > KNOWN_FOR) {
             let mut own: Vec<i32> = descendants().iter().map(|process| process.id).collect();
             own.push(std::process::id().cast_signed());

@@ -212,8 +212,8 @@ async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io
             let mut gate = connect(place, startup).await.ok()?;
             let (kind, len) = header(gate.peek(HEADER).await.ok()?).ok()??;
             let mut fields = gate.peek(len).await.ok()?.split(|byte| *byte == 0);
-            let is_away = kind == b'E' && fields.any(|field| field == b"C57P03");
-            (!is_away).then_some(gate)
+            let is_unavailable = kind == b'E' && fields.any(|field| field == b"C57P03");
+            (!is_unavailable).then_some(gate)
         };
         if let Ok(Some(gate)) = timeout(HOST_MAX, served).await {
             return Ok(gate);

@@ -4,7 +4,7 @@
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, WatchOptions};
 
 use super::super::Trouble;
-use super::super::barrier::{Meeting, Round, Seen};
+use super::super::barrier::{BarrierClient, Round, Seen};
 use super::EtcdLock;
 use crate::base::Moment;
 
@@ -22,7 +22,7 @@ impl EtcdLock {
     }
 }
 
-impl Meeting for EtcdLock {
+impl BarrierClient for EtcdLock {
     async fn place(&mut self) -> Result<(String, Moment), Trouble> {
         let place = self.hold_place().await?;
         Ok((place.key, place.lease.asked_at))

@@ -78,7 +78,7 @@ impl Election for EtcdElection {
                 if matches!(self.watch, Watch::Due) && self.open_watch().await.is_err() {
                     self.watch = Watch::Broken;
                 }
-                self.hear().await;
+                self.receive().await;
                 if !matches!(self.watch, Watch::Open(..)) {
                     sleep(PAUSE).await;
                 }
@@ -169,7 +169,7 @@ impl EtcdElection {
                     } else {
                         2 * PATIENCE
                     };
-                    if timeout(patience, self.hear()).await.is_err() {
+                    if timeout(patience, self.receive()).await.is_err() {
                         self.watch = Watch::Broken;
                     }
                 }
@@ -196,7 +196,7 @@ impl EtcdElection {
     }
 
     /// Waits for the watch's next message, if there is a watch.
-    async fn hear(&mut self) {
+    async fn receive(&mut self) {
         let Watch::Open(stream, _) = &mut self.watch else {
             return;
         };

@@ -28,12 +28,12 @@ pub(super) struct Api {
     /// After this time without an answer, a request is also sent on a new connection.
     pace: Duration,
     /// For each [`Verb`].
-    rights: [Cell<Right>; 5],
+    rights: [Cell<Permission>; 5],
 }
 
 /// Why there is no list, or no next event.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Miss {
+pub(super) enum WatchError {
     /// The server no longer has that version (410).
     #[error("the API server no longer has the version that was asked for")]
     Compacted,
@@ -68,8 +68,8 @@ pub(super) struct Watch {
 
 /// A server that starts refuses everybody for a moment. So only a refusal that lasts is [`Trouble::Refused`].
 #[derive(Clone, Copy, Default)]
-struct Right {
-    /// Such a call has worked, or the server has been away.
+struct Permission {
+    /// Such a call has worked, or the server has been down.
     may_be_restart: bool,
     refused_since: Option<Instant>,
 }
@@ -141,7 +141,7 @@ impl Api {
     }
 
     /// One Lease or all, as they are now or as they were `at` exactly that version. The time limit is for each page.
-    pub(super) async fn list(&self, name: Option<&str>, at: Option<u64>) -> Result<Listing, Miss> {
+    pub(super) async fn list(&self, name: Option<&str>, at: Option<u64>) -> Result<Listing, WatchError> {
         let mut place = at.map_or_else(String::new, |at| {
             format!("&resourceVersion={at}&resourceVersionMatch=Exact")
         });
@@ -165,7 +165,7 @@ impl Api {
     }
 
     /// Begins to watch one Lease or all for the changes after a version.
-    pub(super) async fn watch(&self, name: Option<&str>, after: u64) -> Result<Watch, Miss> {
+    pub(super) async fn watch(&self, name: Option<&str>, after: u64) -> Result<Watch, WatchError> {
         let query = format!(
             "?watch=true&allowWatchBookmarks=true&resourceVersion={after}&timeoutSeconds={}{}",
             WATCH_TIME.as_secs(),
@@ -283,7 +283,7 @@ impl Api {
 impl Watch {
     /// The next event. `None`: the watch has ended, as each does after a minute, and another one can go on from the
     /// last version. Only that minute limits the wait. No event is lost if this call is dropped.
-    pub(super) async fn next(&mut self) -> Result<Option<Event>, Miss> {
+    pub(super) async fn next(&mut self) -> Result<Option<Event>, WatchError> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.unread) {
                 let event = serde_json::from_slice(&self.unread[..end]).unwrap_or_default();
@@ -305,30 +305,30 @@ impl Watch {
 }
 
 impl Event {
-    fn read(mut event: Value) -> Result<Event, Miss> {
+    fn read(mut event: Value) -> Result<Event, WatchError> {
         let object = event.get_mut("object").map(Value::take).unwrap_or_default();
         match event["type"].as_str() {
             Some("ADDED" | "MODIFIED") => Ok(Event::Written(Record::read(object)?)),
             Some("DELETED") => Ok(Event::Deleted(Record::read(object)?)),
             Some("BOOKMARK") => Ok(Event::Bookmark(version_of(&object)?)),
-            _ if object["code"] == 410 => Err(Miss::Compacted),
+            _ if object["code"] == 410 => Err(WatchError::Compacted),
             _ => Err(Trouble::Away(format!("the watch has failed: {}", message_of(&object))).into()),
         }
     }
 }
 
-impl From<Miss> for Trouble {
-    fn from(miss: Miss) -> Trouble {
+impl From<WatchError> for Trouble {
+    fn from(miss: WatchError) -> Trouble {
         match miss {
-            Miss::Compacted => Trouble::Away(miss.to_string()),
-            Miss::Trouble(trouble) => trouble,
+            WatchError::Compacted => Trouble::Away(miss.to_string()),
+            WatchError::Trouble(trouble) => trouble,
         }
     }
 }
 
-fn unless_compacted(answer: Answer) -> Result<Answer, Miss> {
+fn unless_compacted(answer: Answer) -> Result<Answer, WatchError> {
     match answer.status {
-        StatusCode::GONE => Err(Miss::Compacted),
+        StatusCode::GONE => Err(WatchError::Compacted),
         _ => Ok(answer),
     }
 }
@@ -362,13 +362,13 @@ fn encoded(text: &str) -> String {
 
 const ATTEMPTS: u32 = 4;
 const CALL_MIN: Duration = Duration::from_secs(5);
-const NOT_REFUSED: Right = Right {
+const NOT_REFUSED: Permission = Permission {
     may_be_restart: true,
     refused_since: None,
 };
 const UNAUTHORIZED: &str =
     "the API server doesn't accept the credentials (401); renew the token or the certificate";
-/// How long a refusal may come from a server that starts, without [`Right::may_be_restart`] and with it.
+/// How long a refusal may come from a server that starts, without [`Permission::may_be_restart`] and with it.
 const START_MAX: Duration = Duration::from_secs(2);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 const WATCH_TIME: Duration = Duration::from_secs(60);

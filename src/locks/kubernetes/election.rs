@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use self::terms::Terms;
-use super::api::{Api, Event, Miss, Watch};
+use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
@@ -101,16 +101,16 @@ impl LeaseElection {
                 sleep(PACE / 20).await;
             }
             Err(miss) => {
-                (self.watch, self.has_gap) = (None, matches!(miss, Miss::Compacted));
+                (self.watch, self.has_gap) = (None, matches!(miss, WatchError::Compacted));
                 return Err(miss.into());
             }
         }
         Ok(())
     }
 
-    async fn next_event(&mut self) -> Result<Option<Event>, Miss> {
+    async fn next_event(&mut self) -> Result<Option<Event>, WatchError> {
         let watch = match &mut self.watch {
-            _ if self.has_gap => return Err(Miss::Compacted),
+            _ if self.has_gap => return Err(WatchError::Compacted),
             Some(watch) => watch,
             none => none.insert(self.api.watch(Some(&self.name), self.terms.version()).await?),
         };
@@ -133,8 +133,8 @@ impl LeaseElection {
             at = since - 1;
             state = match self.api.list(Some(&self.name), Some(at)).await {
                 Ok(mut listing) if unseen.len() < STEPS_MAX => listing.records.pop(),
-                Ok(_) | Err(Miss::Compacted) => break at == seen,
-                Err(Miss::Trouble(trouble)) => return Err(trouble),
+                Ok(_) | Err(WatchError::Compacted) => break at == seen,
+                Err(WatchError::Trouble(trouble)) => return Err(trouble),
             };
         };
         if is_whole {
@@ -143,7 +143,7 @@ impl LeaseElection {
             }
             self.terms.pass(now.version);
         } else {
-            self.terms.leap(now.version, present);
+            self.terms.skip_to(now.version, present);
         }
         self.has_gap = false;
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::api::{Api, Event, Listing, Miss, Watch};
+use super::api::{Api, Event, Listing, Watch, WatchError};
 use super::record::{Record, is_name};
 use super::term::{Term, free_at, state_of};
 use crate::base::Token;
@@ -76,8 +76,8 @@ impl Observer for LeaseObserver {
                     self.following = Some(following);
                     Ok(Changes::Some(news))
                 }
-                Err(Miss::Compacted) => Ok(Changes::Some(Vec::new())),
-                Err(Miss::Trouble(trouble)) => Err(trouble),
+                Err(WatchError::Compacted) => Ok(Changes::Some(Vec::new())),
+                Err(WatchError::Trouble(trouble)) => Err(trouble),
             }
         })
     }
@@ -157,22 +157,22 @@ impl LeaseObserver {
         news
     }
 
-    /// Does one step. [`Miss::Compacted`] asks for a new list.
+    /// Does one step. [`WatchError::Compacted`] asks for a new list.
     async fn follow(
         &mut self,
         following: &mut Following,
         prefix: &str,
         matters: &dyn Fn(&str) -> bool,
-    ) -> Result<News, Miss> {
+    ) -> Result<News, WatchError> {
         if following.next_chores <= Instant::now() {
-            let (began, news) = (Instant::now(), self.do_chore(matters).await?);
+            let (began, news) = (Instant::now(), self.refresh_one(matters).await?);
             // The events get half of the time at least.
             following.next_chores = Instant::now() + if news.is_empty() { TICK } else { began.elapsed() };
             return Ok(news);
         }
         if following.answered_at.elapsed() >= QUIET_MAX {
             if self.present_version().await? < following.version {
-                return Err(Miss::Compacted);
+                return Err(WatchError::Compacted);
             }
             following.answered_at = Instant::now();
         }
@@ -212,7 +212,7 @@ impl LeaseObserver {
     }
 
     /// Finds out about one Lease what no event tells: that it has expired, or where its term began.
-    async fn do_chore(&mut self, matters: &dyn Fn(&str) -> bool) -> Result<News, Miss> {
+    async fn refresh_one(&mut self, matters: &dyn Fn(&str) -> bool) -> Result<News, WatchError> {
         let now = boot_now();
         let mut due = self
             .terms
@@ -225,7 +225,7 @@ impl LeaseObserver {
             term.search(&self.api).await?;
         } else if !term.lapse(self.api.get(name).await?.as_ref()) {
             // The watch is behind.
-            return Err(Miss::Compacted);
+            return Err(WatchError::Compacted);
         }
         Ok(vec![(name.clone(), term.state())])
     }

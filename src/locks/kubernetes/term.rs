@@ -4,7 +4,7 @@
 //! of one write of its term, and the Lease doesn't say which. But it is not below the term's first write, and the API
 //! server shows that write until it compacts its history.
 
-use super::api::{Api, Miss};
+use super::api::{Api, WatchError};
 use super::record::Record;
 use crate::base::Moment;
 use crate::locks::{LockState, Number, Trouble};
@@ -46,7 +46,7 @@ impl Term {
         }
     }
 
-    /// The state with a floor in place of the holder's number.
+    /// The state with a lower bound in place of the holder's number.
     pub(super) fn state(&self) -> LockState {
         match (state_of(&self.record), self.before) {
             (LockState::Held(number), _) if self.has_lapsed => LockState::Free(Some(number)),
@@ -117,8 +117,8 @@ impl Term {
                 Some(record) if record.is_same_term(&self.record) => Past::Within(record.version),
                 _ => Past::Outside,
             }),
-            Ok(_) | Err(Miss::Compacted) => Ok(Past::Unknown),
-            Err(Miss::Trouble(trouble)) => Err(trouble),
+            Ok(_) | Err(WatchError::Compacted) => Ok(Past::Unknown),
+            Err(WatchError::Trouble(trouble)) => Err(trouble),
         }
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mysql_async::{Conn, Error, Opts, OptsBuilder};
 
+use super::errors;
 use super::settings::{Place, Settings};
-use super::trouble;
 use crate::clients::mysql;
 use crate::clients::tls::{Mode, Tls};
 use crate::locks::Trouble;
@@ -76,7 +76,7 @@ impl Login {
         {
             logged_in = mysql::log_in(self.options(with_tls, Some(name)), Some(PATIENCE)).await;
         }
-        logged_in.map_err(|error| trouble::at_login(error, with_tls))
+        logged_in.map_err(|error| errors::at_login(error, with_tls))
     }
 }
 

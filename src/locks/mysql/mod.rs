@@ -1,11 +1,11 @@
 //! A lock in MySQL or MariaDB: `GET_LOCK` of a connection. `wait_timeout` gives it a lease. `sql/mod.rs`
 //! describes the rest.
 
+mod errors;
 mod facts;
 mod login;
 mod session;
 mod settings;
-mod trouble;
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub(super) const SERVICE: Service = Service {
 
 fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, String> {
     let settings = Settings::read(url, &variable, warnings)?;
-    warnings.extend(settings.doubt.clone());
+    warnings.extend(settings.warning.clone());
     let hosts = settings
         .places
         .iter()

@@ -10,10 +10,10 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::errors::{self, lacks_table};
 use super::facts::{Facts, STATUS, VARIABLES};
 use super::login::Login;
 use super::settings::{Place, Settings};
-use super::trouble::{self, lacks_table};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::observer::{LockState, replica};
@@ -163,7 +163,7 @@ impl sql::Session for Session {
     async fn keep(&mut self) -> Result<Moment, Trouble> {
         let asked_at = boot_now();
         let kept = self.link.rows(self.about_lock(KEEP)).await;
-        match kept.map_err(trouble::at_renewal)?.pop() {
+        match kept.map_err(errors::at_renewal)?.pop() {
             Some((true, true)) => Ok(asked_at),
             Some((true, false)) if self.is_alone => {
                 warn(

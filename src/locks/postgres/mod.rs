@@ -1,10 +1,10 @@
 //! A lock in PostgreSQL: an advisory lock of a session. `idle_session_timeout` gives it a lease. `sql/mod.rs`
 //! describes the rest.
 
+mod errors;
 mod server;
 mod session;
 mod settings;
-mod trouble;
 
 use std::time::Duration;
 

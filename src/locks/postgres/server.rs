@@ -10,8 +10,8 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::UnixStream;
 use tokio_postgres::{CancelToken, Config};
 
+use super::errors;
 use super::settings::{Place, Settings};
-use super::trouble;
 use crate::clients::postgres::{self, Connection};
 use crate::clients::tls::{Mode, Tls};
 use crate::locks::Trouble;
@@ -90,7 +90,7 @@ impl Server {
         let stream = stream.map_err(|error| self.unreachable(&error, with_tls))?;
         let has_tls = stream.secured().is_some();
         let logged_in = postgres::log_in(&self.config, stream).await;
-        logged_in.map_err(|error| match trouble::at_login(error) {
+        logged_in.map_err(|error| match errors::at_login(error) {
             error if has_tls == with_tls => error,
             error => LoginError::Other(error.trouble()),
         })

@@ -7,9 +7,9 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
 
+use super::errors::{self, GRANT, NO_POOLER};
 use super::server::Server;
 use super::settings::{Place, Settings};
-use super::trouble::{self, GRANT, NO_POOLER};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::postgres::Connection;
@@ -173,7 +173,7 @@ impl sql::Session for Session {
     async fn keep(&mut self) -> Result<Moment, Trouble> {
         let asked_at = boot_now();
         let kept = self.about_lock(KEEP).await;
-        match kept.map_err(|error| trouble::at_renewal(&error))?.get(0) {
+        match kept.map_err(|error| errors::at_renewal(&error))?.get(0) {
             true => Ok(asked_at),
             false => Err(lost(
                 "a different session answered; is there a pooler in front of the server?",

@@ -13,10 +13,10 @@ use super::queue::{MARKERS, line_of, split};
 use super::{Ensemble, folder, trouble_of};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::barrier::{Meeting, Round, Seen};
+use crate::locks::barrier::{BarrierClient, Round, Seen};
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble};
 
-pub(super) struct ZookeeperMeeting {
+pub(super) struct ZookeeperBarrier {
     contender: Contender,
     /// The path of the round's node.
     round: String,
@@ -24,11 +24,11 @@ pub(super) struct ZookeeperMeeting {
     lease: Option<(String, Moment)>,
 }
 
-impl ZookeeperMeeting {
-    pub(super) fn new(ensemble: Ensemble, name: &str, parties: usize, ttl: Duration) -> ZookeeperMeeting {
+impl ZookeeperBarrier {
+    pub(super) fn new(ensemble: Ensemble, name: &str, parties: usize, ttl: Duration) -> ZookeeperBarrier {
         // Apart from barriers of the same name for another number of parties.
         let path = format!("{}/{parties}", ensemble.path_of(name));
-        ZookeeperMeeting {
+        ZookeeperBarrier {
             round: format!("{path}-round"),
             contender: Contender::new(ensemble, path, &MARKERS[..1], ttl),
             lease: None,
@@ -76,7 +76,7 @@ impl ZookeeperMeeting {
     }
 }
 
-impl Meeting for ZookeeperMeeting {
+impl BarrierClient for ZookeeperBarrier {
     async fn place(&mut self) -> Result<(String, Moment), Trouble> {
         let session = self.contender.session().await?;
         let Some(node) = self.contender.enter(&session).await? else {
@@ -137,7 +137,7 @@ impl Meeting for ZookeeperMeeting {
 }
 
 /// The barrier itself takes the round and tells its number.
-impl LockClient for ZookeeperMeeting {
+impl LockClient for ZookeeperBarrier {
     async fn take(&mut self, _wait: bool) -> Result<Option<Taken>, Trouble> {
         Ok(None)
     }

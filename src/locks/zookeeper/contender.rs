@@ -30,12 +30,12 @@ pub(super) struct Contender {
     in_doubt: Cell<u32>,
     /// When the last renewal was sent.
     renewed_at: Moment,
-    proof: Cell<Proof>,
+    proof: Cell<Renewal>,
 }
 
 /// What the last answer to a renewal has shown.
 #[derive(Clone, Copy)]
-struct Proof {
+struct Renewal {
     /// The beginning of the lease, as the holder knows it.
     told: Moment,
     /// The latest beginning of a lease that the session outlasts.
@@ -63,7 +63,7 @@ impl Contender {
             place: Vec::new(),
             in_doubt: Cell::new(0),
             renewed_at: Moment(0),
-            proof: Cell::new(Proof {
+            proof: Cell::new(Renewal {
                 told: Moment(0),
                 covered: Moment(0),
             }),
@@ -221,14 +221,14 @@ impl Contender {
         sleep(self.renewed_at.plus(self.sessions.pace.beat).since(boot_now())).await;
         self.renewed_at = boot_now();
         // ZooKeeper makes a short session longer. That time saves a job whose renewal is late.
-        let Proof { told, covered } = self.proof.get();
+        let Renewal { told, covered } = self.proof.get();
         let last_call = told.plus(self.ttl * 9 / 20);
         tokio::select! {
             biased;
             from = self.prove() => from,
             () = sleep(last_call.since(boot_now())), if covered >= told.plus(self.ttl / 8) => {
                 let told = covered.min(boot_now());
-                self.proof.set(Proof { told, covered });
+                self.proof.set(Renewal { told, covered });
                 Ok(told)
             }
         }
@@ -259,7 +259,7 @@ impl Contender {
         // A single server has no move to wait for.
         let is_alone = session.link().layout == Layout::Standalone;
         let covered = if is_alone { told } else { covered };
-        self.proof.set(Proof { told, covered });
+        self.proof.set(Renewal { told, covered });
         Ok(told)
     }
 

@@ -62,7 +62,7 @@ impl Election for ZookeeperElection {
     fn changed(&mut self) -> Doing<'_, ()> {
         Box::pin(async {
             match self.events {
-                Some(_) => drop(timeout(QUIET_MAX, self.hear()).await),
+                Some(_) => drop(timeout(QUIET_MAX, self.receive()).await),
                 None => sleep(ASK_AGAIN / 2).await,
             }
             Ok(())
@@ -122,7 +122,7 @@ impl ZookeeperElection {
         };
         let (mark, mut gone, mut is_emptied) = (events.mark(), Vec::new(), false);
         loop {
-            match within(PATIENCE, async { Ok::<_, Trouble>(self.hear().await) }).await? {
+            match within(PATIENCE, async { Ok::<_, Trouble>(self.receive().await) }).await? {
                 None => return Ok(false),
                 Some(Event::Mark(reached)) if reached == mark => break,
                 Some(Event::Gone(name)) => gone.push(name),
@@ -173,7 +173,7 @@ impl ZookeeperElection {
     }
 
     /// Waits for the next event, and applies it. `None` if events may be missing from now on.
-    async fn hear(&mut self) -> Option<Event> {
+    async fn receive(&mut self) -> Option<Event> {
         let event = self.events.as_mut()?.next().await;
         let is_known = |record: &Record| self.succession.records().any(|known| known.name == record.name);
         match &event {

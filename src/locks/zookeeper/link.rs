@@ -187,7 +187,7 @@ impl Link {
     }
 
     /// Notes that the leader takes no more transactions through this link.
-    pub(super) fn spoil(&self) {
+    pub(super) fn mark_unusable(&self) {
         self.is_spoiled.store(true, Ordering::Relaxed);
     }
 

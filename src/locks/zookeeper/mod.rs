@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use zookeeper_client::{Client, Connector, Error};
 
-use self::barrier::ZookeeperMeeting;
+use self::barrier::ZookeeperBarrier;
 use self::election::ZookeeperElection;
 use self::lock::ZookeeperLock;
 use self::observer::ZookeeperObserver;
@@ -50,7 +50,7 @@ pub(super) const SERVICE: Service = Service {
         Ok(Box::new(election))
     }),
     open_barrier: Some(|url, parties, ttl| {
-        let meeting = ZookeeperMeeting::new(Ensemble::of(url)?, &url.name, parties, ttl);
+        let meeting = ZookeeperBarrier::new(Ensemble::of(url)?, &url.name, parties, ttl);
         Ok(Box::new(Barrier::new(meeting, parties)))
     }),
 };

@@ -134,7 +134,7 @@ impl Session {
                     return Err(trouble);
                 }
                 let link = Arc::clone(&links.borrow_and_update());
-                attempts.push(self.insist(link, &question));
+                attempts.push(self.retry(link, &question));
                 tokio::select! {
                     biased;
                     Some(answer) = attempts.next() => return answer.map_err(|error| trouble_of(&error, path)),
@@ -149,7 +149,7 @@ impl Session {
     }
 
     /// Asks for as long as this link is the session's.
-    async fn insist<T>(
+    async fn retry<T>(
         &self,
         link: Arc<Link>,
         question: &impl AsyncFn(&Link) -> Result<T, Error>,
@@ -158,7 +158,7 @@ impl Session {
             // Without a connection the client would keep the question, and send it when nobody expects it.
             if link.is_connected() {
                 match question(&link).await {
-                    Err(Error::SessionMoved) => link.spoil(),
+                    Err(Error::SessionMoved) => link.mark_unusable(),
                     Err(error) if is_passing(&error) => {}
                     answer => return answer,
                 }

@@ -7,27 +7,27 @@ use super::credentials::User;
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Credentials, Upstream};
-use crate::gate::upstream::{self, Unheard};
+use crate::gate::upstream::{self, PollError};
 use crate::wire::resp::Value;
 
-pub(super) async fn connect(upstream: &Upstream) -> Result<Connection, Unheard> {
+pub(super) async fn connect(upstream: &Upstream) -> Result<Connection, PollError> {
     let stream = upstream::connect(upstream).await?;
     stream.forgive();
     Ok(Connection::new(stream, REPLY_BYTES_MAX))
 }
 
 /// `keys` are those of the configuration that have this user.
-pub(super) async fn log_in(link: &mut Connection, user: &User, keys: &str) -> Result<(), Unheard> {
+pub(super) async fn log_in(link: &mut Connection, user: &User, keys: &str) -> Result<(), PollError> {
     match link.ask(&user.auth()).await? {
         // The error is not shown, because a server that doesn't know AUTH repeats its arguments.
-        Value::Error(_) => Err(Unheard::Refuses(format!("it refuses the login; check {keys}"))),
+        Value::Error(_) => Err(PollError::Refuses(format!("it refuses the login; check {keys}"))),
         _ => Ok(()),
     }
 }
 
-impl From<NoReply> for Unheard {
-    fn from(error: NoReply) -> Unheard {
-        Unheard::Silent(Unheard::quoted(match error {
+impl From<NoReply> for PollError {
+    fn from(error: NoReply) -> PollError {
+        PollError::Silent(PollError::quoted(match error {
             NoReply::Io(error) => return error.into(),
             NoReply::Closed => "it has closed the connection",
             NoReply::TooLarge => "its answer is too large",

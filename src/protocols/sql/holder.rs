@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::record::Record;
-use super::identity::{Remote, Sight};
+use super::identity::{ProofState, Remote};
 use super::link::{ClientLink, End};
 use super::{Database, Dialect, Settings};
 use crate::base::{Buf, ClientCert, Reason};
@@ -37,7 +37,7 @@ use crate::wire::proxy::Header;
 pub struct Holder<'k, D: Dialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
-    pub(super) sight: Sight,
+    pub(super) proof_state: ProofState,
     pub(super) remote: Remote,
     current_gate: CurrentGate<Database<D>>,
     serving: Arc<GateOnCore<Database<D>>>,
@@ -84,7 +84,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         claims.object(Objection::new(fault, None));
         Holder {
             is_read_only: false,
-            sight: Sight::default(),
+            proof_state: ProofState::default(),
             remote: Remote::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open: serving.gate.sessions.open(),

@@ -27,7 +27,7 @@ pub(crate) struct Identity {
 
 /// What a session knows for proof.
 #[derive(Debug, Default)]
-pub(crate) struct Sight {
+pub(crate) struct ProofState {
     /// Who the session is, or why that is unknown. `None` if the gate has not asked.
     pub own: Option<Result<Box<Identity>, Arc<str>>>,
     /// The registry's count of cases at the session's last look.

@@ -202,7 +202,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                         Screened::AsBefore if self.flight.is_some() => {}
                         // An open transaction has to be watched under its present rules.
                         Screened::Harmless if !self.link.conversation.in_transaction() => {
-                            self.fly(Flight::unfenced(), true);
+                            self.begin_flight(Flight::unfenced(), true);
                         }
                         Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
@@ -215,7 +215,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                                 false => self.holder.admit_as(&self.link.client.stream, is_at_rest).await?,
                             };
                             self.holder.record(&flight, &mut self.record).await?;
-                            self.fly(flight, false);
+                            self.begin_flight(flight, false);
                         }
                     }
                     self.queue(len);
@@ -239,7 +239,7 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     /// The next messages go under this flight.
     #[inline]
-    pub(super) fn fly(&mut self, flight: Flight<'k>, is_harmless: bool) {
+    pub(super) fn begin_flight(&mut self, flight: Flight<'k>, is_harmless: bool) {
         (self.flight, self.is_harmless) = (Some(flight), is_harmless);
         if !is_harmless {
             self.holder.note_flight(self.flight.as_ref());

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use crate::config::Url;
-use crate::gate::upstream::asking::{Heard, Unheard};
+use crate::gate::upstream::asking::{PollError, Polled};
 use crate::gate::upstream::guide::{Finding, Known, Server};
 use crate::observe::UpstreamState;
 
@@ -34,7 +34,7 @@ pub(crate) struct Timeline {
 /// A host, and its latest answer.
 pub(super) struct Host {
     url: Url,
-    heard: Option<Heard<Standing>>,
+    polled: Option<Polled<Standing>>,
     /// Since when all its answers have said that it takes writes.
     writable_since: Option<Instant>,
 }
@@ -68,22 +68,24 @@ impl Host {
     pub(super) fn new(url: Url) -> Host {
         Host {
             url,
-            heard: None,
+            polled: None,
             writable_since: None,
         }
     }
 
-    pub(super) fn hear(&mut self, heard: Heard<Standing>, now: Instant) {
-        let is_writable = heard
+    pub(super) fn note_poll(&mut self, polled: Polled<Standing>, now: Instant) {
+        let is_writable = polled
             .answer
             .as_ref()
             .is_ok_and(|standing| standing.replica.is_none());
         self.writable_since = is_writable.then(|| self.writable_since.unwrap_or(now));
-        self.heard = Some(heard);
+        self.polled = Some(polled);
     }
 
     fn was_asked_after(&self, moment: Instant) -> bool {
-        self.heard.as_ref().is_some_and(|heard| heard.asked_at >= moment)
+        self.polled
+            .as_ref()
+            .is_some_and(|polled| polled.asked_at >= moment)
     }
 
     fn server(&self, standing: &Standing) -> Server {
@@ -94,8 +96,8 @@ impl Host {
         }
     }
 
-    fn answer(&self) -> Option<&Result<Standing, Unheard>> {
-        self.heard.as_ref().map(|heard| &heard.answer)
+    fn answer(&self) -> Option<&Result<Standing, PollError>> {
+        self.polled.as_ref().map(|polled| &polled.answer)
     }
 }
 
@@ -134,7 +136,7 @@ impl Memory {
                 .is_some_and(|last| last.is(&server) && last.timeline == server.timeline);
             // The last primary must not count as replaced because of an answer from before its promotion.
             let is_outdated = |host: &Host| {
-                matches!(host.answer(), Some(Ok(_) | Err(Unheard::Down))) && !host.was_asked_after(since)
+                matches!(host.answer(), Some(Ok(_) | Err(PollError::Down))) && !host.was_asked_after(since)
             };
             if !is_recorded && (known.primary.is_none() || !hosts.iter().any(is_outdated)) {
                 known.replaced.extend(known.primary.take());
@@ -179,7 +181,7 @@ impl Memory {
             .enumerate()
             .for_each(|(at, host)| self.learn(at, host));
         let present = hosts.iter().position(|host| Some(&host.url) == present);
-        let is_complete = hosts.iter().all(|host| host.heard.is_some());
+        let is_complete = hosts.iter().all(|host| host.polled.is_some());
         let is_fit = |at: &usize| hosts[*at].writable_since.is_some() && self.why_old(*at).is_none();
         let fit: Vec<usize> = (0..hosts.len()).filter(is_fit).collect();
         let troubles = self.troubles(hosts);
@@ -199,11 +201,11 @@ impl Memory {
         }
         if present != Some(chosen) {
             if !is_complete {
-                let must_leave = present.is_some_and(|at| hosts[at].heard.is_some());
+                let must_leave = present.is_some_and(|at| hosts[at].polled.is_some());
                 return must_leave.then(|| Finding::none(["not all hosts have answered yet".to_owned()]));
             }
-            if let Some(doubt) = (0..hosts.len()).find_map(|at| self.doubt(at, &hosts[at])) {
-                let why = format!("{} takes writes, but {doubt}", hosts[chosen].url);
+            if let Some(obstacle) = (0..hosts.len()).find_map(|at| self.obstacle(at, &hosts[at])) {
+                let why = format!("{} takes writes, but {obstacle}", hosts[chosen].url);
                 return Some(Finding::none([why]));
             }
         }
@@ -219,7 +221,7 @@ impl Memory {
     fn learn(&mut self, at: usize, host: &Host) {
         let standing = match host.answer() {
             Some(Ok(standing)) => standing.clone(),
-            Some(Err(Unheard::Down)) => {
+            Some(Err(PollError::Down)) => {
                 let rival = self
                     .writers
                     .get_mut(&at)
@@ -263,22 +265,22 @@ impl Memory {
     fn may_still_write(&self, at: usize, host: &Host) -> bool {
         matches!(
             host.answer(),
-            None | Some(Err(Unheard::Silent(_) | Unheard::Refuses(_)))
+            None | Some(Err(PollError::Silent(_) | PollError::Refuses(_)))
         ) && self.why_old(at).is_none()
     }
 
     /// Why this host keeps the gate from going to another.
-    fn doubt(&self, at: usize, host: &Host) -> Option<String> {
+    fn obstacle(&self, at: usize, host: &Host) -> Option<String> {
         let is_rival = self
             .writers
             .get(&at)
             .is_some_and(|writer| writer.past == Past::Rival);
         match host.answer()? {
             Err(_) if self.why_old(at).is_some() => None,
-            Err(unheard @ Unheard::Refuses(_)) => {
+            Err(unheard @ PollError::Refuses(_)) => {
                 Some(format!("another may do so too. {}", unheard.of(&host.url)))
             }
-            Err(Unheard::Silent(_)) if is_rival => Some(format!(
+            Err(PollError::Silent(_)) if is_rival => Some(format!(
                 "so did {}, which is silent now; stop it or make it read-only, or take it out of upstream.url",
                 host.url
             )),
@@ -291,7 +293,7 @@ impl Memory {
         both.sort_unstable();
         let [one, other] = both.map(|at| &hosts[at]);
         let began = one.writable_since.max(other.writable_since);
-        let is_confirmed = |host: &Host| host.heard.as_ref().map(|heard| heard.asked_at) >= began;
+        let is_confirmed = |host: &Host| host.polled.as_ref().map(|polled| polled.asked_at) >= began;
         if !is_confirmed(one) || !is_confirmed(other) {
             return present.map(|_| Finding::none(["another host has begun to take writes".to_owned()]));
         }
@@ -336,7 +338,7 @@ const OVERRULE: &str = "If it is meant to be the primary, run `fencegate reload 
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Heard, Host, Known, Memory, Standing, Timeline, Unheard, Url};
+    use super::{Host, Known, Memory, PollError, Polled, Standing, Timeline, Url};
 
     /// Each word is an answer of host `a`, `b` or `c`: `w` writable, `r` replica, `s` silent, `d` down or `x` refuses.
     /// A digit is its timeline, and `=` means that it is the same server as `a`. Gives the host in use after each.
@@ -351,7 +353,7 @@ mod tests {
         let count = if answers.contains('c') { 3 } else { 2 };
         let mut hosts: Vec<Host> = "abc".chars().take(count).map(url).map(Host::new).collect();
         let (mut memory, mut present, mut now) = (Memory::default(), None::<Url>, Instant::now());
-        let hear = |word: &str| {
+        let note_poll = |word: &str| {
             let standing = |replica| Standing {
                 is_cluster_up: None,
                 identity: if word.ends_with('=') { "a" } else { &word[..1] }.to_owned(),
@@ -364,19 +366,19 @@ mod tests {
             let answer = match &word[1..2] {
                 "w" => Ok(standing(None)),
                 "r" => Ok(standing(Some("replica"))),
-                "s" => Err(Unheard::Silent(String::new())),
-                "d" => Err(Unheard::Down),
-                _ => Err(Unheard::Refuses(String::new())),
+                "s" => Err(PollError::Silent(String::new())),
+                "d" => Err(PollError::Down),
+                _ => Err(PollError::Refuses(String::new())),
             };
             let asked_at = now + Duration::from_secs(1);
             now += Duration::from_secs(2);
-            hosts[usize::from(word.as_bytes()[0] - b'a')].hear(Heard { answer, asked_at }, now);
+            hosts[usize::from(word.as_bytes()[0] - b'a')].note_poll(Polled { answer, asked_at }, now);
             if let Some(finding) = memory.choose_with(&hosts, present.as_ref(), known, since) {
                 present = finding.server;
             }
             present.as_ref().and_then(Url::host).unwrap_or("-").to_owned()
         };
-        answers.split(' ').map(hear).collect()
+        answers.split(' ').map(note_poll).collect()
     }
 
     #[test]

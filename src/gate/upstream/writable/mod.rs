@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
 pub(crate) use self::choice::{Standing, Timeline};
-use super::asking::{Member, Rhythm, Unheard, keep_asking};
+use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
@@ -34,16 +34,16 @@ pub(crate) fn search_writable<M: Member<Answer = Standing>>(
 }
 
 async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
-    let rhythm = Rhythm::of_search(guide.listener.upstream.connect_timeout);
+    let times = PollTimes::of_search(guide.listener.upstream.connect_timeout);
     let (sender, mut answers) = mpsc::channel(members.len());
     let mut tasks = JoinSet::new();
     for (at, member) in members.into_iter().enumerate() {
         let sender = sender.clone();
-        tasks.spawn(async move { keep_asking(&member, rhythm, &Notify::new(), (at, sender)).await });
+        tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await });
     }
     let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
-    while let Some((at, heard)) = answers.recv().await {
-        hosts[at].hear(heard, Instant::now());
+    while let Some((at, polled)) = answers.recv().await {
+        hosts[at].note_poll(polled, Instant::now());
         let present = guide.route.server();
         let finding = guide.with_memory(|memory: &mut Memory, known, since| {
             memory.choose_with(&hosts, present.as_ref(), known, since)
@@ -57,7 +57,7 @@ async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, memb
 /// Only reports. The clients of a single server keep it, whatever it is.
 async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
     let upstream = &guide.listener.upstream;
-    let rhythm = Rhythm {
+    let times = PollTimes {
         pause: SINGLE_PAUSE,
         patience: upstream.connect_timeout,
     };
@@ -65,10 +65,10 @@ async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
     let mut task = JoinSet::new();
     task.spawn(async move {
         tokio::time::sleep(SINGLE_PAUSE).await;
-        keep_asking(&member, rhythm, &Notify::new(), ((), sender)).await;
+        keep_asking(&member, times, &Notify::new(), ((), sender)).await;
     });
-    while let Some(((), heard)) = answers.recv().await {
-        let (state, trouble) = match heard
+    while let Some(((), polled)) = answers.recv().await {
+        let (state, trouble) = match polled
             .answer
             .map(|standing| (standing.replica, standing.is_cluster_up))
         {
@@ -82,7 +82,7 @@ async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
                     Some(format!("the server takes no writes ({sign}); {cure}")),
                 )
             }
-            Err(down @ Unheard::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
+            Err(down @ PollError::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
             // The gate needs no right to ask such a server.
             Err(_) => (UpstreamState::Unknown, None),
         };

@@ -138,7 +138,7 @@ async fn routes_by_name(path: &str, port: &Port) -> bool {
         return false;
     }
     let by_name = status_for(&port.gate.places[0].host, path, port).await;
-    // A gate that was away for a moment fails only the first question.
+    // A gate that was down for a moment fails only the first question.
     by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
 }
 

@@ -87,7 +87,7 @@ impl Terms {
     }
 
     /// The Lease has this state now, and the writes in between are not known.
-    pub(super) fn leap(&mut self, version: u64, state: Option<Record>) {
+    pub(super) fn skip_to(&mut self, version: u64, state: Option<Record>) {
         // Only a time of acquisition tells two terms of one identity apart.
         let is_one_term = |(last, new): (&Record, &Record)| {
             last.is_same_term(new) && !new.spec.acquire_time.is_empty() && new.version >= last.version
@@ -167,7 +167,7 @@ mod tests {
                     continue;
                 }
                 match std::mem::take(&mut has_gap) {
-                    true => terms.leap(version, record(version, uid, holder, acquired)),
+                    true => terms.skip_to(version, record(version, uid, holder, acquired)),
                     false => terms.see(version, record(version, uid, holder, acquired)),
                 }
                 match terms.standing() {

@@ -23,7 +23,7 @@ pub(super) struct Settings {
     pub(super) login_max: Duration,
     pub(super) is_original: bool,
     /// A warning that the lock may be elsewhere than the user thinks.
-    pub(super) doubt: Option<String>,
+    pub(super) warning: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,7 +73,7 @@ impl Settings {
             tls: sources.tls()?,
             login_max: sources.login_max()?,
             is_original: sources.is_original,
-            doubt: sources.doubt(),
+            warning: sources.warning(),
         })
     }
 }
@@ -142,7 +142,7 @@ impl Sources<'_> {
         Place::Socket(self.filed_or("socket", "MYSQL_UNIX_PORT").unwrap_or_else(usual))
     }
 
-    fn doubt(&self) -> Option<String> {
+    fn warning(&self) -> Option<String> {
         let lacks_port = self.url.written.iter().any(|host| host.port.is_none())
             && self.options.get("port").or(self.options.get(SOCKET)).is_none();
         // The `mysql` program takes this name for its socket, but drivers with URLs don't.

@@ -17,7 +17,7 @@ fn read(text: &str, name: Option<&str>) -> Result<Settings, String> {
 
 #[test]
 fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
-    for (text, name, (host, port), is_doubtful) in [
+    for (text, name, (host, port), has_warning) in [
         ("mysql://me@h/db?lock=x", None, ("h", 3306), true),
         ("jdbc:mysql://h/db?lock=x&charset=utf8", None, ("h", 3306), true),
         ("mysql://me@h:1/db?lock=x", None, ("h", 1), false),
@@ -27,8 +27,8 @@ fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
         let settings = read(text, name).unwrap();
         assert_eq!(settings.places, [Place::Tcp(host.into(), port)], "{text}");
         assert_eq!(
-            settings.doubt.is_some_and(|it| it.contains("MYSQL_TCP_PORT=7")),
-            is_doubtful,
+            settings.warning.is_some_and(|it| it.contains("MYSQL_TCP_PORT=7")),
+            has_warning,
             "{text}"
         );
     }
@@ -45,7 +45,7 @@ fn localhost_means_tcp_and_an_unused_socket_gets_a_warning() {
     let variables = |name: &str| (name == "MYSQL_UNIX_PORT").then(|| "/a".to_owned());
     let settings = Settings::read(&url.unwrap(), &variables, &mut Vec::new()).unwrap();
     assert_eq!(settings.places, [Place::Tcp("localhost".into(), 3306)]);
-    assert!(settings.doubt.unwrap().contains("socket=PATH"));
+    assert!(settings.warning.unwrap().contains("socket=PATH"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::link::OwnUser;
 use super::settings::Settings;
 use crate::config::{SentinelAccess, Several, Upstream, Url};
 use crate::gate::upstream::{
-    Finding, Guide, Heard, Rhythm, Search, Standing, Unheard, keep_asking, search_writable,
+    Finding, Guide, PollError, PollTimes, Polled, Search, Standing, keep_asking, search_writable,
 };
 use crate::observe::UpstreamState;
 
@@ -43,13 +43,13 @@ pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
 /// The server that the Sentinels have named last, and the task that asks for its role.
 struct Candidate {
     url: Url,
-    role: Option<Result<Standing, Unheard>>,
+    role: Option<Result<Standing, PollError>>,
     _task: JoinSet<()>,
 }
 
 async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: OwnUser) {
     let upstream = &guide.listener.upstream;
-    let rhythm = Rhythm::of_search(upstream.connect_timeout);
+    let rhythm = PollTimes::of_search(upstream.connect_timeout);
     let (tell_view, mut new_views) = mpsc::channel(service.hosts.len());
     let (tell_role, mut new_roles) = mpsc::channel(1);
     let mut tasks = JoinSet::new();
@@ -69,14 +69,14 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         };
         tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())));
     }
-    let mut views: Vec<Option<Result<View, Unheard>>> = vec![None; service.hosts.len()];
+    let mut views: Vec<Option<Result<View, PollError>>> = vec![None; service.hosts.len()];
     let mut candidate: Option<Candidate> = None;
     loop {
         // Neither branch loses an answer if the other one wins.
         tokio::select! {
             Some((at, heard)) = new_views.recv() => views[at] = Some(heard.answer),
             Some((url, heard)) = new_roles.recv() => {
-                let (url, heard): (Url, Heard<Standing>) = (url, heard);
+                let (url, heard): (Url, Polled<Standing>) = (url, heard);
                 if let Some(candidate) = candidate.as_mut().filter(|candidate| candidate.url == url) {
                     candidate.role = Some(heard.answer);
                 }
@@ -114,7 +114,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
     }
 }
 
-async fn watch(sentinel: Sentinel, rhythm: Rhythm, answers: (usize, mpsc::Sender<(usize, Heard<View>)>)) {
+async fn watch(sentinel: Sentinel, rhythm: PollTimes, answers: (usize, mpsc::Sender<(usize, Polled<View>)>)) {
     let wake = Notify::new();
     tokio::join!(
         keep_asking(&sentinel, rhythm, &wake, answers),
@@ -125,7 +125,7 @@ async fn watch(sentinel: Sentinel, rhythm: Rhythm, answers: (usize, mpsc::Sender
 /// `None` means that answers are still missing, and nothing changes.
 fn finding(
     choice: Choice,
-    role: Option<&Result<Standing, Unheard>>,
+    role: Option<&Result<Standing, PollError>>,
     guide: &Guide,
     (silent, is_complete): (Vec<String>, bool),
 ) -> Option<Finding> {
@@ -154,7 +154,7 @@ fn finding(
             ));
         }
         // A primary that is only slow must not lose its clients. The Sentinels decide about it.
-        Some(Err(unheard)) if is_present && *unheard != Unheard::Down => Some(unheard.of(&url)),
+        Some(Err(unheard)) if is_present && *unheard != PollError::Down => Some(unheard.of(&url)),
         Some(Err(unheard)) => return none(format!("the Sentinels name {}", unheard.of(&url))),
     };
     let state = match warning {

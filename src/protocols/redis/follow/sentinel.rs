@@ -11,7 +11,7 @@ use super::server::refusal;
 use crate::clients::redis::Connection;
 use crate::clients::redis::replies::{Instance, primary_address};
 use crate::config::{Upstream, Url};
-use crate::gate::upstream::{Member, Unheard};
+use crate::gate::upstream::{Member, PollError};
 use crate::protocols::redis::credentials::User;
 use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::wire::resp::Value;
@@ -29,7 +29,7 @@ impl Member for Sentinel {
     type Link = Connection;
     type Answer = View;
 
-    async fn open(&self) -> Result<Connection, Unheard> {
+    async fn open(&self) -> Result<Connection, PollError> {
         let mut link = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
             log_in(&mut link, user, KEYS).await?;
@@ -42,7 +42,7 @@ impl Member for Sentinel {
     }
 
     /// The epoch is asked for before the address, so that a new epoch never comes with an old address.
-    async fn ask(&self, link: &mut Connection) -> Result<View, Unheard> {
+    async fn ask(&self, link: &mut Connection) -> Result<View, PollError> {
         let name = self.name.as_bytes();
         let questions: [&[&[u8]]; 4] = [
             &[b"SENTINEL", b"MASTER", name],
@@ -81,7 +81,7 @@ impl Sentinel {
         }
     }
 
-    async fn subscribe(&self, wake: &Notify) -> Result<(), Unheard> {
+    async fn subscribe(&self, wake: &Notify) -> Result<(), PollError> {
         let mut link = self.open().await?;
         let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
         link.send(&[&words]).await?;

@@ -2,7 +2,7 @@
 
 use crate::clients::redis::Connection;
 use crate::config::Upstream;
-use crate::gate::upstream::{Member, Standing, Unheard};
+use crate::gate::upstream::{Member, PollError, Standing};
 use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::wire::resp::Value;
 
@@ -16,7 +16,7 @@ impl Member for Server {
     type Link = Connection;
     type Answer = Standing;
 
-    async fn open(&self) -> Result<Connection, Unheard> {
+    async fn open(&self) -> Result<Connection, PollError> {
         let mut link = connect(&self.upstream).await?;
         if let Some(user) = self.user.current() {
             log_in(&mut link, &user, "upstream.username and upstream.password_file").await?;
@@ -25,7 +25,7 @@ impl Member for Server {
     }
 
     /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
-    async fn ask(&self, link: &mut Connection) -> Result<Standing, Unheard> {
+    async fn ask(&self, link: &mut Connection) -> Result<Standing, PollError> {
         let hello = link.ask(&[b"HELLO", b"2"]).await?;
         let role = match hello.get(b"role") {
             Some(role) => role.clone(),
@@ -59,16 +59,16 @@ impl Member for Server {
 }
 
 /// For a reply that is not the answer.
-pub(super) fn refusal(question: &str, reply: &Value, cure: &str) -> Unheard {
+pub(super) fn refusal(question: &str, reply: &Value, cure: &str) -> PollError {
     let Value::Error(text) = reply else {
-        return Unheard::Refuses(format!("it doesn't answer {question} like Redis"));
+        return PollError::Refuses(format!("it doesn't answer {question} like Redis"));
     };
-    let text = Unheard::quoted(String::from_utf8_lossy(text));
+    let text = PollError::quoted(String::from_utf8_lossy(text));
     match ["BUSY", "LOADING", "ERR max number"]
         .iter()
         .any(|word| text.starts_with(word))
     {
-        true => Unheard::Silent(text),
-        false => Unheard::Refuses(format!("it answers {question} with \"{text}\"; {cure}")),
+        true => PollError::Silent(text),
+        false => PollError::Refuses(format!("it answers {question} with \"{text}\"; {cure}")),
     }
 }

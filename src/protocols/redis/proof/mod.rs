@@ -24,7 +24,7 @@ use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof};
-use crate::gate::upstream::{Route, Unheard};
+use crate::gate::upstream::{PollError, Route};
 use crate::wire::resp::Value;
 
 /// Ends the sessions of these cases, and gives a finding for each.
@@ -117,21 +117,23 @@ enum CheckError {
     Other(String),
 }
 
-impl From<Unheard> for CheckError {
-    fn from(unheard: Unheard) -> CheckError {
+impl From<PollError> for CheckError {
+    fn from(unheard: PollError) -> CheckError {
         match unheard {
-            Unheard::Down => {
+            PollError::Down => {
                 CheckError::Other("nothing listens at the address of the session's server".into())
             }
-            Unheard::Refuses(_) => CheckError::Rights,
-            Unheard::Silent(why) => CheckError::Other(format!("the session's server can't be asked: {why}")),
+            PollError::Refuses(_) => CheckError::Rights,
+            PollError::Silent(why) => {
+                CheckError::Other(format!("the session's server can't be asked: {why}"))
+            }
         }
     }
 }
 
 impl From<NoReply> for CheckError {
     fn from(error: NoReply) -> CheckError {
-        Unheard::from(error).into()
+        PollError::from(error).into()
     }
 }
 

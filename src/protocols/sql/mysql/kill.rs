@@ -18,63 +18,63 @@ use crate::protocols::sql::{End, ServerKeys};
 use crate::wire::mysql::{LoginPacket, OK};
 
 /// The sessions whose statements are to be stopped by the next holder that waits at the same server.
-static OVERTAKEN: Mutex<Vec<Arc<Victim>>> = Mutex::new(Vec::new());
+static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
 
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
 pub struct ServerSession {
-    victim: Arc<Victim>,
+    target: Arc<KillTarget>,
     /// How often the session was put into [`OVERTAKEN`].
     listings: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Victim {
+struct KillTarget {
     server: Url,
     id: u64,
     /// It stays locked until a new holder's `KILL QUERY` is answered.
-    order: tokio::sync::Mutex<Order>,
+    state: tokio::sync::Mutex<KillState>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Order {
-    Stands,
+enum KillState {
+    Clear,
     /// The new holder has left before the answer came.
     Unanswered,
 }
 
 impl ServerSession {
     pub fn new(server: Url, id: u64) -> ServerSession {
-        let order = tokio::sync::Mutex::new(Order::Stands);
+        let state = tokio::sync::Mutex::new(KillState::Clear);
         ServerSession {
-            victim: Arc::new(Victim { server, id, order }),
+            target: Arc::new(KillTarget { server, id, state }),
             listings: AtomicU64::new(0),
         }
     }
 
     pub fn url(&self) -> &Url {
-        &self.victim.server
+        &self.target.server
     }
 
-    fn is(&self, victim: &Arc<Victim>) -> bool {
-        Arc::ptr_eq(&self.victim, victim)
+    fn is(&self, target: &Arc<KillTarget>) -> bool {
+        Arc::ptr_eq(&self.target, target)
     }
 
     /// The statement has ended, and the session goes on. False if a `KILL QUERY` could still hit its next one.
     pub async fn withdraw(&self) -> bool {
-        OVERTAKEN.lock().retain(|victim| !self.is(victim));
+        OVERTAKEN.lock().retain(|target| !self.is(target));
         self.listings.store(0, Ordering::Relaxed);
-        *self.victim.order.lock().await == Order::Stands
+        *self.target.state.lock().await == KillState::Clear
     }
 
     /// Whether the statement is left to a new holder, and none has come yet.
     pub fn awaits_new_holder(&self) -> bool {
-        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().iter().any(|victim| self.is(victim))
+        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().iter().any(|target| self.is(target))
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
     pub async fn kill(&self, killer: Option<&Killer>) {
-        let Victim { server, id, .. } = &*self.victim;
+        let KillTarget { server, id, .. } = &*self.target;
         if let Some(killer) = killer {
             let Err(error) = killer.kill(server, *id).await else {
                 return;
@@ -82,8 +82,8 @@ impl ServerSession {
             paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
         }
         let mut overtaken = OVERTAKEN.lock();
-        if !overtaken.iter().any(|victim| self.is(victim)) {
-            overtaken.push(Arc::clone(&self.victim));
+        if !overtaken.iter().any(|target| self.is(target)) {
+            overtaken.push(Arc::clone(&self.target));
             self.listings.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -91,32 +91,32 @@ impl ServerSession {
 
 impl Drop for ServerSession {
     fn drop(&mut self) {
-        OVERTAKEN.lock().retain(|victim| !self.is(victim));
+        OVERTAKEN.lock().retain(|target| !self.is(target));
     }
 }
 
 /// While a new holder waits, its idle connection to the server `url` stops the statements of older ones.
 pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
-    let victims: Vec<_> = OVERTAKEN
+    let targets: Vec<_> = OVERTAKEN
         .lock()
         .iter()
-        .filter(|victim| victim.server == *url)
+        .filter(|target| target.server == *url)
         .cloned()
         .collect();
-    for victim in victims {
-        let mut order = victim.order.lock().await;
+    for target in targets {
+        let mut state = target.state.lock().await;
         // Its session may have withdrawn it meanwhile.
         if OVERTAKEN
             .lock()
-            .extract_if(.., |other| Arc::ptr_eq(other, &victim))
+            .extract_if(.., |other| Arc::ptr_eq(other, &target))
             .count()
             == 0
         {
             continue;
         }
-        let before = std::mem::replace(&mut *order, Order::Unanswered);
-        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", victim.id))).await?;
-        *order = before;
+        let before = std::mem::replace(&mut *state, KillState::Unanswered);
+        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", target.id))).await?;
+        *state = before;
         if answer.first() != Some(&OK) {
             paced!(warn, server = %url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
         }

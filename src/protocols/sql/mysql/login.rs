@@ -211,7 +211,7 @@ async fn admit(
         proof::identify(holder, line, None).await?;
     }
     match holder.is_per_transaction() {
-        true => proof::glance(holder, line).await,
+        true => proof::check_new_cases(holder, line).await,
         false => proof::admit(holder, &client.stream, line).await.map(drop),
     }
 }

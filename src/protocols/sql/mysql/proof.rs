@@ -14,14 +14,14 @@ use super::kill::kill_overtaken;
 use super::packets::Packets;
 use crate::config::Url;
 use crate::decide::proof::{Finding, NameId};
-use crate::gate::upstream::{Conn, Unheard};
+use crate::gate::upstream::{Conn, PollError};
 use crate::observe::paced;
 use crate::protocols::sql::End;
-use crate::protocols::sql::proof::{Identity, Line, POOLER, Unanswered, Witness};
+use crate::protocols::sql::proof::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered};
 use crate::protocols::sql::transaction::put_before;
 use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginPacket, OK, first_column};
 
-impl Witness for Mysql {
+impl SessionQueries for Mysql {
     /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
     /// and routines can write, so the tables don't count.
     const REMOTE_PARTS: &'static str = "SELECT CAST(ENGINE AS BINARY) FROM information_schema.ENGINES \
@@ -30,15 +30,15 @@ impl Witness for Mysql {
         'NDBINFO') ORDER BY 1 LIMIT 64";
     const HAS_PARTS_PER_DATABASE: bool = false;
 
-    async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {
+    async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
         // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.
         for _ in 0..15 {
-            let rows = line.ask(IDENTITY).await?;
-            let Some(said) = rows.first().and_then(|row| Said::parse(row)) else {
+            let rows = conn.ask(IDENTITY).await?;
+            let Some(said) = rows.first().and_then(|row| IdentityRow::parse(row)) else {
                 break;
             };
             // A pooler would take the number in a `KILL` for one of its own.
-            let (id, version) = line.greeting();
+            let (id, version) = conn.greeting();
             if id.is_some_and(|id| id != said.id)
                 || version.is_some_and(|it| !it.ends_with(said.version.as_bytes()))
             {
@@ -54,13 +54,13 @@ impl Witness for Mysql {
         Err(Unanswered::because("the server doesn't say when it has started"))
     }
 
-    async fn end(line: &mut impl Line, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
+    async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
         let mut findings = Vec::new();
         for Identity { id, .. } in sessions {
-            findings.push(match line.ask(&format!("KILL CONNECTION {id}")).await {
+            findings.push(match conn.ask(&format!("KILL CONNECTION {id}")).await {
                 Ok(_) => Finding::Alive,
                 Err(Unanswered::Error { code: UNKNOWN, .. }) => Finding::Gone,
-                Err(Unanswered::Error { code: DENIED, .. }) => without_right(line, *id).await?,
+                Err(Unanswered::Error { code: DENIED, .. }) => without_right(conn, *id).await?,
                 Err(Unanswered::Error { text, .. }) => Finding::Unprovable(text.into()),
                 Err(broken) => return Err(broken),
             });
@@ -70,10 +70,10 @@ impl Witness for Mysql {
 }
 
 /// A user who sees a session, and may not end it, waits for its end.
-async fn without_right(line: &mut impl Line, id: u64) -> Result<Finding, Unanswered> {
+async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<Finding, Unanswered> {
     let sql =
         format!("SELECT CAST(ID AS BINARY) FROM information_schema.PROCESSLIST WHERE ID = {id} LIMIT 1");
-    match line.ask(&sql).await {
+    match conn.ask(&sql).await {
         Ok(rows) if !rows.is_empty() => {
             paced!(
                 warn,
@@ -88,7 +88,7 @@ async fn without_right(line: &mut impl Line, id: u64) -> Result<Finding, Unanswe
 }
 
 /// The answer to [`IDENTITY`]. The times are seconds.
-struct Said<'a> {
+struct IdentityRow<'a> {
     id: u64,
     now: u64,
     age: u64,
@@ -96,10 +96,10 @@ struct Said<'a> {
     server: &'a str,
 }
 
-impl Said<'_> {
-    fn parse(row: &str) -> Option<Said<'_>> {
+impl IdentityRow<'_> {
+    fn parse(row: &str) -> Option<IdentityRow<'_>> {
         let mut parts = row.splitn(5, '|');
-        Some(Said {
+        Some(IdentityRow {
             id: parts.next()?.parse().ok()?,
             now: parts.next()?.parse().ok()?,
             age: parts.next()?.parse().ok()?,
@@ -119,7 +119,7 @@ pub(super) struct Borrowed<'a> {
     pub is_free: bool,
 }
 
-impl Line for Borrowed<'_> {
+impl SqlConnection for Borrowed<'_> {
     async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
         let mut packets = Packets::default();
         packets.send_server(self.server, &self.login.query(sql)).await?;
@@ -134,7 +134,7 @@ impl Line for Borrowed<'_> {
                         .unwrap_or(text);
                     return Err(Unanswered::Error {
                         code: u16::from_le_bytes([*low, *high]),
-                        text: Unheard::quoted(String::from_utf8_lossy(text)),
+                        text: PollError::quoted(String::from_utf8_lossy(text)),
                     });
                 }
                 (None, [OK, ..]) | (Some(0), [EOF, ..]) => return Ok(rows),
@@ -197,12 +197,12 @@ impl Drop for SetAside<'_> {
 /// A connection of `upstream.username`.
 pub(super) struct Own(pub mysql_async::Conn);
 
-impl Line for Own {
+impl SqlConnection for Own {
     async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
         let rows: Vec<mysql_async::Row> = self.0.query(sql).await.map_err(|error| match error {
             mysql_async::Error::Server(said) => Unanswered::Error {
                 code: said.code,
-                text: Unheard::quoted(said.message),
+                text: PollError::quoted(said.message),
             },
             error => End::unreachable(error).into(),
         })?;

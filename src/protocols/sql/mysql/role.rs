@@ -7,7 +7,7 @@ use super::kill::Killer;
 use super::proof::Own;
 use crate::clients::mysql::{UnknownPlugin, log_in};
 use crate::config::Url;
-use crate::gate::upstream::{Guide, Member, Search, Standing, Unheard, search_writable};
+use crate::gate::upstream::{Guide, Member, PollError, Search, Standing, search_writable};
 use crate::locks::MysqlFacts;
 
 /// The search for a listener's primary.
@@ -18,7 +18,7 @@ pub(super) fn search(guide: Guide, user: &Killer) -> Search {
 }
 
 /// Logs in at one server.
-pub(super) fn open(user: &Killer, url: &Url) -> impl Future<Output = Result<Own, Unheard>> + use<> {
+pub(super) fn open(user: &Killer, url: &Url) -> impl Future<Output = Result<Own, PollError>> + use<> {
     let server = Server(user.for_host(url).options(url).into());
     async move { server.open().await.map(Own) }
 }
@@ -29,18 +29,20 @@ impl Member for Server {
     type Link = Conn;
     type Answer = Standing;
 
-    async fn open(&self) -> Result<Conn, Unheard> {
+    async fn open(&self) -> Result<Conn, PollError> {
         Ok(log_in(self.0.clone(), None).await?)
     }
 
-    async fn ask(&self, link: &mut Conn) -> Result<Standing, Unheard> {
+    async fn ask(&self, link: &mut Conn) -> Result<Standing, PollError> {
         let rows: Vec<mysql_async::Row> = link.query(VARIABLES).await?;
         let pairs = rows
             .into_iter()
             .filter_map(|row| mysql_async::from_row_opt(row).ok());
         let facts = MysqlFacts::new(pairs);
         if facts.text("read_only").is_empty() {
-            return Err(Unheard::Refuses("it doesn't show the variable read_only".into()));
+            return Err(PollError::Refuses(
+                "it doesn't show the variable read_only".into(),
+            ));
         }
         Ok(Standing {
             identity: facts.identity(),
@@ -53,22 +55,22 @@ impl Member for Server {
     }
 }
 
-impl From<Error> for Unheard {
-    fn from(error: Error) -> Unheard {
+impl From<Error> for PollError {
+    fn from(error: Error) -> PollError {
         let cure = "check upstream.username, upstream.password_file and upstream.tls";
         match error {
             Error::Io(IoError::Io(error)) => error.into(),
-            Error::Other(cause) if cause.is::<UnknownPlugin>() => Unheard::Refuses(
+            Error::Other(cause) if cause.is::<UnknownPlugin>() => PollError::Refuses(
                 "upstream.username needs mysql_native_password or caching_sha2_password".into(),
             ),
             Error::Server(said) if PASSING.contains(&said.code) => {
-                Unheard::Silent(Unheard::quoted(said.message))
+                PollError::Silent(PollError::quoted(said.message))
             }
             Error::Driver(mysql_async::DriverError::ConnectionClosed) => {
-                Unheard::Silent(Unheard::quoted(error))
+                PollError::Silent(PollError::quoted(error))
             }
-            Error::Server(said) => Unheard::Refuses(format!("{}; {cure}", Unheard::quoted(said.message))),
-            error => Unheard::Refuses(format!("{}; {cure}", Unheard::quoted(error))),
+            Error::Server(said) => PollError::Refuses(format!("{}; {cure}", PollError::quoted(said.message))),
+            error => PollError::Refuses(format!("{}; {cure}", PollError::quoted(error))),
         }
     }
 }

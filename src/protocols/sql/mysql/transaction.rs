@@ -10,7 +10,7 @@ use super::proof::Borrowed;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
-    Aside, Course, Failure, Move, Rest, Transaction, Transactional, put_before,
+    Aside, Failure, Handling, Move, Rest, Transaction, Transactional, put_before,
 };
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
@@ -68,9 +68,9 @@ impl Transactional for Mysql {
             return Ok(Move::Early);
         }
         let goes = match transaction.decide(holder, &read)? {
-            Course::Harmless => Move::Harmless,
-            Course::Fenced { works } => Move::Fenced { works },
-            Course::Fails { failure, ends } => {
+            Handling::Harmless => Move::Harmless,
+            Handling::Fenced { works } => Move::Fenced { works },
+            Handling::Fails { failure, ends } => {
                 let len = header(piece).map(|(len, _)| len).filter(|len| *len < PAYLOAD_MAX);
                 let len = HEADER + len.ok_or(End::new(Reason::BadRequest, &*failure.text))?;
                 let repair = self.commands.note_refused(piece);
@@ -81,11 +81,11 @@ impl Transactional for Mysql {
                     repair,
                 }));
             }
-            Course::Outside(_) if Self::is_implicit(conversation) && begins_with_values(&read) => {
+            Handling::Outside(_) if Self::is_implicit(conversation) && begins_with_values(&read) => {
                 return Ok(Move::After(Task::Begin));
             }
-            Course::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
-            Course::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
+            Handling::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
+            Handling::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
         };
         if is_start {
             self.commands.note_sent(piece, &read);
@@ -101,8 +101,8 @@ impl Transactional for Mysql {
     ) -> Result<usize, End> {
         self.commands.confirm(server.conversation);
         match task {
-            Task::Ping => insist(server, &[COM_PING]).await?,
-            Task::Begin => insist(server, &self.login.query(BEGIN)).await?,
+            Task::Ping => run_or_fail(server, &[COM_PING]).await?,
+            Task::Begin => run_or_fail(server, &self.login.query(BEGIN)).await?,
             Task::Fail {
                 failure,
                 ends,
@@ -114,7 +114,7 @@ impl Transactional for Mysql {
                     let _may_fail = server.ask(&packet(0, &repair), |_| false).await?;
                 }
                 if ends {
-                    insist(server, &self.login.query(ROLLBACK)).await?;
+                    run_or_fail(server, &self.login.query(ROLLBACK)).await?;
                 }
                 server.answers.extend(error(1, &failure.text));
                 transaction.note_told();
@@ -148,7 +148,7 @@ impl Transactional for Mysql {
         proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
     }
 
-    async fn come_to_rest(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
+    async fn quiesce(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
         let mut rest = Rest::default();
         while !server.is_at_rest() {
             if server.conversation.activity() == Activity::Unfinished {
@@ -165,7 +165,7 @@ impl Transactional for Mysql {
             }
         }
         if server.conversation.has_failed() {
-            insist(server, &[COM_PING]).await?;
+            run_or_fail(server, &[COM_PING]).await?;
         }
         Ok(rest)
     }
@@ -176,8 +176,8 @@ impl Transactional for Mysql {
             return Ok(false);
         }
         if lasts {
-            insist(server, &self.login.query(ROLLBACK)).await?;
-            insist(server, &self.login.query(BEGIN)).await?;
+            run_or_fail(server, &self.login.query(ROLLBACK)).await?;
+            run_or_fail(server, &self.login.query(BEGIN)).await?;
         }
         Ok(true)
     }
@@ -189,7 +189,7 @@ fn begins_with_values(command: &Message) -> bool {
 }
 
 /// Sends a command of the gate that has to succeed.
-async fn insist(server: &mut Server<'_>, command: &[u8]) -> Result<(), End> {
+async fn run_or_fail(server: &mut Server<'_>, command: &[u8]) -> Result<(), End> {
     match &server.ask(&packet(0, command), |_| false).await?[..] {
         [answer] if answer.get(HEADER) == Some(&OK) => Ok(()),
         _ => Err(End::unreachable(

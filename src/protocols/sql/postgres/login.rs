@@ -20,7 +20,7 @@ use crate::wire::postgres::{
 };
 
 /// What a client wants before its session.
-enum Wish {
+enum Opening {
     Tls,
     TlsWithServer,
     Session(Startup),
@@ -35,9 +35,9 @@ pub async fn log_in(
 ) -> Option<(Postgres, Link<PostgresConversation>)> {
     let opened = loop {
         match holder.in_time(negotiate(holder, &mut client)).await {
-            Ok(Wish::Tls) => client = holder.start_tls(client).await?,
-            Ok(Wish::TlsWithServer) => break pass_through(holder, &client).await,
-            Ok(Wish::Session(startup)) => break open(holder, &mut client, startup).await,
+            Ok(Opening::Tls) => client = holder.start_tls(client).await?,
+            Ok(Opening::TlsWithServer) => break pass_through(holder, &client).await,
+            Ok(Opening::Session(startup)) => break open(holder, &mut client, startup).await,
             Err(end) => break Err(end),
         }
     };
@@ -63,13 +63,17 @@ pub async fn log_in(
 }
 
 /// Answers first packets until the client starts TLS or its session.
-async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Result<Wish, End> {
+async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Result<Opening, End> {
     let (listener, rules) = (&holder.gate().listener, &holder.gate().settings.rules);
     let needs_tls = listener.tls.is_some() && client.stream.secured().is_none();
     let passes_tls = listener.tls.is_none() && listener.upstream.tls.is_none() && rules.reads_only_tlvs();
     // Since PostgreSQL 17 a client may start TLS without asking.
     if (needs_tls || passes_tls) && client.stream.begins_with_tls().await {
-        return Ok(if needs_tls { Wish::Tls } else { Wish::TlsWithServer });
+        return Ok(if needs_tls {
+            Opening::Tls
+        } else {
+            Opening::TlsWithServer
+        });
     }
     // GSSAPI, TLS, and then the session.
     for _ in 0..3 {
@@ -77,14 +81,14 @@ async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Re
         let bytes = client.read(len).await?.to_vec();
         let packet = FirstPacket::parse(&bytes)?;
         if packet == FirstPacket::Ssl && passes_tls {
-            return Ok(Wish::TlsWithServer);
+            return Ok(Opening::TlsWithServer);
         }
         client.inbox.consume(len);
         match packet {
             FirstPacket::Ssl if needs_tls && !client.stream.is_silent(true) => {
                 return Err(Malformed("the client sent unencrypted data after it had asked for TLS").into());
             }
-            FirstPacket::Ssl if needs_tls => return client.send(b"S").await.map(|()| Wish::Tls),
+            FirstPacket::Ssl if needs_tls => return client.send(b"S").await.map(|()| Opening::Tls),
             FirstPacket::Ssl | FirstPacket::Gss => client.send(b"N").await?,
             FirstPacket::Cancel => {
                 cancel::forward(&bytes, &holder.gate().settled_upstream()).await;
@@ -96,7 +100,7 @@ async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Re
                     "this listener needs TLS; connect with sslmode=require",
                 ));
             }
-            FirstPacket::Startup(startup) => return Ok(Wish::Session(startup)),
+            FirstPacket::Startup(startup) => return Ok(Opening::Session(startup)),
         }
     }
     Err(Malformed("the client keeps asking for encryption").into())
@@ -180,7 +184,7 @@ async fn admit(
     let line = &mut Borrowed::at_login(server, pid.unwrap_or_default());
     proof::identify(holder, line, pid.err()).await?;
     if !holder.has_token() {
-        return proof::glance(holder, line).await;
+        return proof::check_new_cases(holder, line).await;
     }
     room::take_free_place(holder, server).await?;
     let line = &mut Borrowed::at_login(server, pid.unwrap_or_default());

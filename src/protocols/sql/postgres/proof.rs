@@ -12,12 +12,12 @@ use crate::decide::proof::Finding;
 use crate::gate::upstream::Conn;
 use crate::net::Stream;
 use crate::observe::paced;
-use crate::protocols::sql::proof::{Identity, Line, POOLER, Unanswered, Witness};
+use crate::protocols::sql::proof::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered};
 use crate::protocols::sql::transaction::{Trace, Transaction, put_before};
 use crate::protocols::sql::{End, Holder, Session, send_server};
 use crate::wire::postgres::{is_async_message, message};
 
-impl Witness for Postgres {
+impl SessionQueries for Postgres {
     /// All wrappers that have a server, except the one that only reads files, and the extensions that are known to
     /// wait for another process.
     const REMOTE_PARTS: &'static str = "SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w, \
@@ -26,7 +26,7 @@ impl Witness for Postgres {
         ANY ('{dblink,citus,pg_background,plproxy,plsh,http,aws_lambda,pg_duckdb,bdr}') ORDER BY 1";
     const HAS_PARTS_PER_DATABASE: bool = true;
 
-    async fn identify(line: &mut impl Line) -> Result<Identity, Unanswered> {
+    async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
         let (run, start) = (
             exact("pg_catalog.pg_postmaster_start_time()"),
             exact("backend_start"),
@@ -34,7 +34,7 @@ impl Witness for Postgres {
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
         );
-        let rows = line.ask(&sql).await?;
+        let rows = conn.ask(&sql).await?;
         let identity = match rows
             .first()
             .map(|row| row.splitn(4, ' ').collect::<Vec<_>>())
@@ -47,13 +47,13 @@ impl Witness for Postgres {
             _ => None,
         };
         let identity = identity.ok_or_else(|| Unanswered::because(NOT_LISTED))?;
-        match line.greeting().0.is_none_or(|pid| pid == identity.id) {
+        match conn.greeting().0.is_none_or(|pid| pid == identity.id) {
             true => Ok(identity),
             false => Err(Unanswered::because(POOLER)),
         }
     }
 
-    async fn end(line: &mut impl Line, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
+    async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
         let start = exact("backend_start");
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
             let _infallible = write!(pids, ", {}", session.id);
@@ -62,8 +62,8 @@ impl Witness for Postgres {
         let sql = format!(
             "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {IS} ANY (ARRAY[{pids}])"
         );
-        let rows = line.ask(&sql).await?;
-        // The line's own session must be there.
+        let rows = conn.ask(&sql).await?;
+        // The connection's own session must be there.
         if rows.is_empty() {
             return Err(Unanswered::because(NOT_LISTED));
         }
@@ -72,7 +72,7 @@ impl Witness for Postgres {
             let prefix = format!("{} ", session.id);
             findings.push(match rows.iter().find_map(|row| row.strip_prefix(&prefix)) {
                 Some("") => Finding::Unprovable(HIDDEN.into()),
-                Some(start) if start == session.start => terminate(line, session).await?,
+                Some(start) if start == session.start => terminate(conn, session).await?,
                 Some(_) | None => Finding::Gone,
             });
         }
@@ -81,13 +81,13 @@ impl Witness for Postgres {
 }
 
 /// The answer says only that the signal was sent.
-async fn terminate(line: &mut impl Line, session: &Identity) -> Result<Finding, Unanswered> {
+async fn terminate(conn: &mut impl SqlConnection, session: &Identity) -> Result<Finding, Unanswered> {
     let (pid, start) = (session.id, exact("backend_start"));
     let recorded: String = session.start.chars().filter(char::is_ascii_hexdigit).collect();
     let sql = format!(
         "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
     );
-    match line.ask(&sql).await {
+    match conn.ask(&sql).await {
         Ok(_) => {}
         Err(Unanswered::Error { text, .. }) => {
             paced!(warn, pid, error = %text, "an old session could not be ended, and new holders wait for its end; end it with pg_terminate_backend, and grant pg_signal_backend to upstream.username");
@@ -174,7 +174,7 @@ impl<'a> Borrowed<'a> {
     }
 }
 
-impl Line for Borrowed<'_> {
+impl SqlConnection for Borrowed<'_> {
     async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
         let place = self
             .place

@@ -6,9 +6,9 @@ use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 use crate::base::Secret;
 use crate::clients::postgres::{self, Connection, has_class, text_of};
 use crate::config::Upstream;
-use crate::gate::upstream::{self, Guide, Member, Search, Standing, Timeline, Unheard, search_writable};
+use crate::gate::upstream::{self, Guide, Member, PollError, Search, Standing, Timeline, search_writable};
 use crate::protocols::sql::End;
-use crate::protocols::sql::proof::{Line, Unanswered};
+use crate::protocols::sql::proof::{SqlConnection, Unanswered};
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
@@ -20,7 +20,7 @@ pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Sea
 }
 
 /// Logs in at one server.
-pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl Line, Unheard> {
+pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl SqlConnection, PollError> {
     Server { upstream, login }.open().await
 }
 
@@ -59,18 +59,18 @@ impl Member for Server {
     type Link = Link;
     type Answer = Standing;
 
-    async fn open(&self) -> Result<Link, Unheard> {
+    async fn open(&self) -> Result<Link, PollError> {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
         stream.forgive();
         if let Some(tls) = &self.upstream.tls {
             stream = match postgres::offers_tls(&mut stream).await? {
                 Some(true) => tls.upgrade(stream).await?,
                 Some(false) => {
-                    return Err(Unheard::Refuses(
+                    return Err(PollError::Refuses(
                         "upstream.tls is set, and the server does not offer TLS".into(),
                     ));
                 }
-                None => return Err(Unheard::Silent("the server takes no connection".into())),
+                None => return Err(PollError::Silent("the server takes no connection".into())),
             };
         }
         let mut connection = postgres::log_in(&self.login, stream).await?;
@@ -81,13 +81,13 @@ impl Member for Server {
         })
     }
 
-    async fn ask(&self, link: &mut Link) -> Result<Standing, Unheard> {
+    async fn ask(&self, link: &mut Link) -> Result<Standing, PollError> {
         let role = link.row(ROLE).await?;
         let replica = match (text(role.as_ref(), 0), text(role.as_ref(), 1)) {
             (Some("t"), _) => Some("it is a standby"),
             (Some("f"), Some("t")) => Some("default_transaction_read_only is on"),
             (Some("f"), Some("f")) => None,
-            _ => return Err(Unheard::Refuses("it doesn't answer like PostgreSQL".into())),
+            _ => return Err(PollError::Refuses("it doesn't answer like PostgreSQL".into())),
         };
         Ok(Standing {
             identity: text(role.as_ref(), 2).unwrap_or_default().to_owned(),
@@ -114,7 +114,7 @@ impl Link {
         Ok(self.rows(question).await?.next())
     }
 
-    async fn timeline(&mut self) -> Result<Option<Timeline>, Unheard> {
+    async fn timeline(&mut self) -> Result<Option<Timeline>, PollError> {
         if !self.shows_timeline {
             return Ok(None);
         }
@@ -134,7 +134,7 @@ impl Link {
     }
 }
 
-impl Line for Link {
+impl SqlConnection for Link {
     async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
         let rows = self.rows(sql).await.map_err(|error| match error.as_db_error() {
             Some(said) => Unanswered::because(said.message()),
@@ -150,15 +150,15 @@ fn text(row: Option<&SimpleQueryRow>, column: usize) -> Option<&str> {
     row?.try_get(column).ok()?
 }
 
-impl From<Error> for Unheard {
-    fn from(error: Error) -> Unheard {
+impl From<Error> for PollError {
+    fn from(error: Error) -> PollError {
         let cause = std::error::Error::source(&error);
         let is_of_network = error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>());
-        let text = Unheard::quoted(text_of(&error));
+        let text = PollError::quoted(text_of(&error));
         // The server starts, stops, or has no free connection.
         match is_of_network || has_class(&error, &["08", "40", "53", "57"]) {
-            true => Unheard::Silent(text),
-            false => Unheard::Refuses(format!(
+            true => PollError::Silent(text),
+            false => PollError::Refuses(format!(
                 "{text}; check upstream.username, upstream.password_file, the database in upstream.url, and pg_hba.conf"
             )),
         }

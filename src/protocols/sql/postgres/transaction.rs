@@ -10,7 +10,7 @@ use super::proof::Borrowed;
 use super::set::RESERVED;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::transaction::{Aside, Course, Failure, Move, Rest, Transaction, Transactional};
+use crate::protocols::sql::transaction::{Aside, Failure, Handling, Move, Rest, Transaction, Transactional};
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::postgres::{
@@ -98,11 +98,11 @@ impl Transactional for Postgres {
             return Ok(Move::Incomplete);
         };
         let goes = match transaction.decide(holder, &read)? {
-            Course::Harmless => Move::Harmless,
-            Course::Fenced { works } => Move::Fenced { works },
-            Course::Fails { failure, ends } => return Ok(fail(failure, ends)),
-            Course::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
-            Course::Late => return Ok(Move::After(Task::Refresh)),
+            Handling::Harmless => Move::Harmless,
+            Handling::Fenced { works } => Move::Fenced { works },
+            Handling::Fails { failure, ends } => return Ok(fail(failure, ends)),
+            Handling::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
+            Handling::Late => return Ok(Move::After(Task::Refresh)),
         };
         if start.is_some() {
             messages.note_sent(piece, &read);
@@ -178,12 +178,12 @@ impl Transactional for Postgres {
         proof::admit(holder, client, &mut line).await
     }
 
-    async fn glance(session: &mut Session<'_, Self>) -> Result<(), End> {
+    async fn check_new_cases(session: &mut Session<'_, Self>) -> Result<(), End> {
         let (mut line, holder, _) = Borrowed::of(session, None);
-        proof::glance(holder, &mut line).await
+        proof::check_new_cases(holder, &mut line).await
     }
 
-    async fn come_to_rest(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
+    async fn quiesce(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
         finish_batch(server, Some(failure)).await
     }
 

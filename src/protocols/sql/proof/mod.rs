@@ -1,10 +1,10 @@
 //! Proof for databases: who a session is at its server, and how the gate ends an old one and sees that it is gone.
 //!
-//! The questions go over a [`Line`]. That is a connection of `upstream.username`, or the connection of a client
-//! (`lookout.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
+//! The questions go over a [`SqlConnection`]. That is a connection of `upstream.username`, or the connection of a client
+//! (`check.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
 //! the session is gone is proof. `remote.rs` finds the databases where even that is none.
 
-mod lookout;
+mod check;
 mod remote;
 
 use std::collections::BTreeMap;
@@ -13,18 +13,18 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 
-pub(crate) use self::lookout::{admit, glance};
+pub(crate) use self::check::{admit, check_new_cases};
 pub(crate) use self::remote::{identify, parts_after_cancel};
 use super::Dialect;
-pub(crate) use super::identity::{Identity, Sight};
+pub(crate) use super::identity::{Identity, ProofState};
 use super::link::End;
 use crate::config::{Cover, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::PROOF_MAX;
-use crate::gate::upstream::Unheard;
+use crate::gate::upstream::PollError;
 
 /// A connection on which the gate can run statements of its own.
-pub(crate) trait Line: Send {
+pub(crate) trait SqlConnection: Send {
     /// Runs one statement. Returns the first column of each row.
     fn ask(&mut self, sql: &str) -> impl Future<Output = Result<Vec<String>, Unanswered>> + Send;
 
@@ -59,19 +59,19 @@ pub(crate) enum Unanswered {
 }
 
 /// A dialect's questions about sessions.
-pub(crate) trait Witness: Dialect {
+pub(crate) trait SessionQueries: Dialect {
     /// Asks for the names of the parts through which a session can give work to another process or server. Every user
     /// may run it.
     const REMOTE_PARTS: &'static str;
-    /// Whether its answer holds only for the line's database.
+    /// Whether its answer holds only for the connection's database.
     const HAS_PARTS_PER_DATABASE: bool;
 
-    /// Asks who the line's own session is.
-    fn identify(line: &mut impl Line) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
+    /// Asks who the connection's own session is.
+    fn identify(conn: &mut impl SqlConnection) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
 
-    /// Ends these sessions of the line's server, and gives a finding for each.
+    /// Ends these sessions of the connection's server, and gives a finding for each.
     fn end(
-        line: &mut impl Line,
+        conn: &mut impl SqlConnection,
         sessions: &[&Identity],
     ) -> impl Future<Output = Result<Vec<Finding>, Unanswered>> + Send;
 }
@@ -106,7 +106,7 @@ impl Unanswered {
     pub fn because(why: impl Display) -> Unanswered {
         Unanswered::Error {
             code: 0,
-            text: Unheard::quoted(why),
+            text: PollError::quoted(why),
         }
     }
 
@@ -127,7 +127,7 @@ impl From<End> for Unanswered {
 
 /// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
 /// database or else to the usual one.
-pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
     upstream: &Upstream,
     cases: &[Arc<Case>],
     cover: &Cover,
@@ -163,26 +163,30 @@ pub(crate) async fn prove<D: Witness, L: Line, F: Future<Output = Result<L, Unhe
     findings
 }
 
-async fn look_alone<D: Witness, L: Line>(
-    opening: impl Future<Output = Result<L, Unheard>>,
+async fn look_alone<D: SessionQueries, L: SqlConnection>(
+    opening: impl Future<Output = Result<L, PollError>>,
     cover: &Cover,
     cases: &[Arc<Case>],
 ) -> Result<Vec<Option<Finding>>, Arc<str>> {
     let opened = opening.await;
-    let mut line = opened.map_err(|why| format!("upstream.username can't log in: {why}"))?;
+    let mut conn = opened.map_err(|why| format!("upstream.username can't log in: {why}"))?;
     let looking = async {
-        let own = match D::identify(&mut line).await {
+        let own = match D::identify(&mut conn).await {
             Ok(own) => Ok(own),
             Err(unanswered) => Err(unanswered.into_reason()?),
         };
-        look::<D>(&mut line, &own, cover, cases).await
+        look::<D>(&mut conn, &own, cover, cases).await
     };
     looking.await.map_err(|_| BROKE.into())
 }
 
 /// Takes proof back if a session's database has got a part since the login. If the gate's user may not log in there,
 /// the record counts.
-async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, Unheard>>>(
+async fn look_into_databases<
+    D: SessionQueries,
+    L: SqlConnection,
+    F: Future<Output = Result<L, PollError>>,
+>(
     open: impl Fn(Option<&str>) -> F,
     cover: &Cover,
     cases: &[Arc<Case>],
@@ -196,10 +200,10 @@ async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, U
         }
     }
     for (database, places) in gone {
-        let Ok(mut line) = open(Some(&database)).await else {
+        let Ok(mut conn) = open(Some(&database)).await else {
             continue;
         };
-        let parts = remote::parts::<D>(&mut line).await.map_err(|_| BROKE)?;
+        let parts = remote::parts::<D>(&mut conn).await.map_err(|_| BROKE)?;
         if let Some(why) = cover.gap(&parts) {
             for at in places {
                 findings[at] = Some(Finding::Unprovable(NoProof::Uncovered(Arc::clone(&why))));
@@ -209,9 +213,9 @@ async fn look_into_databases<D: Witness, L: Line, F: Future<Output = Result<L, U
     Ok(())
 }
 
-/// One look at each case, over a line whose own session is `own`. `None` if the line is not free for a question.
-async fn look<D: Witness>(
-    line: &mut impl Line,
+/// One look at each case, over a connection whose own session is `own`. `None` if the connection is not free for a question.
+async fn look<D: SessionQueries>(
+    conn: &mut impl SqlConnection,
     own: &Result<Identity, Arc<str>>,
     cover: &Cover,
     cases: &[Arc<Case>],
@@ -221,7 +225,7 @@ async fn look<D: Witness>(
             own.as_ref().map_err(Arc::clone)?,
             Identity::of(case).ok_or(UNKNOWN)?,
         );
-        // Another line has seen a part that this one can't see.
+        // Another connection has seen a part that this one can't see.
         if let Some(Finding::Unprovable(why @ NoProof::Uncovered(_))) = case.finding()
             && other.database != own.database
             && other.format == FORMAT
@@ -235,14 +239,14 @@ async fn look<D: Witness>(
     let identities: Vec<_> = cases.iter().map(here).collect();
     let sessions: Vec<&Identity> = identities.iter().flatten().collect();
     let mut found = Vec::new();
-    if !sessions.is_empty() && line.is_free() {
-        found = match D::end(line, &sessions).await {
+    if !sessions.is_empty() && conn.is_free() {
+        found = match D::end(conn, &sessions).await {
             Ok(found) => found,
             Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?.into()); sessions.len()],
         };
         let database = own.as_ref().ok().and_then(|own| own.database.as_ref());
-        weigh::<D>(line, database, cover, &sessions, &mut found).await?;
-        line.tidy().await?;
+        revoke_if_uncovered::<D>(conn, database, cover, &sessions, &mut found).await?;
+        conn.tidy().await?;
     }
     let mut found = found.into_iter();
     let finding = |identity| match identity {
@@ -252,9 +256,9 @@ async fn look<D: Witness>(
     Ok(identities.into_iter().map(finding).collect())
 }
 
-/// Takes proof back for the sessions whose work may outlive them. `database` is that of the line.
-async fn weigh<D: Witness>(
-    line: &mut impl Line,
+/// Takes proof back for the sessions whose work may outlive them. `database` is that of the connection.
+async fn revoke_if_uncovered<D: SessionQueries>(
+    conn: &mut impl SqlConnection,
     database: Option<&String>,
     cover: &Cover,
     sessions: &[&Identity],
@@ -269,7 +273,7 @@ async fn weigh<D: Witness>(
             None if session.database.as_ref() != database => None,
             None => {
                 if gap_here.is_none() {
-                    gap_here = Some(cover.gap(&remote::parts::<D>(line).await?));
+                    gap_here = Some(cover.gap(&remote::parts::<D>(conn).await?));
                 }
                 gap_here.clone().flatten().map(NoProof::Uncovered)
             }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{FORMAT, FORMAT_UNCOVERED, Identity, Line, Sight, Unanswered, Witness, lookout};
+use super::{
+    FORMAT, FORMAT_UNCOVERED, Identity, ProofState, SessionQueries, SqlConnection, Unanswered, check,
+};
 use crate::config::Cover;
 use crate::gate::upstream::Conn;
 use crate::protocols::sql::Dialect;
@@ -42,25 +44,25 @@ impl Remote {
 ///
 /// # Errors
 /// The connection broke.
-pub(crate) async fn identify<D: Witness>(
+pub(crate) async fn identify<D: SessionQueries>(
     holder: &mut Holder<'_, D>,
-    line: &mut impl Line,
+    conn: &mut impl SqlConnection,
     obstacle: Option<&str>,
 ) -> Result<(), End> {
     // Also without proof, because an interrupted statement needs it too.
     if holder.rule().is_some() && obstacle.is_none() {
-        holder.remote.parts = holder.in_time(parts::<D>(line)).await?;
+        holder.remote.parts = holder.in_time(parts::<D>(conn)).await?;
         holder.warn_of_gap();
         if !D::records_sessions(&holder.gate().settings.options) {
-            return holder.in_time(line.tidy()).await;
+            return holder.in_time(conn.tidy()).await;
         }
     }
-    lookout::identify(holder, line, obstacle).await
+    check::identify(holder, conn, obstacle).await
 }
 
-/// The names of these parts in the line's database.
-pub(super) async fn parts<D: Witness>(line: &mut impl Line) -> Result<Vec<String>, End> {
-    match line.ask(D::REMOTE_PARTS).await {
+/// The names of these parts in the connection's database.
+pub(super) async fn parts<D: SessionQueries>(conn: &mut impl SqlConnection) -> Result<Vec<String>, End> {
+    match conn.ask(D::REMOTE_PARTS).await {
         Ok(parts) => Ok(parts),
         Err(Unanswered::Error { .. }) => Ok(vec![Cover::UNLISTED.into()]),
         Err(Unanswered::Broken(end)) => Err(end),
@@ -68,9 +70,11 @@ pub(super) async fn parts<D: Witness>(line: &mut impl Line) -> Result<Vec<String
 }
 
 /// The same after a request to cancel, which may still hit the question. Empty if the server refuses it twice.
-pub(crate) async fn parts_after_cancel<D: Witness>(line: &mut impl Line) -> Result<Vec<String>, End> {
+pub(crate) async fn parts_after_cancel<D: SessionQueries>(
+    conn: &mut impl SqlConnection,
+) -> Result<Vec<String>, End> {
     for _ in 0..2 {
-        match line.ask(D::REMOTE_PARTS).await {
+        match conn.ask(D::REMOTE_PARTS).await {
             Ok(parts) => return Ok(parts),
             Err(unanswered) => unanswered.into_reason()?,
         };
@@ -93,7 +97,7 @@ impl<D: Dialect> Holder<'_, D> {
         let identity = Identity {
             format: self.gap().map_or(FORMAT, |_| FORMAT_UNCOVERED),
             remote_parts: self.remote.parts.clone(),
-            ..Sight::identity(self)?
+            ..ProofState::identity(self)?
         };
         serde_json::to_string(&identity).ok()
     }

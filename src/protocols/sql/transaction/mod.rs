@@ -13,11 +13,11 @@ use std::task::Poll;
 use tokio::time::timeout;
 
 pub(crate) use self::aside::{Aside, put_before};
-pub(crate) use self::state::{Course, Failure, Trace, Transaction};
+pub(crate) use self::state::{Failure, Handling, Trace, Transaction};
 use super::Dialect;
 use super::holder::Holder;
 use super::link::{End, Link};
-use super::proof::Sight;
+use super::proof::ProofState;
 use super::session::{Relay, Session};
 use crate::marks::keeper::{Flight, LapseWaiter};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
@@ -71,13 +71,13 @@ pub(crate) trait Transactional: Dialect {
     ) -> impl Future<Output = Result<Flight<'k>, End>> + Send;
 
     /// Looks at new cases before a transaction begins, if that may not be possible when its token comes.
-    fn glance(_session: &mut Session<'_, Self>) -> impl Future<Output = Result<(), End>> + Send {
+    fn check_new_cases(_session: &mut Session<'_, Self>) -> impl Future<Output = Result<(), End>> + Send {
         async { Ok(()) }
     }
 
     /// Reads the answers to all that the server has got, and breaks off what the client has not finished. The error
     /// of a cancelled statement becomes `failure`.
-    fn come_to_rest(
+    fn quiesce(
         aside: &mut Aside<'_, Self::Conversation>,
         failure: &Failure,
     ) -> impl Future<Output = Result<Rest, End>> + Send;
@@ -272,10 +272,10 @@ impl<C: Conversation> Transactions<C> {
             }
             Move::Harmless if session.flight.is_some() => {}
             Move::Harmless => {
-                if Sight::has_news(&session.holder) {
-                    Box::pin(D::glance(session)).await?;
+                if ProofState::has_news(&session.holder) {
+                    Box::pin(D::check_new_cases(session)).await?;
                 }
-                session.fly(Flight::unfenced(), true);
+                session.begin_flight(Flight::unfenced(), true);
             }
             Move::Fenced { works } => {
                 if !session.is_fenced() {
@@ -289,7 +289,7 @@ impl<C: Conversation> Transactions<C> {
                         false => D::admit(session, &self.transaction).await?,
                     };
                     session.holder.record(&flight, &mut session.record).await?;
-                    session.fly(flight, false);
+                    session.begin_flight(flight, false);
                 }
                 self.transaction.bind(works);
             }

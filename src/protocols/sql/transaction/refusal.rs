@@ -50,7 +50,7 @@ impl<C: Conversation> Transactions<C> {
                 failure = of_unknown_effect(&failure);
             }
         }
-        let Some((rest, mut is_calm)) = come_to_rest(session, &failure).await else {
+        let Some((rest, mut is_calm)) = quiesce(session, &failure).await else {
             return Err(end);
         };
         let patience = session.holder.gate().settings.response_timeout;
@@ -103,10 +103,7 @@ impl<C: Conversation> Transactions<C> {
 
 /// Cancels the session's statements until the server has answered them. The flag says that no request to cancel is
 /// still on its way: it could hit the connection's next user.
-async fn come_to_rest<D: Transactional>(
-    session: &mut Session<'_, D>,
-    failure: &Failure,
-) -> Option<(Rest, bool)> {
+async fn quiesce<D: Transactional>(session: &mut Session<'_, D>, failure: &Failure) -> Option<(Rest, bool)> {
     let (dialect, gate) = (&session.dialect, session.holder.gate());
     let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
     let Link {
@@ -115,7 +112,7 @@ async fn come_to_rest<D: Transactional>(
     let mut aside = Aside::new(server, conversation, &mut session.answer_len);
     let has_ended = Notify::new();
     let reading = async {
-        let rest = D::come_to_rest(&mut aside, failure).await;
+        let rest = D::quiesce(&mut aside, failure).await;
         has_ended.notify_one();
         rest.ok()
     };

@@ -74,7 +74,7 @@ type Values = [(Vec<u8>, Vec<u8>)];
 
 /// What happens to a message.
 #[derive(Debug)]
-pub(crate) enum Course {
+pub(crate) enum Handling {
     /// It changes no data, and goes to the server as it is.
     Harmless,
     /// It goes to the server under the transaction's fences.
@@ -126,7 +126,7 @@ impl Transaction {
         &mut self,
         holder: &mut Holder<'_, D>,
         message: &Message,
-    ) -> Result<Course, End> {
+    ) -> Result<Handling, End> {
         if let Some(course) = self.after_refusal(message) {
             return Ok(course);
         }
@@ -158,7 +158,7 @@ impl Transaction {
                 Step::Sets(set) => {
                     match self.present(holder, set) {
                         Err(refusal) if !self.is_open => {
-                            return Ok(Course::Outside(refusal));
+                            return Ok(Handling::Outside(refusal));
                         }
                         Err(refusal) => holder.object(refusal)?,
                         Ok(()) => {}
@@ -177,31 +177,31 @@ impl Transaction {
                 _ => false,
             };
         if self.is_bound() {
-            return Ok(Course::Fenced { works });
+            return Ok(Handling::Fenced { works });
         }
         let has_all = || holder.rule().is_some_and(|rule| rule.has_all(holder.login()));
         if !works && (self.presented.is_empty() || !has_all()) {
             self.queued = past;
-            return Ok(Course::Harmless);
+            return Ok(Handling::Harmless);
         }
         Ok(
             match self.sent.has_snapshot && holder.has_token() && holder.is_enforced() {
-                true => Course::Late,
-                false => Course::Fenced { works },
+                true => Handling::Late,
+                false => Handling::Fenced { works },
             },
         )
     }
 
     /// Only a rollback leads out of a refused transaction without an error.
-    fn after_refusal(&mut self, message: &Message) -> Option<Course> {
+    fn after_refusal(&mut self, message: &Message) -> Option<Handling> {
         let (Phase::Refused(failure) | Phase::Owing(failure)) = &self.phase else {
             return None;
         };
         let (failure, ends) = match message {
-            Message::Nothing => return Some(Course::Harmless),
+            Message::Nothing => return Some(Handling::Harmless),
             _ if self.owed().is_some() => (failure, false),
             Message::Prepares(steps) if matches!(steps[..], [Step::Commit | Step::Rollback, ..]) => {
-                return Some(Course::Harmless);
+                return Some(Handling::Harmless);
             }
             Message::Runs(steps) => match steps[..] {
                 [Step::ImplicitCommit, ..] if !failure.is_told => (failure, false),
@@ -216,7 +216,7 @@ impl Transaction {
             Message::Prepares(_) | Message::Hides(_) | Message::Detaches => (failure, false),
         };
         let failure = failure.clone();
-        Some(Course::Fails { failure, ends })
+        Some(Handling::Fails { failure, ends })
     }
 
     /// Takes the value of one of the gate's names. Other names pass.
@@ -311,7 +311,7 @@ impl Transaction {
         (self.sent.has_snapshot, self.queued.has_snapshot) = (false, false);
     }
 
-    /// The client has got the error of [`Course::Fails`].
+    /// The client has got the error of [`Handling::Fails`].
     pub fn note_told(&mut self) {
         match &mut self.phase {
             Phase::Refused(failure) => failure.is_told = true,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Identity, Line, Sight, Witness, look};
+use super::{Identity, ProofState, SessionQueries, SqlConnection, look};
 use crate::config::Cover;
 use crate::decide::proof::{Case, Checker, Finding, NoProof};
 use crate::decide::rules::verdict::Verdict;
@@ -23,10 +23,10 @@ use crate::protocols::sql::Dialect;
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
 
-impl Sight {
+impl ProofState {
     /// The session's identity for its record. The first connection without one says why in the log.
     pub(super) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<Identity> {
-        let why = match holder.sight.own.as_ref()? {
+        let why = match holder.proof_state.own.as_ref()? {
             Ok(identity) => return Some(Identity::clone(identity)),
             Err(why) => why,
         };
@@ -45,7 +45,7 @@ impl Sight {
     /// Whether a case has opened since the session's last look.
     #[inline]
     pub fn has_news<D: Dialect>(holder: &Holder<'_, D>) -> bool {
-        holder.sight.seen != holder.standing().1.cases().count()
+        holder.proof_state.seen != holder.standing().1.cases().count()
     }
 }
 
@@ -53,9 +53,9 @@ impl Sight {
 ///
 /// # Errors
 /// The connection broke.
-pub(super) async fn identify<D: Witness>(
+pub(super) async fn identify<D: SessionQueries>(
     holder: &mut Holder<'_, D>,
-    line: &mut impl Line,
+    conn: &mut impl SqlConnection,
     obstacle: Option<&str>,
 ) -> Result<(), End> {
     let gate = holder.gate();
@@ -69,13 +69,13 @@ pub(super) async fn identify<D: Witness>(
         if let Some(why) = obstacle {
             return Ok(Err(why.into()));
         }
-        let own = match D::identify(line).await {
+        let own = match D::identify(conn).await {
             Ok(own) => Ok(Box::new(Identity { server, ..own })),
             Err(unanswered) => Err(unanswered.into_reason()?),
         };
-        line.tidy().await.map(|()| own)
+        conn.tidy().await.map(|()| own)
     };
-    holder.sight.own = Some(holder.in_time(asking).await?);
+    holder.proof_state.own = Some(holder.in_time(asking).await?);
     Ok(())
 }
 
@@ -83,49 +83,52 @@ pub(super) async fn identify<D: Witness>(
 ///
 /// # Errors
 /// The connection broke.
-pub(crate) async fn glance<D: Witness>(holder: &mut Holder<'_, D>, line: &mut impl Line) -> Result<(), End> {
-    if Sight::has_news(holder) && line.is_free() {
-        let mut lookout = Lookout::new(holder);
-        Box::pin(lookout.first_look::<D>(line)).await?;
-        holder.sight.seen = lookout.seen;
+pub(crate) async fn check_new_cases<D: SessionQueries>(
+    holder: &mut Holder<'_, D>,
+    conn: &mut impl SqlConnection,
+) -> Result<(), End> {
+    if ProofState::has_news(holder) && conn.is_free() {
+        let mut check = SessionCheck::new(holder);
+        Box::pin(check.first_look::<D>(conn)).await?;
+        holder.proof_state.seen = check.seen;
     }
     Ok(())
 }
 
-/// [`Holder::admit`] for a session whose connection to the server is `line`.
+/// [`Holder::admit`] for a session whose connection to the server is `conn`.
 ///
 /// # Errors
 /// The session may not run a statement.
-pub(crate) async fn admit<'k, D: Witness>(
+pub(crate) async fn admit<'k, D: SessionQueries>(
     holder: &mut Holder<'k, D>,
     client: &Stream,
-    line: &mut impl Line,
+    conn: &mut impl SqlConnection,
 ) -> Result<Flight<'k>, End> {
     // The fences that count are those of the latest rules.
     holder.take_new_rules();
     let (_, keeper, claims) = holder.standing();
     let may_wait = claims.verdict() == Verdict::Compare && keeper.quick(&asks_of(claims), false).is_none();
-    match may_wait || Sight::has_news(holder) && holder.has_token() {
-        true => Box::pin(admit_looking(holder, client, line)).await,
+    match may_wait || ProofState::has_news(holder) && holder.has_token() {
+        true => Box::pin(admit_looking(holder, client, conn)).await,
         false => holder.admit(client).await,
     }
 }
 
-async fn admit_looking<'k, D: Witness>(
+async fn admit_looking<'k, D: SessionQueries>(
     holder: &mut Holder<'k, D>,
     client: &Stream,
-    line: &mut impl Line,
+    conn: &mut impl SqlConnection,
 ) -> Result<Flight<'k>, End> {
     // Without a token, the client's next statement could be one that asks about its last one.
-    let (mut lookout, looks) = (Lookout::new(holder), holder.has_token());
+    let (mut check, looks) = (SessionCheck::new(holder), holder.has_token());
     if looks {
-        if Sight::has_news(holder) {
-            lookout.keeper.cases().demand(&lookout.upstream);
-            lookout.keeper.cases().opened.notify_waiters();
+        if ProofState::has_news(holder) {
+            check.keeper.cases().demand(&check.upstream);
+            check.keeper.cases().opened.notify_waiters();
         }
-        lookout.first_look::<D>(line).await?;
-        holder.sight.seen = lookout.seen;
-        lookout.keeper.cases().checkers.add(&lookout.checker);
+        check.first_look::<D>(conn).await?;
+        holder.proof_state.seen = check.seen;
+        check.keeper.cases().checkers.add(&check.checker);
     }
     let admitted = {
         let mut admitting = pin!(holder.admit(client));
@@ -133,26 +136,26 @@ async fn admit_looking<'k, D: Witness>(
             if let Ok(admitted) = timeout(ROUND, &mut admitting).await {
                 break admitted;
             }
-            let working = timeout(lookout.patience, line.meanwhile());
+            let working = timeout(check.patience, conn.meanwhile());
             working.await.map_err(End::unreachable)??;
             if looks {
-                lookout.look_again::<D>(line).await?;
+                check.look_again::<D>(conn).await?;
             }
         }
     };
-    if looks && admitted.is_ok() && lookout.seen != lookout.keeper.cases().count() {
+    if looks && admitted.is_ok() && check.seen != check.keeper.cases().count() {
         // Another gate has raised the mark, and this one has only heard of the session with its join.
-        lookout.first_look::<D>(line).await?;
+        check.first_look::<D>(conn).await?;
     }
-    if admitted.is_err() && !line.is_free() {
+    if admitted.is_err() && !conn.is_free() {
         // The session's next transaction looks before it begins.
-        holder.sight.seen = 0;
+        holder.proof_state.seen = 0;
     }
     admitted
 }
 
 /// The looks of one session.
-struct Lookout {
+struct SessionCheck {
     keeper: Arc<Keeper>,
     upstream: String,
     checker: Arc<Checker>,
@@ -165,11 +168,11 @@ struct Lookout {
     pause: Duration,
 }
 
-impl Lookout {
-    fn new<D: Dialect>(holder: &Holder<'_, D>) -> Lookout {
+impl SessionCheck {
+    fn new<D: Dialect>(holder: &Holder<'_, D>) -> SessionCheck {
         let ((_, keeper, claims), gate) = (holder.standing(), holder.gate());
-        let own = holder.sight.own.clone();
-        Lookout {
+        let own = holder.proof_state.own.clone();
+        SessionCheck {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
             checker: Checker::at(gate.listener.upstream.to_string()),
@@ -183,13 +186,13 @@ impl Lookout {
         }
     }
 
-    /// A session that was ended just now gets a moment to go, because this line may not be free again.
-    async fn first_look<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
+    /// A session that was ended just now gets a moment to go, because this connection may not be free again.
+    async fn first_look<D: SessionQueries>(&mut self, conn: &mut impl SqlConnection) -> Result<(), End> {
         let mut cases = self.unresolved();
         let mut fresh = cases.clone();
         fresh.retain(|case| case.finding().is_none());
         for _ in 0..LINGERS {
-            self.look::<D>(line, cases, false).await?;
+            self.look::<D>(conn, cases, false).await?;
             fresh.retain(|case| case.finding() == Some(Finding::Alive));
             if fresh.is_empty() {
                 break;
@@ -200,7 +203,7 @@ impl Lookout {
         Ok(())
     }
 
-    async fn look_again<D: Witness>(&mut self, line: &mut impl Line) -> Result<(), End> {
+    async fn look_again<D: SessionQueries>(&mut self, conn: &mut impl SqlConnection) -> Result<(), End> {
         if self.seen != self.keeper.cases().count() {
             self.pause = Duration::ZERO;
         }
@@ -210,19 +213,19 @@ impl Lookout {
         let cases = self.unresolved();
         let is_held = |name: &String| self.keeper.awaited(name).is_some();
         let has_last_word = !cases.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
-        self.look::<D>(line, cases, has_last_word).await?;
+        self.look::<D>(conn, cases, has_last_word).await?;
         (self.looked_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));
         Ok(())
     }
 
     /// Another user may see what this one can't. So only with `has_last_word`, a case is left to the time.
-    async fn look<D: Witness>(
+    async fn look<D: SessionQueries>(
         &self,
-        line: &mut impl Line,
+        conn: &mut impl SqlConnection,
         cases: Vec<Arc<Case>>,
         has_last_word: bool,
     ) -> Result<(), End> {
-        let looking = timeout(self.patience, look::<D>(line, &self.own, &self.cover, &cases));
+        let looking = timeout(self.patience, look::<D>(conn, &self.own, &self.cover, &cases));
         let findings = looking.await.map_err(End::unreachable)??;
         let counts =
             |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(NoProof::Unseen(_)));
@@ -306,7 +309,7 @@ impl Lookout {
     }
 }
 
-impl Drop for Lookout {
+impl Drop for SessionCheck {
     fn drop(&mut self) {
         let mut owed = self.keeper.cases().unresolved();
         owed.retain(|case| self.checker.owes(case));
