@@ -36,16 +36,9 @@ impl<L: Send + Sync + 'static> Credentials<L> {
         allow: Option<Allow>,
         make: impl Fn(&SecretFiles<'_>) -> Result<L, Unfit> + Send + Sync + 'static,
     ) -> Option<Self> {
-        match FromFiles::new(files, move |contents| Ok((make(&SecretFiles(contents))?, None))) {
-            Ok(files) => Some(Credentials {
-                files: Arc::new(files.only_when_steady()),
-                allow,
-            }),
-            Err(Unfit { key, what }) => {
-                reader.problem(places.value(key), format!("{}: {what}", places.path(key)));
-                None
-            }
-        }
+        let loaded = FromFiles::new(files, move |contents| Ok((make(&SecretFiles(contents))?, None)));
+        let files = Arc::new(super::tls::report(reader, places, loaded)?.only_when_steady());
+        Some(Credentials { files, allow })
     }
 
     /// The login that is in use now.

@@ -158,16 +158,10 @@ impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
             let path = format!("{}.{}", item.path, entry.key);
             let item = Item::new(&entry.node, entry.at, path.clone()).as_what("one value");
             let value = V::read(reader, &item);
-            match (K::parse(&entry.key), value) {
-                (Ok(key), Some(value)) => pairs.push((
-                    Placed {
-                        at: entry.at,
-                        value: key,
-                    },
-                    value,
-                )),
-                (Ok(_), None) => {}
-                (Err(message), _) => reader.problem(entry.at, format!("{path}: {message}")),
+            let at = entry.at;
+            match K::parse(&entry.key) {
+                Ok(key) => pairs.extend(value.map(|value| (Placed { at, value: key }, value))),
+                Err(message) => reader.problem(at, format!("{path}: {message}")),
             }
         }
         Some(pairs)

@@ -160,10 +160,7 @@ impl LockKeys {
             } else {
                 continue;
             };
-            reader.warn(
-                self.places.value(key),
-                format!("{}: {warning}", self.places.path(key)),
-            );
+            reader.warn_at_value(&self.places, key, Some(warning.into()));
         }
     }
 
@@ -176,11 +173,8 @@ impl LockKeys {
             ("password_file", self.password_file.is_some()),
         ] {
             if is_set {
-                let message = format!(
-                    "{} needs a lock service; add its url, or remove this key",
-                    places.path(key)
-                );
-                reader.problem(places.key(key), message);
+                let message = "needs a lock service; add its url, or remove this key";
+                reader.problem_at_key(places, key, message);
             }
         }
         reader.shown.push((places.path("watch"), false.into()));

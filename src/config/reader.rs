@@ -148,6 +148,16 @@ impl Reader {
         self.problems.add(at, message.into());
     }
 
+    /// Reports a key that doesn't fit the others. Its path is the subject of `predicate`.
+    pub(crate) fn problem_at_key(&mut self, places: &Places, name: &str, predicate: &str) {
+        self.problem(places.key(name), format!("{} {predicate}", places.path(name)));
+    }
+
+    /// Reports what is wrong with a key's value.
+    pub(crate) fn problem_at_value(&mut self, places: &Places, name: &str, message: &str) {
+        self.problem(places.value(name), format!("{}: {message}", places.path(name)));
+    }
+
     /// Warns of a value that is allowed, but risky.
     pub fn warn(&mut self, at: At, message: impl Into<String>) {
         self.warnings.add(at, message.into());
@@ -291,7 +301,7 @@ impl Reader {
 
     /// What was made of a key's value. An error is reported at the place of that value.
     pub fn made<T>(&mut self, places: &Places, name: &str, made: Result<T, String>) -> Option<T> {
-        made.map_err(|message| self.problem(places.value(name), format!("{}: {message}", places.path(name))))
+        made.map_err(|message| self.problem_at_value(places, name, &message))
             .ok()
     }
 

@@ -279,11 +279,8 @@ pub fn fences_of<R, T, F: Section>(
         }
         (_, _, Some(_)) => {
             let key = places.first_of(&["resource", "token"]).unwrap_or("resource");
-            let message = format!(
-                "{} can't be used together with fences; move it into the list",
-                places.path(key)
-            );
-            reader.problem(places.key(key), message);
+            let message = "can't be used together with fences; move it into the list";
+            reader.problem_at_key(places, key, message);
             None
         }
         (resource, _, None) => {
@@ -307,11 +304,7 @@ fn check_denial(reader: &mut Reader, places: &Places) {
         "forget_after",
     ];
     if let Some(key) = places.first_of(&useless) {
-        let path = places.path(key);
-        reader.problem(
-            places.key(key),
-            format!("{path} has no effect with action: deny; leave it out"),
-        );
+        reader.problem_at_key(places, key, "has no effect with action: deny; leave it out");
     }
 }
 

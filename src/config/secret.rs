@@ -22,22 +22,12 @@ fn inline(text: &str) -> Result<Secret, String> {
 
 /// Reads the secret in the file that a key names. `None` means that a problem was reported.
 pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) -> Option<Secret> {
-    match read_secret(path) {
-        Ok(secret) => {
-            if secret.bytes() < BYTES_FEW {
-                let message = format!(
-                    "{}: the secret has less than {BYTES_FEW} characters and can be guessed",
-                    places.path(name)
-                );
-                reader.warn(places.value(name), message);
-            }
-            Some(secret)
-        }
-        Err(message) => {
-            reader.problem(places.value(name), format!("{}: {message}", places.path(name)));
-            None
-        }
+    let secret = reader.made(places, name, read_secret(path))?;
+    if secret.bytes() < BYTES_FEW {
+        let message = format!("the secret has less than {BYTES_FEW} characters and can be guessed");
+        reader.warn_at_value(places, name, Some(message));
     }
+    Some(secret)
 }
 
 /// Reads the password of another service: one line, which may have spaces and accents.
@@ -93,10 +83,7 @@ pub(super) fn check_readable(reader: &mut Reader, places: &Places, name: &str, p
     if let Some(path) = path
         && let Err(error) = std::fs::File::open(path).and_then(|mut file| file.read(&mut [0]))
     {
-        let (key, file) = (places.path(name), path.display());
-        reader.problem(
-            places.value(name),
-            format!("{key}: {file}: the file can't be read: {error}"),
-        );
+        let message = format!("{}: the file can't be read: {error}", path.display());
+        reader.problem_at_value(places, name, &message);
     }
 }

@@ -45,10 +45,7 @@ impl SentinelKeys {
         let first = places.first_of(&["sentinel_username", "sentinel_password_file", "sentinel_tls"]);
         if let Some(key) = first.filter(|_| !url.names_several()) {
             let right = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
-            reader.problem(
-                places.key(key),
-                format!("{} needs a url such as {right}", places.path(key)),
-            );
+            reader.problem_at_key(places, key, &format!("needs a url such as {right}"));
             return None;
         }
         let login = match (&self.sentinel_username, &self.sentinel_password_file) {
@@ -58,11 +55,8 @@ impl SentinelKeys {
             )),
             (None, None) => None,
             (Some(_), None) => {
-                let message = format!(
-                    "{} needs a sentinel_password_file too",
-                    places.path("sentinel_username")
-                );
-                reader.problem(places.key("sentinel_username"), message);
+                let message = "needs a sentinel_password_file too";
+                reader.problem_at_key(places, "sentinel_username", message);
                 return None;
             }
         };

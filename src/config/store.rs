@@ -177,8 +177,7 @@ impl StoreKeys {
         }
         reader.hide(&self.places, names);
         for name in names.iter().filter(|name| self.places.has(name)) {
-            let message = format!("{} is for kind: {word}", self.places.path(name));
-            reader.problem(self.places.key(name), message);
+            reader.problem_at_key(&self.places, name, &format!("is for kind: {word}"));
         }
     }
 
@@ -254,8 +253,7 @@ impl StoreKeys {
                 let key = places
                     .first_of(&["password", "password_file"])
                     .unwrap_or("password");
-                let message = format!("{} needs username too", places.path(key));
-                reader.problem(places.key(key), message);
+                reader.problem_at_key(places, key, "needs username too");
                 None
             }
             (Some(_), None) => {

@@ -37,12 +37,7 @@ pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> 
             reader.made(places, "path", decided)?
         }
     };
-    if let Some(warning) = warning {
-        reader.warn(
-            places.value("path"),
-            format!("{}: {warning}", places.path("path")),
-        );
-    }
+    reader.warn_at_value(places, "path", warning);
     if folder != written {
         reader.hide(places, &["path"]);
         let shown = folder.display().to_string();

@@ -2,13 +2,13 @@
 //! is reported with its line and column.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::kinds::Optional;
 use super::reader::{Places, Reader};
 use super::several::SENTINELS_WITH_TLS;
 use super::url::{Target, Url};
 use super::values::{File, Text};
+use crate::base::clock::wall_ms;
 use crate::net::{ClientFiles, ClientTls, ServerFiles, ServerTls, Unfit, Watched};
 use crate::section;
 
@@ -71,8 +71,7 @@ impl ClientTlsKeys {
             (Some(_), None) => ("cert_file", "key_file"),
             (None, Some(_)) => ("key_file", "cert_file"),
         };
-        let message = format!("{} needs {lacks} too", self.places.path(there));
-        reader.problem(self.places.key(there), message);
+        reader.problem_at_key(&self.places, there, &format!("needs {lacks} too"));
         None
     }
 
@@ -88,8 +87,7 @@ impl ClientTlsKeys {
         let loaded = match ClientTls::load(files, self.server_name.as_deref().unwrap_or(host)) {
             // The name comes from the URL, so the problem is reported there.
             Err(unfit) if unfit.key == "server_name" && self.server_name.is_none() => {
-                let message = format!("{}: {}", above.path("url"), unfit.what);
-                reader.problem(above.value("url"), message);
+                reader.problem_at_value(above, "url", &unfit.what);
                 return None;
             }
             loaded => loaded,
@@ -128,11 +126,10 @@ pub(super) fn towards(
                 "https:// or tcp://"
             };
             let message = format!(
-                "{} is for a backend with {secure}, and {} has another scheme",
-                above.path("tls"),
+                "is for a backend with {secure}, and {} has another scheme",
                 above.path("url")
             );
-            reader.problem(above.key("tls"), message);
+            reader.problem_at_key(above, "tls", &message);
             return None;
         }
     };
@@ -171,25 +168,16 @@ impl ClientTlsKeys {
     }
 }
 
-fn report<T>(reader: &mut Reader, places: &Places, loaded: Result<T, Unfit>) -> Option<T> {
+pub(super) fn report<T>(reader: &mut Reader, places: &Places, loaded: Result<T, Unfit>) -> Option<T> {
     loaded
-        .map_err(|unfit| {
-            let message = format!("{}: {}", places.path(unfit.key), unfit.what);
-            reader.problem(places.value(unfit.key), message);
-        })
+        .map_err(|unfit| reader.problem_at_value(places, unfit.key, &unfit.what))
         .ok()
 }
 
 fn warn_if_expired(reader: &mut Reader, places: &Places, tls: &dyn Watched) {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_secs());
-    let Some(not_after) = tls.not_after() else { return };
-    if not_after < i64::try_from(now).unwrap_or(i64::MAX) {
-        let message = format!(
-            "{}: the certificate has expired; whoever checks it will refuse it",
-            places.path("cert_file")
-        );
-        reader.warn(places.value("cert_file"), message);
+    let now = (wall_ms() / 1000).cast_signed();
+    if tls.not_after().is_some_and(|not_after| not_after < now) {
+        let message = "the certificate has expired; whoever checks it will refuse it";
+        reader.warn_at_value(places, "cert_file", Some(message.into()));
     }
 }

@@ -36,6 +36,11 @@ impl<K: Lint> Kind for Linted<K> {
 }
 
 impl Reader {
+    /// Warns at the place of a key.
+    pub(crate) fn warn_at_key(&mut self, places: &Places, name: &str, warning: &str) {
+        self.warn(places.key(name), format!("{}: {warning}", places.path(name)));
+    }
+
     /// Warns at the place of a key's value, if there is a warning.
     pub(crate) fn warn_at_value(&mut self, places: &Places, name: &str, warning: Option<String>) {
         if let Some(warning) = warning {

@@ -227,11 +227,8 @@ impl MatchKeys {
             return None;
         }
         if self.keys.is_some() && self.undeclared_keys {
-            let path = places.path("undeclared_keys");
-            let message = format!(
-                "{path} matches commands without keys, so it can't be used together with keys; make it a rule of its own"
-            );
-            reader.problem(places.key("undeclared_keys"), message);
+            let message = "matches commands without keys, so it can't be used together with keys; make it a rule of its own";
+            reader.problem_at_key(places, "undeclared_keys", message);
             return None;
         }
         Some(self)
@@ -360,8 +357,7 @@ fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<
         })),
         (None, None) => Some(None),
         (Some(_), None) => {
-            let message = format!("{} needs a password_file too", keys.places.path("username"));
-            reader.problem(keys.places.key("username"), message);
+            reader.problem_at_key(&keys.places, "username", "needs a password_file too");
             None
         }
     }

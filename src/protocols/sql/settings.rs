@@ -208,8 +208,7 @@ impl ServerKeys {
     pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<Secret> {
         let places = &self.places;
         if !places.has("username") && places.has("password_file") {
-            let message = format!("{} needs a username too", places.path("password_file"));
-            reader.problem(places.key("password_file"), message);
+            reader.problem_at_key(places, "password_file", "needs a username too");
         } else if !places.has("username") && self.url.names_several() {
             let message = format!(
                 "{} names several servers, and fencegate has to ask them which one takes writes; add username and \
@@ -269,10 +268,7 @@ impl FenceKeys {
         form.check_step(reader);
         let token = source.check(reader)?;
         if strip && (token.field != LoginField::User || reader.protocol() != "mysql") {
-            reader.problem(
-                places.key("strip"),
-                format!("{} needs user: true and protocol: mysql", places.path("strip")),
-            );
+            reader.problem_at_key(&places, "strip", "needs user: true and protocol: mysql");
         }
         let resource = match self.resource {
             Either::Value(template) => template,
@@ -364,10 +360,7 @@ impl RuleKeys {
             }
             Scope::Transaction => return,
         };
-        reader.problem(
-            self.places.key(key),
-            format!("{} {problem}", self.places.path(key)),
-        );
+        reader.problem_at_key(&self.places, key, problem);
     }
 
     fn build(&self, fences: Box<[DatabaseFence]>, terms: RuleTerms) -> DatabaseRule {
@@ -423,9 +416,6 @@ pub fn check<O>(
 /// Reports keys that the listener's protocol doesn't have.
 fn only_for(protocol: &str, reader: &mut Reader, places: &Places, keys: &[&str]) {
     if let Some(key) = places.first_of(keys).filter(|_| reader.protocol() != protocol) {
-        reader.problem(
-            places.key(key),
-            format!("{} is only for protocol: {protocol}", places.path(key)),
-        );
+        reader.problem_at_key(places, key, &format!("is only for protocol: {protocol}"));
     }
 }

@@ -155,9 +155,8 @@ fn place(reader: &mut Reader, places: &Places, tlv: Option<u8>, preface: Option<
         (Some(kind), None) => Some(TcpToken::Tlv(kind)),
         (None, Some(True)) => Some(TcpToken::Preface),
         (Some(_), Some(True)) => {
-            let path = places.path("preface");
-            let message = format!("{path} can't be used together with proxy_tlv; keep one of them");
-            reader.problem(places.key("preface"), message);
+            let message = "can't be used together with proxy_tlv; keep one of them";
+            reader.problem_at_key(places, "preface", message);
             None
         }
         (None, None) => {
@@ -241,11 +240,8 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
     let backend = &keys.upstream;
     if backend.shared.tls.is_some() && backend.proxy_protocol == ProxyProtocol::V2 {
         // Backends want the header before the handshake.
-        let message = format!(
-            "{} can't be v2 where the connection to the backend has TLS",
-            backend.places.path("proxy_protocol")
-        );
-        reader.problem(backend.places.key("proxy_protocol"), message);
+        let message = "can't be v2 where the connection to the backend has TLS";
+        reader.problem_at_key(&backend.places, "proxy_protocol", message);
     }
     let listener =
         keys.listener

@@ -266,20 +266,14 @@ fn warn_of_rules(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
     let places = &keys.places;
     let fences = |rule: &Rule| rule.mode == Mode::Enforce && !rule.fences.is_empty();
     if keys.upgrades == Upgrades::Pass && rules.iter().any(fences) {
-        let message = format!(
-            "{}: fencegate can't fence an upgraded connection; use this only if the store takes no writes on such \
-             connections",
-            places.path("upgrades")
-        );
-        reader.warn(places.key("upgrades"), message);
+        let message = "fencegate can't fence an upgraded connection; use this only if the store takes no writes on such \
+             connections";
+        reader.warn_at_key(places, "upgrades", message);
     }
     if keys.redirects == Redirects::Pass && rules.iter().any(fences) {
-        let message = format!(
-            "{}: fencegate can't fence a write that follows a redirect past it; use this only if all redirects \
-             lead to an address of this gate",
-            places.path("redirects")
-        );
-        reader.warn(places.key("redirects"), message);
+        let message = "fencegate can't fence a write that follows a redirect past it; use this only if all redirects \
+             lead to an address of this gate";
+        reader.warn_at_key(places, "redirects", message);
     }
     let read = keys.rules.iter().flatten();
     for (rule, read) in rules.iter().zip(read) {

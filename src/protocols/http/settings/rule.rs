@@ -114,11 +114,10 @@ impl TokenKeys {
             .filter(|name| places.has(name));
         if let (Some(first), Some(second)) = (written.next(), written.next()) {
             let message = format!(
-                "{} can't be used together with {first}: a token comes from one place; to accept either of two header fields, write \
-                 header: [A, B]",
-                places.path(second)
+                "can't be used together with {first}: a token comes from one place; to accept either of two header fields, write \
+                 header: [A, B]"
             );
-            reader.problem(places.key(second), message);
+            reader.problem_at_key(places, second, &message);
             return None;
         }
         let carrier = match (self.header, self.query, self.cookie) {
@@ -357,10 +356,9 @@ impl RuleKeys {
         let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
         if let Some((field, cure)) = fields.find_map(warning) {
             let message = format!(
-                "{}: a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}",
-                self.places.path("match")
+                "a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}"
             );
-            reader.warn(self.places.key("match"), message);
+            reader.warn_at_key(&self.places, "match", &message);
         }
     }
 }

@@ -27,11 +27,10 @@ impl S3Keys {
         let domains = Domains::new(self.domains);
         if let Some((inner, outer)) = domains.nested() {
             let message = format!(
-                "{}: a store that only knows {outer} takes {inner} for a bucket, and then writes aren't fenced; use \
-                 both only if the store knows both",
-                self.places.path("domains")
+                "a store that only knows {outer} takes {inner} for a bucket, and then writes aren't fenced; use \
+                 both only if the store knows both"
             );
-            reader.warn(self.places.value("domains"), message);
+            reader.warn_at_value(&self.places, "domains", Some(message));
         }
         Some(domains)
     }
@@ -42,12 +41,9 @@ pub(super) fn imply(reader: &mut Reader, keys: &mut HttpKeys) {
     let places = &keys.places;
     if keys.s3.is_none() {
         if keys.errors == Errors::S3 {
-            let message = format!(
-                "{}: without the key s3, a stale holder can get past the rules by a bucket in the host name, or by keys \
-                 in a body; add s3: {{ domains: [the store's host names] }}",
-                places.path("errors")
-            );
-            reader.warn(places.key("errors"), message);
+            let message = "without the key s3, a stale holder can get past the rules by a bucket in the host name, or by keys \
+                 in a body; add s3: { domains: [the store's host names] }";
+            reader.warn_at_key(places, "errors", message);
         }
         return;
     }
