@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::RuleTerms;
 
 /// A write that has missed the fences, in words.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Miss {
     /// The request, the command or the login. It is the client's text.
     pub(crate) subject: String,
@@ -21,9 +21,7 @@ impl Miss {
     pub(crate) fn without_rule(subject: String) -> Miss {
         Miss {
             subject,
-            rule: None,
-            why: None,
-            is_close: false,
+            ..Miss::default()
         }
     }
 

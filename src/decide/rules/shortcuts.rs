@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
-use super::AnyRule;
 use super::index::{FEW, Field, Index, Seen};
-use super::overlap::Comparison;
+use super::overlap::{self, Comparison};
+use super::{AnyRule, Policy};
 
 /// The shortcuts of one list of rules. Each method must get that list.
 #[derive(Debug, Default)]
@@ -75,10 +75,11 @@ impl Shortcuts {
         samples.iter().map(|at| &rules[*at]).chain(all)
     }
 
-    /// The result of `compare`, which runs only once for the list with the shortcuts `before`.
-    pub(super) fn compare(&self, before: &Shortcuts, compare: impl FnOnce() -> Comparison) -> Comparison {
+    /// Compares two lists, each with its policy for unmatched writes. That runs only once for the list `old`,
+    /// which has the shortcuts `before`.
+    pub(super) fn compare<R: AnyRule>(&self, before: &Self, [new, old]: [(&[R], Policy); 2]) -> Comparison {
         let (Some(known), Some(before)) = (self.known.get(), before.known.get()) else {
-            return compare();
+            return overlap::compare(new, old);
         };
         let before = Arc::downgrade(before);
         if let Some((_, comparison)) = known
@@ -90,7 +91,7 @@ impl Shortcuts {
             return *comparison;
         }
         // Without the lock, because sessions ask for other comparisons meanwhile.
-        let comparison = compare();
+        let comparison = overlap::compare(new, old);
         let mut comparisons = known.comparisons.lock();
         comparisons.retain(|(earlier, _)| earlier.strong_count() > 0);
         comparisons.push((before, comparison));

@@ -16,13 +16,7 @@ pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Res
         &format!("user {:?}, database {:?}", login.user, login.database),
     );
     lines.add("rule", rule.map_or("none matches", |rule| &rule.name));
-    lines.add_claims(
-        &scratch,
-        asked
-            .token
-            .as_deref()
-            .filter(|_| scratch.claims.objection().is_some()),
-    );
+    lines.add_claims(&scratch, scratch.claims.objection().and(asked.token.as_deref()));
     let unit = match rules.scope(rule) {
         Scope::Session => Unit::Session,
         Scope::Transaction => Unit::Transaction,

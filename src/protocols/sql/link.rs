@@ -90,6 +90,27 @@ impl ClientLink {
         sent.ok().and_then(Result::ok).ok_or(End::Over)
     }
 
+    /// Ends a login: links the client to the server, or closes it with what `refuse` makes of the refusal.
+    pub(super) async fn end_login<D, C>(
+        self,
+        opened: Result<(D, Conn, C), End>,
+        refuse: impl FnOnce(&Refusal) -> Vec<u8>,
+    ) -> Option<(D, Link<C>)> {
+        match opened {
+            Ok((dialect, server, conversation)) => {
+                let link = Link {
+                    client: self,
+                    server,
+                    conversation,
+                };
+                return Some((dialect, link));
+            }
+            Err(End::Refused(refusal)) => self.close(&refuse(&refusal)).await,
+            Err(End::Over) => self.close(&[]).await,
+        }
+        None
+    }
+
     /// Sends a last message, and closes the connection so that the client can read it.
     pub async fn close(mut self, last: &[u8]) {
         if self.send(last).await.is_ok() {

@@ -26,13 +26,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let mut lines = Lines::about(listener);
     lines.add("session", &opens_with(listener, settings));
     lines.add("rule", &format!("{}: takes every session", rule.name));
-    lines.add_claims(
-        &scratch,
-        asked
-            .token
-            .as_deref()
-            .filter(|_| scratch.claims.objection().is_some()),
-    );
+    lines.add_claims(&scratch, scratch.claims.objection().and(asked.token.as_deref()));
     lines.add_verdict(
         Unit::Session,
         &scratch.claims,

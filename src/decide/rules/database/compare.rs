@@ -4,7 +4,7 @@ use super::{DatabaseRule, DatabaseRules, LoginSource};
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 use crate::decide::rules::index::{Field, Sketch};
-use crate::decide::rules::overlap::{self, Comparison};
+use crate::decide::rules::overlap::Comparison;
 use crate::decide::rules::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, changes_locks};
 
 impl Rules for DatabaseRules {
@@ -27,9 +27,8 @@ impl Rules for DatabaseRules {
 
 impl DatabaseRules {
     fn compare(&self, before: &Self) -> Comparison {
-        self.former.shortcuts.compare(&before.former.shortcuts, || {
-            overlap::compare((&self.rules, self.unmatched), (&before.rules, before.unmatched))
-        })
+        let lists = [self, before].map(|list| (&list.rules[..], list.unmatched));
+        self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 

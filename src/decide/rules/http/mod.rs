@@ -39,9 +39,7 @@ pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
 use super::overlap::Comparison;
 use super::url::{host, path};
-use super::{
-    AnyRule, Demands, Fenced, Former, Paths, Renaming, RuleTerms, Rules, Unmatched, include, overlap,
-};
+use super::{AnyRule, Demands, Fenced, Former, Paths, Renaming, RuleTerms, Rules, Unmatched, include};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -122,12 +120,8 @@ impl RuleSet {
     }
 
     fn compare(&self, before: &Self) -> Comparison {
-        self.former.shortcuts.compare(&before.former.shortcuts, || {
-            overlap::compare(
-                (&self.rules, self.unmatched.writes),
-                (&before.rules, before.unmatched.writes),
-            )
-        })
+        let lists = [self, before].map(|list| (&list.rules[..], list.unmatched.writes));
+        self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 
@@ -178,13 +172,18 @@ impl AnyRule for Rule {
     }
 
     fn naming(&self) -> impl PartialEq {
-        let fences = self.fences.iter();
-        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
-        (self.path.as_str(), self.fold_case, names.collect::<Vec<_>>())
+        (self.path.as_str(), self.names())
     }
 }
 
 impl Rule {
+    /// How the rule names the resources of a path.
+    fn names(&self) -> impl PartialEq {
+        let fences = self.fences.iter();
+        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
+        (self.fold_case, names.collect::<Vec<_>>())
+    }
+
     /// Whether the rule takes reads. If it would compare none, a later rule can take them: so if it denies,
     /// or if all of its fences are for second paths, which reads don't have.
     fn takes_reads(&self) -> bool {
@@ -195,18 +194,7 @@ impl Rule {
     /// share no path. With `s3`, a request for the folder can fall to either, but that changes nothing.
     fn is_folder_of(&self, inner: &Rule) -> bool {
         fn treatment(rule: &Rule) -> impl PartialEq {
-            let fences = rule.fences.iter();
-            let names: Vec<_> = fences
-                .map(|fence| (fence.resource.as_str(), &fence.path_from))
-                .collect();
-            (
-                names,
-                rule.fold_case,
-                rule.action,
-                rule.mode,
-                rule.missing,
-                &rule.allow,
-            )
+            (rule.names(), rule.action, rule.mode, rule.missing, &rule.allow)
         }
         let below = inner.path.as_str().strip_prefix(self.path.as_str());
         below.is_some_and(|below| below.len() > 1 && below.starts_with('/'))

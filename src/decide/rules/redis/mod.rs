@@ -27,7 +27,7 @@ use super::overlap::Comparison;
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     Action, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched,
-    changes_locks, include, overlap,
+    changes_locks, include,
 };
 use crate::base::TokenFormat;
 
@@ -65,12 +65,8 @@ impl RedisRules {
     }
 
     fn compare(&self, before: &Self) -> Comparison {
-        self.former.shortcuts.compare(&before.former.shortcuts, || {
-            overlap::compare(
-                (&self.rules, self.unmatched.writes),
-                (&before.rules, before.unmatched.writes),
-            )
-        })
+        let lists = [self, before].map(|list| (&list.rules[..], list.unmatched.writes));
+        self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 

@@ -24,7 +24,7 @@ const PRIORITY: u8 = 0x20;
 const NOTED_MAX: usize = 1024;
 
 /// Follows the frames of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Heads {
     /// How many of the next bytes hold no head.
     skip: usize,
@@ -46,13 +46,8 @@ impl Heads {
     pub fn new(block_max: usize) -> Heads {
         Heads {
             skip: PREFACE_LEN,
-            part: Vec::new(),
-            block: Vec::new(),
             block_max,
-            open: false,
-            since: None,
-            table: Table::default(),
-            fragments: Vec::new(),
+            ..Heads::default()
         }
     }
 

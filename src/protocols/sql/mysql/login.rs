@@ -32,25 +32,11 @@ pub async fn log_in(
         }
         Err(end) => Err(end),
     };
-    match opened {
-        Ok((session, server, conversation)) => {
-            return Some((
-                session,
-                Link {
-                    client,
-                    server,
-                    conversation,
-                },
-            ));
-        }
-        Err(End::Refused(refusal)) => {
-            client
-                .close(&error(packets.to_client, &holder.refuse(&refusal)))
-                .await
-        }
-        Err(End::Over) => client.close(&[]).await,
-    }
-    None
+    client
+        .end_login(opened, |refusal| {
+            error(packets.to_client, &holder.refuse(refusal))
+        })
+        .await
 }
 
 /// Passes the server's greeting on. If the listener has TLS, it also reads the client's request for that.

@@ -41,25 +41,9 @@ pub async fn log_in(
             Err(end) => break Err(end),
         }
     };
-    match opened {
-        Ok((session, server, conversation)) => {
-            return Some((
-                session,
-                Link {
-                    client,
-                    server,
-                    conversation,
-                },
-            ));
-        }
-        Err(End::Refused(refusal)) => {
-            client
-                .close(&fatal(refusal.reason, &holder.refuse(&refusal)))
-                .await
-        }
-        Err(End::Over) => client.close(&[]).await,
-    }
-    None
+    client
+        .end_login(opened, |refusal| fatal(refusal.reason, &holder.refuse(refusal)))
+        .await
 }
 
 /// Answers first packets until the client starts TLS or its session.
