@@ -23,13 +23,16 @@ pub(crate) trait Member: Send + Sync + 'static {
 }
 
 /// Why a server has given no answer.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum PollError {
     /// Nothing listens at its address, so it takes no writes.
+    #[error("nothing listens there")]
     Down,
     /// It runs, and refuses the gate's login or question. The text has the cure.
+    #[error("{0}")]
     Refuses(String),
     /// It may run or not.
+    #[error("{0}")]
     Silent(String),
 }
 
@@ -144,15 +147,6 @@ impl PollError {
             .filter(|letter| !letter.is_control())
             .take(200)
             .collect()
-    }
-}
-
-impl fmt::Display for PollError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PollError::Down => f.write_str("nothing listens there"),
-            PollError::Refuses(why) | PollError::Silent(why) => f.write_str(why),
-        }
     }
 }
 
