@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 pub use self::follow::{Follower, Gap, Note};
-pub use self::happening::UpstreamChange;
 pub(crate) use self::happening::UpstreamState;
 pub use self::happening::{
     Actor, Doubt, Event, Happening, LastRaise, Raise, Refusal, Refused, Role, TEXT_BYTES_MAX, Text,
+    UpstreamChange,
 };
 use super::Decision;
 use super::pace::Second;
@@ -147,12 +147,8 @@ impl Events {
     fn note_left_out(&self, state: &mut State, wakers: &mut Vec<Waker>) {
         if state.refusals.left_out > 0 && state.refusals.is_over(Instant::now()) {
             let refusals = std::mem::take(&mut state.refusals.left_out);
-            self.note(
-                state,
-                Happening::LeftOut { refusals },
-                &Remarks::default(),
-                wakers,
-            );
+            let what = Happening::LeftOut { refusals };
+            self.note(state, what, &Remarks::default(), wakers);
         }
     }
 

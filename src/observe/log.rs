@@ -8,8 +8,7 @@ mod out;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
@@ -58,10 +57,7 @@ const LAST_LINES_MAX: Duration = Duration::from_millis(1500);
 /// # Errors
 /// The file can't be opened for another reason than a full disk.
 pub fn start(options: Options) -> io::Result<Log> {
-    let target = match options.file {
-        None => Target::stderr(),
-        Some(path) => Target::file(path)?,
-    };
+    let target = options.file.map_or(Ok(Target::Stderr), Target::file)?;
     let state = Arc::new(State::default());
     let out = Out::new(target, options.style, Arc::clone(&state));
     let (queue, guard) = NonBlockingBuilder::default()

@@ -314,19 +314,15 @@ impl Metrics {
             .map(|(label, value)| (label, value.to_owned()));
         let uncompared = self
             .uncompared_writes
-            .get_or_create(std::array::from_ref(&listener))
-            .clone();
+            .get_or_create_owned(std::array::from_ref(&listener));
         Decisions {
             warnings: Arc::new(Warnings::new(&listener.1, uncompared)),
             by_decision: DECISIONS.map(|(_, decision)| {
                 let decision = ("decision", decision.to_owned());
                 let labels = [listener.clone(), rule.clone(), mode.clone(), decision];
-                self.requests.get_or_create(&labels).clone()
+                self.requests.get_or_create_owned(&labels)
             }),
-            unfenced_writes: self
-                .unfenced_writes
-                .get_or_create(&[listener.clone(), rule.clone(), mode.clone()])
-                .clone(),
+            unfenced_writes: self.unfenced_writes.get_or_create_owned(&[listener, rule, mode]),
         }
     }
 
@@ -336,9 +332,7 @@ impl Metrics {
     }
 
     fn findings_of(&self, word: &str) -> Counter {
-        self.findings
-            .get_or_create(&[("finding", word.to_owned())])
-            .clone()
+        self.findings.get_or_create_owned(&[("finding", word.to_owned())])
     }
 
     /// Notes whether the latest configuration was accepted.
@@ -410,7 +404,18 @@ impl TextFormat {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::{DECISIONS, Decision, Levels, Metrics, TextFormat};
+
+    const LEVELS: Levels = Levels {
+        in_flight: 1,
+        in_doubt: 2,
+        fences: 3,
+        observed: 0,
+        owner: true,
+        dropped_lines: 0,
+    };
 
     #[test]
     fn each_decision_is_counted_under_its_own_name() {
@@ -421,17 +426,7 @@ mod tests {
         let rule = metrics.decisions("store", "bucket", "enforce");
         rule.count(Decision::Stale);
         rule.count(Decision::Stale);
-        let text = metrics.text(
-            Levels {
-                in_flight: 1,
-                in_doubt: 2,
-                fences: 3,
-                observed: 0,
-                owner: true,
-                dropped_lines: 0,
-            },
-            TextFormat::OpenMetrics,
-        );
+        let text = metrics.text(LEVELS, TextFormat::OpenMetrics);
         let line =
             r#"fencegate_requests_total{listener="store",rule="bucket",mode="enforce",decision="stale"} 2"#;
         assert!(text.contains(line), "{text}");
@@ -441,45 +436,23 @@ mod tests {
     #[test]
     fn a_duration_counts_in_its_bucket_and_all_larger_ones() {
         let metrics = Metrics::new();
-        metrics.drain_seconds.observe(std::time::Duration::from_millis(3));
-        let text = metrics.text(
-            Levels {
-                in_flight: 0,
-                in_doubt: 0,
-                fences: 0,
-                observed: 0,
-                owner: true,
-                dropped_lines: 0,
-            },
-            TextFormat::Prometheus,
-        );
-        assert!(
-            text.contains(r#"fencegate_drain_seconds_bucket{le="0.0025"} 0"#),
-            "{text}"
-        );
-        assert!(
-            text.contains(r#"fencegate_drain_seconds_bucket{le="0.005"} 1"#),
-            "{text}"
-        );
-        assert!(text.contains(r#"fencegate_drain_seconds_count 1"#), "{text}");
+        metrics.drain_seconds.observe(Duration::from_millis(3));
+        let text = metrics.text(LEVELS, TextFormat::Prometheus);
+        for line in [
+            r#"fencegate_drain_seconds_bucket{le="0.0025"} 0"#,
+            r#"fencegate_drain_seconds_bucket{le="0.005"} 1"#,
+            "fencegate_drain_seconds_count 1",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
     }
 
     #[test]
     fn the_last_bucket_counts_every_duration_in_both_formats() {
         let metrics = Metrics::new();
-        metrics
-            .drain_seconds
-            .observe(std::time::Duration::from_secs(3600));
-        let levels = Levels {
-            in_flight: 0,
-            in_doubt: 0,
-            fences: 0,
-            observed: 0,
-            owner: true,
-            dropped_lines: 0,
-        };
+        metrics.drain_seconds.observe(Duration::from_secs(3600));
         for format in [TextFormat::OpenMetrics, TextFormat::Prometheus] {
-            let text = metrics.text(levels, format);
+            let text = metrics.text(LEVELS, format);
             let last = r#"fencegate_drain_seconds_bucket{le="+Inf"} 1"#;
             assert!(text.contains(last), "{text}");
         }

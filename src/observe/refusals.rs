@@ -119,10 +119,9 @@ impl Refusals {
     fn take(&mut self, now: Instant, all: bool) -> Vec<(Group, Count)> {
         let is_over = |_: &Group, count: &mut Count| all || now.duration_since(count.since) >= WINDOW;
         let over: Vec<(Group, Count)> = self.groups.extract_if(is_over).collect();
-        self.names -= over
-            .iter()
-            .map(|(_, count)| count.by_resource.len())
-            .sum::<usize>();
+        for (_, count) in &over {
+            self.names -= count.by_resource.len();
+        }
         over
     }
 
@@ -282,8 +281,7 @@ mod tests {
         Refusal {
             listener: "l",
             rule: Some("r"),
-            client: IpAddr::V4(Ipv4Addr::from_bits(client)),
-            ..Refusal::new(reason, IpAddr::V4(Ipv4Addr::LOCALHOST))
+            ..Refusal::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
         }
     }
 

@@ -60,15 +60,10 @@ impl Metrics {
     /// Reports a change. `was` is the state before it.
     pub(crate) fn upstream_changed(&self, change: UpstreamChange, was: UpstreamState) {
         use UpstreamState::{ClusterReplica, NoPrimary, Primary, Replica, Searching, Unconfirmed, Unknown};
-        let (listener, server, before) = (
-            &*change.listener,
-            change.server.as_deref(),
-            change.before.as_deref(),
-        );
-        let (closed, trouble) = (
-            Some(change.closed).filter(|closed| *closed > 0),
-            change.trouble.as_deref(),
-        );
+        let listener = &*change.listener;
+        let (server, before) = (change.server.as_deref(), change.before.as_deref());
+        let closed = Some(change.closed).filter(|closed| *closed > 0);
+        let trouble = change.trouble.as_deref();
         macro_rules! say {
             ($level:ident, $text:literal) => {
                 tracing::$level!(listener, server, before, closed, trouble, $text)

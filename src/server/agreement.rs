@@ -104,13 +104,9 @@ type Version = (String, Option<Vec<String>>);
 fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
     let reading = beside.reading.as_ref().and(listener.reading.as_ref());
     let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
+    let domains = |at: usize| reading?.s3.get(at)?.clone();
     digests
-        .map(|(at, digest)| {
-            (
-                digest.clone(),
-                reading.and_then(|reading| reading.s3.get(at)?.clone()),
-            )
-        })
+        .map(|(at, digest)| (digest.clone(), domains(at)))
         .collect()
 }
 
@@ -133,8 +129,8 @@ impl Comparison<'_> {
         };
         let kinds = Kinds::of(fences(own)?);
         let theirs = fences(theirs)?;
-        let mut rivals = theirs.iter().filter_map(|its| Some((its, kinds.rival(its)?)));
-        let Some((its, mine)) = rivals.next() else {
+        let mut conflicts = theirs.iter().filter_map(|its| Some((its, kinds.rival(its)?)));
+        let Some((its, mine)) = conflicts.next() else {
             return Ok(());
         };
         let (its_kind, my_kind) = match its.format {
@@ -154,19 +150,20 @@ impl Comparison<'_> {
     /// Compares the listeners that may get the same requests: counterparts, and those with the same backend.
     fn check_names(&self, own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
         for mine in own {
-            let its_twin = counterpart(mine, own, theirs);
+            let its_counterpart = counterpart(mine, own, theirs);
             for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
-                let are_twins = its_twin == Some(its);
+                let are_counterparts = its_counterpart == Some(its);
                 let begins = matches!(self.proposal.occasion, Occasion::Start | Occasion::Resume);
-                if are_twins && begins && self.lacks_names_of(mine, its) {
+                if are_counterparts && begins && self.lacks_names_of(mine, its) {
                     return Err(old_names(its));
                 }
-                if !are_twins && its.upstream != mine.upstream || self.share_names(mine, its)? {
+                if !are_counterparts && its.upstream != mine.upstream || self.share_names(mine, its)? {
                     continue;
                 }
                 // If one configuration has both kinds of names by itself, then its author wants both.
-                let is_meant = !are_twins
-                    && (self.differ(its_twin, its)? || self.differ(counterpart(its, theirs, own), mine)?);
+                let is_meant = !are_counterparts
+                    && (self.differ(its_counterpart, its)?
+                        || self.differ(counterpart(its, theirs, own), mine)?);
                 if !is_meant {
                     return Err(other_names(mine, its, self.proposal.occasion));
                 }
@@ -249,7 +246,7 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
             .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
             .collect()
     };
-    let are_rivals = |one: &LockNames, other: &LockNames| {
+    let conflict = |one: &LockNames, other: &LockNames| {
         // The narrower template stands for the resources that both guard.
         let mut samples = [one, other].into_iter().map(|names| names.shape.as_str());
         one.shape.overlaps(&other.shape, false)
@@ -258,7 +255,7 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
     let theirs = entries(theirs);
     match entries(own)
         .iter()
-        .find(|mine| theirs.iter().any(|its| are_rivals(mine, its)))
+        .find(|mine| theirs.iter().any(|its| conflict(mine, its)))
     {
         None => Ok(()),
         Some(mine) => Err(format!(

@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// All files of a configuration.
 #[derive(Debug)]
 pub struct Certificates {
-    tls: Vec<One>,
+    tls: Vec<CertificateFiles>,
     credentials: Vec<CredentialFiles>,
 }
 
@@ -29,7 +29,7 @@ struct CredentialFiles {
 }
 
 #[derive(Debug)]
-struct One {
+struct CertificateFiles {
     listener: Arc<str>,
     side: Side,
     watched: Arc<dyn Watched>,
@@ -40,18 +40,18 @@ impl Certificates {
     /// The files that the configuration names.
     pub fn of(config: &Config, metrics: &Metrics) -> Certificates {
         let mut all = Vec::new();
-        let mut add = |listener: &Arc<str>, side, watched: Arc<dyn Watched>| {
+        let mut add = |listener: &str, side, watched: Arc<dyn Watched>| {
             let metrics = metrics.tls.files(listener, side);
             metrics.taken(watched.not_after());
-            all.push(One {
-                listener: Arc::clone(listener),
+            all.push(CertificateFiles {
+                listener: listener.into(),
                 side,
                 watched,
                 metrics,
             });
         };
         if let Some(tls) = &config.admin.tls {
-            add(&NO_LISTENER.into(), Side::Admin, Arc::clone(tls) as _);
+            add(NO_LISTENER, Side::Admin, Arc::clone(tls) as _);
         }
         for listener in config.listeners.iter().map(|one| &one.listener) {
             if let Some(tls) = &listener.tls {
@@ -60,26 +60,12 @@ impl Certificates {
             if let Some(tls) = &listener.upstream.tls {
                 add(&listener.name, Side::Backend, Arc::clone(tls) as _);
             }
-        }
-        for listener in config.listeners.iter().map(|one| &one.listener) {
-            let is_own = |tls: &&Arc<_>| {
-                !listener
-                    .upstream
-                    .tls
-                    .as_ref()
-                    .is_some_and(|other| Arc::ptr_eq(tls, other))
-            };
-            if let Some(tls) = listener
-                .sentinels
-                .as_ref()
-                .and_then(|access| access.tls.as_ref())
-                .filter(is_own)
+            let backend_tls = listener.upstream.tls.as_ref();
+            if let Some(tls) = listener.sentinels.as_ref().and_then(|access| access.tls.as_ref())
+                && !backend_tls.is_some_and(|other| Arc::ptr_eq(tls, other))
             {
-                add(
-                    &format!("{}/sentinels", listener.name).into(),
-                    Side::Backend,
-                    Arc::clone(tls) as _,
-                );
+                let name = format!("{}/sentinels", listener.name);
+                add(&name, Side::Backend, Arc::clone(tls) as _);
             }
         }
         let credentials = config.listeners.iter().filter_map(|one| {
@@ -106,7 +92,7 @@ impl Certificates {
         loop {
             tokio::time::sleep(PERIOD).await;
             let looked = tokio::task::spawn_blocking(move || {
-                self.tls.iter().for_each(One::look);
+                self.tls.iter().for_each(CertificateFiles::look);
                 self.credentials.iter().for_each(CredentialFiles::look);
                 self
             });
@@ -141,7 +127,7 @@ impl CredentialFiles {
     }
 }
 
-impl One {
+impl CertificateFiles {
     fn look(&self) {
         let (listener, side) = (&*self.listener, self.side.as_str());
         match self.watched.refresh() {

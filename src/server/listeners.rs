@@ -104,18 +104,10 @@ impl Listeners {
         let before = std::mem::take(&mut self.open);
         let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
         for (one, successor) in all.iter().zip(successors(all, &listeners)) {
-            let gates: Vec<_> = successor
-                .predecessors
-                .iter()
-                .map(|at| &*before[*at].gate)
-                .collect();
-            let open = self.open(
-                one,
-                successor.replaced.map(|at| &before[at]),
-                &gates,
-                shutdown_timeout,
-                forget_old_names,
-            );
+            let predecessors = successor.predecessors.iter();
+            let gates: Vec<_> = predecessors.map(|at| &*before[*at].gate).collect();
+            let replaced = successor.replaced.map(|at| &before[at]);
+            let open = self.open(one, replaced, &gates, shutdown_timeout, forget_old_names);
             self.open.push(open);
         }
         self.siblings
@@ -153,16 +145,12 @@ impl Listeners {
             // While a listener stays with its backend, its new sessions can pass other listeners' rules too.
             let has_left =
                 latest.is_none_or(|latest| latest.listener.upstream.url != retired.listener.upstream.url);
-            let rivals = self.open.iter().zip(all).filter(|(open, one)| {
+            let overlapping = self.open.iter().zip(all).filter(|(open, one)| {
                 open.id == retired.id || has_left && may_share_data(&retired.listener, &retired.fences, one)
             });
-            let rivals: Vec<_> = rivals.map(|(open, _)| &*open.gate).collect();
-            Some(
-                retired
-                    .gate
-                    .upgrade()?
-                    .end_outdated_sessions(latest.map(|latest| &*latest.gate), &rivals),
-            )
+            let overlapping: Vec<_> = overlapping.map(|(open, _)| &*open.gate).collect();
+            let gate = retired.gate.upgrade()?;
+            Some(gate.end_outdated_sessions(latest.map(|latest| &*latest.gate), &overlapping))
         };
         self.retired.iter().filter_map(end).sum()
     }
@@ -259,12 +247,12 @@ impl Listeners {
     /// Assigns each socket to its listener, and closes sockets without a listener. The cores must know all
     /// gates before this.
     fn point_sockets(&mut self, fresh: Fresh) {
-        let owner_of = |open: &[Open], bind: SocketAddr| {
-            let owner = open.iter().find(|open| open.listener.bind == bind);
+        let owner_of = |bind: SocketAddr| {
+            let owner = self.open.iter().find(|open| open.listener.bind == bind);
             owner.map(|open| open.id)
         };
         for (bind, socket) in fresh {
-            let (owner, owner_seen) = watch::channel(owner_of(&self.open, bind));
+            let (owner, owner_seen) = watch::channel(owner_of(bind));
             let accepting = accept(socket, owner_seen, self.cores.clone(), Arc::clone(&self.places));
             self.sockets.push(Socket {
                 bind,
@@ -272,9 +260,8 @@ impl Listeners {
                 accepting: tokio::spawn(accepting),
             });
         }
-        let open = &self.open;
         self.sockets.retain(|socket| {
-            let owner = owner_of(open, socket.bind);
+            let owner = owner_of(socket.bind);
             let _nobody_left = socket.owner.send(owner);
             owner.is_some()
         });

@@ -67,11 +67,8 @@ impl Naming {
         }
         let listeners = self.config.listeners.iter();
         let renamed = listeners.filter(|one| one.settings.keeps_old_names());
-        warn_of_old_names(
-            &renamed
-                .map(|one| one.listener.name.to_string())
-                .collect::<Vec<_>>(),
-        );
+        let renamed: Vec<_> = renamed.map(|one| one.listener.name.to_string()).collect();
+        warn_of_old_names(&renamed);
         Ok(())
     }
 

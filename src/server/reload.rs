@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::succession::{replaced_by, successors};
+use super::succession::{replaced_by, with_successors};
 use crate::config::means_the_same;
 use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
@@ -59,16 +59,7 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .chain(check_kinds(before, &Kinds::of(after.fences())).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
     lines.extend(warnings(before, after));
-    let listeners: Vec<_> = before
-        .listeners
-        .iter()
-        .map(|old| (&*old.listener, old.rules))
-        .collect();
-    for (one, successor) in after
-        .listeners
-        .iter()
-        .zip(successors(&after.listeners, &listeners))
-    {
+    for (one, successor) in with_successors(&after.listeners, &before.listeners) {
         let replaced = successor.replaced;
         if replaced.is_some_and(|at| one.settings.is_stricter_than(&*before.listeners[at].settings)) {
             lines.push(format!(
@@ -204,12 +195,7 @@ pub fn grow_settle_after(
 /// Logs what a new configuration has changed.
 pub fn log(reloaded: &Reloaded) {
     const SHOWN_MAX: usize = 20;
-    let changed: Vec<&str> = reloaded
-        .changed
-        .iter()
-        .take(SHOWN_MAX)
-        .map(String::as_str)
-        .collect();
+    let changed = &reloaded.changed[..reloaded.changed.len().min(SHOWN_MAX)];
     tracing::info!(
         changes = reloaded.changed.len(),
         keys = changed.join(", "),

@@ -94,10 +94,8 @@ impl Rollout {
         }
         let both = next.after(&self.running);
         let warnings = Arc::new(Mutex::new(Some(BTreeSet::new())));
-        let (text, objection) = (
-            both.text(),
-            objection(both, after, occasion, Arc::clone(&warnings)),
-        );
+        let text = both.text();
+        let objection = objection(both, after, occasion, Arc::clone(&warnings));
         self.is_declared = false;
         let declared = self.agent.declare(text, Arc::clone(&objection));
         declared.map_err(NotReloaded)?;
@@ -135,18 +133,16 @@ fn objection(own: Declaration, config: &Config, occasion: Occasion, warnings: Wa
             answers.clear();
         }
         let answer = answers.entry(digest_of(text)).or_insert_with(|| {
-            let objection = proposal.objection(text);
-            for warning in proposal
-                .warnings(text)
-                .into_iter()
-                .filter(|_| objection.is_none())
-            {
+            if let Some(objection) = proposal.objection(text) {
+                return Some(objection);
+            }
+            for warning in proposal.warnings(text) {
                 match &mut *warnings.lock() {
                     Some(collected) => collected.extend([warning]),
                     None => tracing::warn!("{warning}"),
                 }
             }
-            objection
+            None
         });
         answer.clone()
     })

@@ -18,14 +18,13 @@ use super::listeners::Listeners;
 use super::naming::Naming;
 use super::note::Note;
 use super::overtime::{LONG, Overtime};
-use super::probe;
 use super::proof::Proof;
 use super::reload::{self, Watch};
 use super::signals::{Intent, Signals};
 use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
-use super::{Failure, Source, end_hold};
+use super::{Failure, Source, end_hold, probe};
 use crate::decide::rules::Forgetting;
 use crate::gate::upstream::limit_connections;
 use crate::gate::{Config, Phase};
@@ -83,10 +82,7 @@ impl Running {
             FILES_MIN
         });
         let agent = opened.agent();
-        let Opened {
-            current_keeper,
-            shared,
-        } = opened;
+        let current_keeper = opened.current_keeper;
         let cores = Cores::start()?;
         let shares = Shares::of(files_max, files::open_now());
         tracing::debug!(
@@ -131,7 +127,7 @@ impl Running {
             agent.as_ref(),
         );
         let naming = naming.map_err(|error| without_memos(&error))?;
-        let tenures = shared.map(|(_, events)| {
+        let tenures = opened.shared.map(|(_, events)| {
             let tenures = Tenures {
                 current_keeper: Arc::clone(&current_keeper),
                 proof: Arc::clone(&proof),
@@ -140,7 +136,7 @@ impl Running {
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
                 naming: Arc::clone(&naming),
-                hold: None,
+                hold: JoinSet::new(),
             };
             tokio::spawn(tenures.follow(events))
         });

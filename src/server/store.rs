@@ -9,11 +9,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::Failure;
 use crate::config::{EtcdStore, Store};
-use crate::decide::owner::{Marker, take_over};
+use crate::decide::owner::take_over;
 use crate::decide::rules::{Kinds, Misfits};
 use crate::gate::Config;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
-use crate::marks::ledger::etcd::{Agent, Event, Login, Settings, Tls};
+use crate::marks::ledger::etcd::{Agent, Event, Login, Settings};
 use crate::marks::ledger::file::FileLedger;
 use crate::marks::ledger::memory::MemoryLedger;
 use crate::marks::ledger::{Found, Ledger, MemoError, Memos, SettleAfter};
@@ -95,11 +95,7 @@ impl Opened {
 /// How long raises have to wait at the start, because the earlier run may have left writes that still take
 /// effect (S10).
 pub fn hold_of(found: Found, settle_after: Duration) -> Duration {
-    let marker = Marker {
-        clean: found.clean,
-        settle_after: found.settle_after,
-    };
-    take_over(Some(marker), settle_after).hold
+    take_over(Some(found), settle_after).hold
 }
 
 /// Opens the configured store.
@@ -210,27 +206,16 @@ fn share(
 
 /// The settings of the ledger in etcd.
 pub fn settings(store: &EtcdStore, settle_after: SettleAfter) -> Settings {
-    let EtcdStore {
-        endpoints,
-        prefix,
-        owner_ttl,
-        user,
-        tls,
-    } = store;
-    let secure = endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
+    let secure = store.endpoints.iter().any(|url| url.starts_with("https://"));
     Settings {
-        endpoints: endpoints.clone(),
-        prefix: prefix.clone(),
-        owner_ttl: *owner_ttl,
-        login: user.as_ref().map(|user| Login {
+        endpoints: store.endpoints.clone(),
+        prefix: store.prefix.clone(),
+        owner_ttl: store.owner_ttl,
+        login: store.user.as_ref().map(|user| Login {
             username: user.name.clone(),
             password: user.password.clone(),
         }),
-        tls: secure.then(|| Tls {
-            ca_file: tls.ca_file.clone(),
-            pair: tls.pair.clone(),
-            server_name: tls.server_name.clone(),
-        }),
+        tls: secure.then(|| store.tls.clone()),
         settle_after,
         instance: instance(),
     }

@@ -17,15 +17,12 @@ pub fn replaced_by<'l>(
     all: &[One],
     before: impl Iterator<Item = &'l Listener> + Clone,
 ) -> Option<usize> {
-    let mut same_name = before.clone();
-    let mut same_address = before;
-    same_name
-        .position(|old| old.name == listener.name && old.protocol == listener.protocol)
-        .or_else(|| {
-            same_address.position(|old| {
-                old.bind == listener.bind && old.protocol == listener.protocol && is_gone(old, all)
-            })
-        })
+    let mut alike = before
+        .enumerate()
+        .filter(|(_, old)| old.protocol == listener.protocol);
+    let same_name = alike.clone().find(|(_, old)| old.name == listener.name);
+    let same_address = || alike.find(|(_, old)| old.bind == listener.bind && is_gone(old, all));
+    same_name.or_else(same_address).map(|(at, _)| at)
 }
 
 /// What a new listener takes over from the old ones.
@@ -59,15 +56,16 @@ pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> 
     all.iter().zip(&replaced).map(successor).collect()
 }
 
+/// Each of the listeners `all`, with what it takes over from the configuration `before`.
+pub fn with_successors<'a>(all: &'a [One], before: &[One]) -> Vec<(&'a One, Successor)> {
+    let before: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
+    all.iter().zip(successors(all, &before)).collect()
+}
+
 /// Gives the listeners `all` the earlier names that a reload from `before` keeps.
 pub fn inherit(all: &[One], before: &[One]) {
-    let listeners: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
-    for (one, successor) in all.iter().zip(successors(all, &listeners)) {
-        let earlier: Vec<_> = successor
-            .predecessors
-            .iter()
-            .map(|at| &*before[*at].settings)
-            .collect();
+    for (one, Successor { predecessors, .. }) in with_successors(all, before) {
+        let earlier: Vec<_> = predecessors.iter().map(|at| &*before[*at].settings).collect();
         one.settings.inherit(&earlier);
     }
 }

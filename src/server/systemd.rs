@@ -41,11 +41,10 @@ impl Systemd {
     }
 
     pub async fn reloading(&self) {
-        self.send(&format!(
-            "RELOADING=1\nMONOTONIC_USEC={}",
-            monotonic().as_micros()
-        ))
-        .await;
+        // systemd compares the begin of a reload with this clock.
+        let now = clock_gettime(ClockId::Monotonic);
+        let micros = Duration::new(now.tv_sec as u64, now.tv_nsec as u32).as_micros();
+        self.send(&format!("RELOADING=1\nMONOTONIC_USEC={micros}")).await;
     }
 
     /// Asks for the time that the stop may take, whatever `TimeoutStopSec` is.
@@ -118,12 +117,6 @@ fn status(keeper: &Keeper) -> String {
         status += &format!("; after a crash, new holders wait {} s more", left.as_secs() + 1);
     }
     status
-}
-
-/// The clock that systemd compares a reload's begin with.
-fn monotonic() -> Duration {
-    let now = clock_gettime(ClockId::Monotonic);
-    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
 const PERIOD_MIN: Duration = Duration::from_millis(10);

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use super::core::{Cores, Message};
 use super::naming::{Naming, RETRY_PAUSE, aside};
 use super::proof::Proof;
-use super::store::without_memos;
-use super::{Failure, end_hold, hold_of};
+use super::store::{hold_of, without_memos};
+use super::{Failure, end_hold};
 use crate::decide::rules::Misfits;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{EtcdLedger, Event, OpenError};
@@ -34,8 +35,8 @@ pub struct Tenures {
     /// What a crash has to be waited out for.
     pub settle_after: SettleAfter,
     pub naming: Arc<Mutex<Naming>>,
-    /// Waits for the end of the wait after a crash.
-    pub hold: Option<JoinHandle<()>>,
+    /// Waits for the end of the wait after a crash. Replacing the set aborts the task.
+    pub hold: JoinSet<()>,
 }
 
 impl Tenures {
@@ -125,18 +126,16 @@ impl Tenures {
             tracing::warn!(fences = keeper.fences(), ?hold, "{}", record::ELECTED_AFTER_CRASH);
         }
         self.note(Turn::Elected, "it owns the store");
-        self.forget_hold();
-        self.hold = Some(crate::net::task::spawn(end_hold(
-            Arc::clone(&keeper),
-            self.settle_after.clone(),
-        )));
+        self.hold = JoinSet::new();
+        let ending = end_hold(Arc::clone(&keeper), self.settle_after.clone());
+        self.hold.spawn(ending.boxed());
         self.proof.replace_keeper(keeper)
     }
 
     fn end(&mut self, why: &str) {
         tracing::warn!(why, "{}", record::STANDBY);
         self.note(Turn::Ended, why);
-        self.forget_hold();
+        self.hold = JoinSet::new();
         self.current_keeper
             .replace(Keeper::vacant(Arc::clone(&self.metrics)));
         self.cores.tell(|| Message::Disown);
@@ -150,17 +149,5 @@ impl Tenures {
         };
         self.metrics.owner.count(turn);
         self.metrics.events.ownership(role, why);
-    }
-
-    fn forget_hold(&mut self) {
-        if let Some(hold) = self.hold.take() {
-            hold.abort();
-        }
-    }
-}
-
-impl Drop for Tenures {
-    fn drop(&mut self) {
-        self.forget_hold();
     }
 }

@@ -21,6 +21,7 @@ use crate::base::Token;
 use crate::config::LockService;
 use crate::locks::{Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Issuers};
+use crate::net::task;
 use crate::observe::Metrics;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
@@ -123,9 +124,7 @@ fn spawn(
     work: Vec<(Arc<Service>, mpsc::Receiver<Question>)>,
     current_keeper: Arc<CurrentKeeper>,
 ) -> io::Result<(mpsc::Sender<()>, JoinHandle<()>)> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = task::runtime()?;
     let (start, mut started) = mpsc::channel(1);
     let thread = std::thread::Builder::new()
         .name("fencegate-locks".into())
@@ -134,13 +133,10 @@ fn spawn(
                 started.recv().await?;
                 for (service, questions) in work {
                     if service.config.watch {
-                        tokio::task::spawn_local(watch::run(
-                            Arc::clone(&service),
-                            Arc::clone(&current_keeper),
-                        ));
+                        task::spawn_local(watch::run(Arc::clone(&service), Arc::clone(&current_keeper)));
                     }
                     if service.config.confirm {
-                        tokio::task::spawn_local(confirm::run(service, questions));
+                        task::spawn_local(confirm::run(service, questions));
                     }
                 }
                 started.recv().await

@@ -23,7 +23,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 keeper: &keeper,
                 holders: HashMap::new(),
                 is_first: true,
-                has_floors: false,
+                are_lower_tokens_gone: false,
                 next_read: Instant::now(),
             };
             let mut observer = None;
@@ -99,14 +99,14 @@ struct LockWatch<'a> {
     /// Not all locks have been seen yet.
     is_first: bool,
     /// See [`Observer::tells_floors`].
-    has_floors: bool,
+    are_lower_tokens_gone: bool,
     next_read: Instant,
 }
 
 impl LockWatch<'_> {
     async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
         let observer = self.service.observer(observer)?;
-        self.has_floors = observer.tells_floors();
+        self.are_lower_tokens_gone = observer.tells_floors();
         let service = self.service;
         let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
         match observer
@@ -151,14 +151,12 @@ impl LockWatch<'_> {
         }
         for ((lock, token), state) in locks.iter().zip(tokens).zip(observer.read(&locks).await?) {
             if let LockState::Free(_) = state {
-                self.tell(
-                    lock,
-                    LockNews {
-                        holder: None,
-                        gone: Some(token),
-                        is_first: false,
-                    },
-                );
+                let news = LockNews {
+                    holder: None,
+                    gone: Some(token),
+                    is_first: false,
+                };
+                self.tell(lock, news);
                 confirmed
                     .lock()
                     .retain(|other, newer| (other, *newer) != (lock, token));
@@ -192,10 +190,9 @@ impl LockWatch<'_> {
         }
         for batch in locks.chunks(observer.batch_max()) {
             let states = observer.read(batch).await?;
-            batch
-                .iter()
-                .zip(states)
-                .for_each(|(lock, state)| self.see(lock.clone(), state));
+            for (lock, state) in batch.iter().zip(states) {
+                self.see(lock.clone(), state);
+            }
         }
         self.next_read = Instant::now() + (began.elapsed() * 4).clamp(PAUSE, PAUSE_MAX);
         Ok(())
@@ -213,7 +210,7 @@ impl LockWatch<'_> {
                 let Some(holder) = number.as_token(format) else {
                     return;
                 };
-                match self.has_floors {
+                match self.are_lower_tokens_gone {
                     true => (Some(holder), holder.0.checked_sub(1).map(Token)),
                     false => (Some(holder), before.filter(|before| *before < holder)),
                 }

@@ -71,6 +71,7 @@ struct Line {
     is_cut: bool,
 }
 
+#[derive(Clone, Copy)]
 enum Value<'v> {
     /// Text in quotes.
     Text(&'v str),
@@ -238,12 +239,7 @@ mod tests {
     fn line(style: Style, fields: &[(&str, Value<'_>)]) -> String {
         let mut line = Line::begin(style, "INFO");
         for (name, value) in fields {
-            let value = match value {
-                Value::Text(text) => Value::Text(text),
-                Value::Plain(value) => Value::Plain(*value),
-                Value::Shown(value) => Value::Shown(*value),
-            };
-            line.put(name, value);
+            line.put(name, *value);
         }
         line.end()
     }
@@ -284,13 +280,8 @@ mod tests {
     fn a_line_is_short_and_complete_whatever_a_client_sends() {
         let long = "\u{1}é\"".repeat(100_000);
         for style in [Style::Text, Style::Json] {
-            let fields: Vec<(String, Value<'_>)> = (0..20)
-                .map(|n| (format!("field{n}"), Value::Text(&long)))
-                .collect();
-            let fields: Vec<(&str, Value<'_>)> = fields
-                .iter()
-                .map(|(name, _)| (&**name, Value::Text(&long)))
-                .collect();
+            let names: Vec<_> = (0..20).map(|n| format!("field{n}")).collect();
+            let fields: Vec<_> = names.iter().map(|name| (&**name, Value::Text(&long))).collect();
             let line = line(style, &fields);
             assert!(line.len() <= LINE_BYTES_MAX, "{}", line.len());
             assert_eq!(line.matches('\n').count(), 1);

@@ -41,7 +41,7 @@ impl State {
 /// Where lines go.
 #[derive(Debug)]
 pub enum Target {
-    Stderr(io::Stderr),
+    Stderr,
     File {
         path: PathBuf,
         /// `None` while it can't be opened.
@@ -50,10 +50,6 @@ pub enum Target {
 }
 
 impl Target {
-    pub fn stderr() -> Target {
-        Target::Stderr(io::stderr())
-    }
-
     /// Opens the file, or creates it. A full disk is no error: each later line tries again to open the file.
     pub fn file(path: PathBuf) -> io::Result<Target> {
         let file = match open(&path) {
@@ -76,10 +72,7 @@ impl Target {
         match open(path) {
             Ok(new) => *file = Some(new),
             Err(error) => {
-                let is_deleted = |file: &File| file.metadata().is_ok_and(|found| found.nlink() == 0);
-                if file.as_ref().is_some_and(is_deleted) {
-                    *file = None;
-                }
+                file.take_if(|file| file.metadata().is_ok_and(|found| found.nlink() == 0));
                 return Err(error);
             }
         }
@@ -88,7 +81,7 @@ impl Target {
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Target::Stderr(stderr) => stderr.write(bytes),
+            Target::Stderr => io::stderr().write(bytes),
             Target::File { file: Some(file), .. } => file.write(bytes),
             Target::File { file: None, .. } => Err(io::ErrorKind::NotFound.into()),
         }
@@ -133,7 +126,7 @@ pub struct Out {
     /// The last write ended in the middle of a line.
     torn: bool,
     /// The log has reported that the file can't be opened again.
-    astray: bool,
+    has_reported_reopen: bool,
 }
 
 /// The size of a write when many lines wait.
@@ -148,7 +141,7 @@ impl Out {
             batch: Vec::new(),
             told: 0,
             torn: false,
-            astray: false,
+            has_reported_reopen: false,
         }
     }
 
@@ -160,12 +153,12 @@ impl Out {
             .target
             .follow(self.state.reopen.swap(false, Ordering::Relaxed));
         if let Err(error) = &followed
-            && !self.astray
+            && !self.has_reported_reopen
         {
             let line = self.style.not_opened(&error.to_string());
             self.put(line.as_bytes());
         }
-        self.astray = followed.is_err();
+        self.has_reported_reopen = followed.is_err();
         let batch = std::mem::take(&mut self.batch);
         if self.put(&batch) {
             self.report_dropped();

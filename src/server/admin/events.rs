@@ -6,7 +6,6 @@
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -61,17 +60,17 @@ pub(super) async fn follow(
     };
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let told = Told {
+    let stream = EventStream {
         follower,
         tick,
         quiet: 0,
         piece: OPENING.into(),
         closed: Box::pin(async move {
             // An error means the same: the sender is gone.
-            let _told = closed.changed().await;
+            let _closed = closed.changed().await;
         }),
     };
-    Ok((fields, Body::from_stream(told)).into_response())
+    Ok((fields, Body::from_stream(stream)).into_response())
 }
 
 /// The last event that the client has seen, if it sends one. `Some(None)` if the text is no position of ours.
@@ -85,7 +84,7 @@ fn since(headers: &HeaderMap) -> Option<Option<Position>> {
 }
 
 /// The body of an answer.
-struct Told {
+struct EventStream {
     follower: Follower,
     tick: Interval,
     /// Ticks since something was written.
@@ -94,31 +93,31 @@ struct Told {
     closed: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl Stream for Told {
+impl Stream for EventStream {
     type Item = Result<Bytes, Infallible>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let told = self.get_mut();
-        while told.tick.poll_tick(cx).is_ready() {
-            told.quiet += 1;
+        let stream = self.get_mut();
+        while stream.tick.poll_tick(cx).is_ready() {
+            stream.quiet += 1;
         }
-        while told.piece.len() < PIECE_BYTES
-            && let Poll::Ready((note, remarks)) = told.follower.poll_with_remarks(cx)
+        while stream.piece.len() < PIECE_BYTES
+            && let Poll::Ready((note, remarks)) = stream.follower.poll_with_remarks(cx)
         {
-            write(&mut told.piece, &note, &remarks, told.follower.position());
+            write(&mut stream.piece, &note, &remarks, stream.follower.position());
         }
         // Only when all events up to the stop are written.
-        if told.piece.is_empty() && told.closed.as_mut().poll(cx).is_ready() {
+        if stream.piece.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
-        if told.piece.is_empty() && told.quiet >= QUIET_TICKS_MAX {
-            told.piece.push_str(": alive\n\n");
+        if stream.piece.is_empty() && stream.quiet >= QUIET_TICKS_MAX {
+            stream.piece.push_str(": alive\n\n");
         }
-        if told.piece.is_empty() {
+        if stream.piece.is_empty() {
             return Poll::Pending;
         }
-        told.quiet = 0;
-        Poll::Ready(Some(Ok(std::mem::take(&mut told.piece).into())))
+        stream.quiet = 0;
+        Poll::Ready(Some(Ok(std::mem::take(&mut stream.piece).into())))
     }
 }
 
@@ -130,7 +129,9 @@ fn write(out: &mut String, note: &Note, remarks: &Remarks, place: Position) {
     let (at_ms, (kind, mut members)) = match note {
         Note::Event(event) => (event.at_ms, shown(&event.what)),
         Note::Ownership { at_ms, what } => (*at_ms, shown(what)),
-        Note::Missed(gap) => (wall_ms(), missed(*gap)),
+        Note::Missed(Gap::NotKept(n)) => (wall_ms(), missed(Some(*n), "not-kept")),
+        Note::Missed(Gap::Unknown) => (wall_ms(), missed(None, "not-kept")),
+        Note::Missed(Gap::TooSlow(n)) => (wall_ms(), missed(Some(*n), "slow-reader")),
     };
     members.extend(remarked(remarks, kind == "refusal"));
     let (sequence, at) = (place.sequence, rfc3339(at_ms));
@@ -192,6 +193,7 @@ fn shown(what: &Happening) -> (&'static str, Members) {
             ("reset", members)
         }
         Happening::Refused(refused) => {
+            let last_raise = refused.last_raise;
             let mode = if refused.observed { "observe" } else { "enforce" };
             let members = vec![
                 ("listener", json!(refused.listener)),
@@ -200,14 +202,8 @@ fn shown(what: &Happening) -> (&'static str, Members) {
                 ("resource", json!(refused.resource)),
                 ("token", json!(refused.token)),
                 ("highest", json!(refused.highest)),
-                (
-                    "raised_by",
-                    json!(refused.last_raise.map(|last| last.by.to_string())),
-                ),
-                (
-                    "raised_at",
-                    json!(refused.last_raise.map(|last| rfc3339(last.at_ms))),
-                ),
+                ("raised_by", json!(last_raise.map(|last| last.by.to_string()))),
+                ("raised_at", json!(last_raise.map(|last| rfc3339(last.at_ms)))),
                 ("reason", json!(refused.reason.as_str())),
                 ("status", json!(refused.status)),
                 ("client", json!(refused.client)),
@@ -232,26 +228,13 @@ fn shown(what: &Happening) -> (&'static str, Members) {
             vec![("role", json!(role.as_str())), ("reason", json!(why))],
         ),
         Happening::Upstream(change) => ("upstream", super::upstreams::members(change)),
-        Happening::LeftOut { refusals } => (
-            "missed",
-            vec![
-                ("missed", json!(refusals)),
-                ("reason", json!("too-many-refusals")),
-            ],
-        ),
+        Happening::LeftOut { refusals } => missed(Some(*refusals), "too-many-refusals"),
     }
 }
 
-fn missed(gap: Gap) -> (&'static str, Members) {
-    let (missed, reason) = match gap {
-        Gap::NotKept(n) => (Some(n), "not-kept"),
-        Gap::Unknown => (None, "not-kept"),
-        Gap::TooSlow(n) => (Some(n), "slow-reader"),
-    };
-    (
-        "missed",
-        vec![("missed", json!(missed)), ("reason", json!(reason))],
-    )
+fn missed(count: Option<u64>, reason: &str) -> (&'static str, Members) {
+    let members = vec![("missed", json!(count)), ("reason", json!(reason))];
+    ("missed", members)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::problem::Problem;
 use super::{Admin, blocking};
 use crate::base::time::rfc3339;
+use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Want;
 use crate::marks::keeper::{FenceView, Keeper, Page};
 use crate::marks::ledger::etcd::PendingChange;
@@ -68,11 +69,17 @@ fn is_changing(view: &FenceView) -> bool {
 fn view_of_pending(pending: &PendingChange) -> FenceView {
     let (Want::Raise(level) | Want::Reset(level, _)) = pending.want;
     let mark = pending.mark.map(|mark| mark.token);
+    let format = pending.mark.unwrap_or(level).format;
+    idle_view(pending.resource.clone(), mark, format)
+}
+
+/// A fence of which only the mark is known.
+pub(super) fn idle_view(resource: String, mark: Option<Token>, format: TokenFormat) -> FenceView {
     FenceView {
-        resource: pending.resource.clone(),
+        resource,
         highest: mark,
         mark,
-        format: pending.mark.unwrap_or(level).format,
+        format,
         in_flight: 0,
         in_doubt: 0,
         waiting: 0,

@@ -81,13 +81,15 @@ fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
     check_json(headers)
 }
 
+/// The value of a field that the request has exactly once.
+fn only_field(request: &Request, name: header::HeaderName) -> Option<&HeaderValue> {
+    let mut fields = request.headers().get_all(name).iter();
+    fields.next().filter(|_| fields.next().is_none())
+}
+
 fn check_token(request: &Request, token: &Secret) -> Result<(), Problem> {
-    let mut fields = request.headers().get_all(header::AUTHORIZATION).iter();
-    let right = match (fields.next(), fields.next()) {
-        (Some(field), None) => bearer(field.as_bytes()).is_some_and(|shown| token.is(shown)),
-        (_, _) => false,
-    };
-    if right {
+    let shown = only_field(request, header::AUTHORIZATION).and_then(|field| bearer(field.as_bytes()));
+    if shown.is_some_and(|shown| token.is(shown)) {
         return Ok(());
     }
     let peer = request.extensions().get::<Peer>();
@@ -111,8 +113,8 @@ fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
     let kind = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
-    let naming_keys = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
-    if naming_keys.trim().eq_ignore_ascii_case("application/json") {
+    let media_type = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
+    if media_type.trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
     Err(Problem::new(
@@ -124,25 +126,21 @@ fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// The host that the request names. Without TLS it must be this machine.
 fn named_host(request: &Request, secure: bool) -> Result<Authority, Problem> {
-    let refused = |detail: &str| Problem::new(StatusCode::FORBIDDEN, "not-allowed", detail);
-    let mut fields = request.headers().get_all(header::HOST).iter();
-    let (Some(field), None) = (fields.next(), fields.next()) else {
-        return Err(refused("send exactly one Host"));
-    };
+    let field = only_field(request, header::HOST).ok_or_else(|| forbidden("send exactly one Host"))?;
     let host = field
         .to_str()
         .ok()
         .and_then(|text| text.parse::<Authority>().ok());
     let Some(host) = host.filter(|host| !host.as_str().contains('@')) else {
-        return Err(refused("the Host is not written as HOST:PORT"));
+        return Err(forbidden("the Host is not written as HOST:PORT"));
     };
     if !secure && !is_this_machine(&host) {
-        return Err(refused(
+        return Err(forbidden(
             "the Host is not this machine: use localhost or a loopback address",
         ));
     }
     if request.uri().authority().is_some_and(|named| *named != host) {
-        return Err(refused("the target and the Host name different hosts"));
+        return Err(forbidden("the target and the Host name different hosts"));
     }
     Ok(host)
 }
@@ -164,13 +162,13 @@ fn check_origin(headers: &HeaderMap, host: &Authority, secure: bool) -> Result<(
         .iter()
         .any(|origin| !origin.as_bytes().eq_ignore_ascii_case(own.as_bytes()));
     if foreign {
-        return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "not-allowed",
-            "the Origin is another site",
-        ));
+        return Err(forbidden("the Origin is another site"));
     }
     Ok(())
+}
+
+fn forbidden(detail: &str) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "not-allowed", detail)
 }
 
 #[cfg(test)]

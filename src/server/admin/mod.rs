@@ -135,12 +135,9 @@ fn router(admin: Admin) -> Router {
 /// only raises have to wait. A listener without a primary counts only with `?upstreams`: the others go on.
 async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
     let (mut code, body) = readiness(&admin);
-    let asks = |query: String| {
-        query
-            .split('&')
-            .any(|option| option.split('=').next() == Some("upstreams"))
-    };
-    if body["upstreams"] == "failing" && query.is_some_and(asks) {
+    let mut options = query.as_deref().unwrap_or_default().split('&');
+    let asks = options.any(|option| option.split('=').next() == Some("upstreams"));
+    if asks && body["upstreams"] == "failing" {
         code = StatusCode::SERVICE_UNAVAILABLE;
     }
     (code, Json(body)).into_response()

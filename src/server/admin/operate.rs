@@ -6,14 +6,12 @@ use axum::{Extension, Json};
 use serde::Serialize;
 
 use super::Admin;
-use super::body::{
-    self, FormatName, RaiseOrder, ResetOrder, TokenText, check_reason, check_resource, wait_max,
-};
-use super::fences::{Fence, show};
+use super::body::{self, RaiseOrder, ResetOrder, TokenText, check_reason, check_resource, wait_max};
+use super::fences::{Fence, idle_view, show};
 use super::problem::Problem;
 use super::serve::Peer;
 use crate::base::{Reason, Token, TokenFormat};
-use crate::marks::keeper::{Awaited, FenceView, OperatorError, Reset};
+use crate::marks::keeper::{Awaited, OperatorError, Reset};
 use crate::marks::ledger::StoreError;
 
 /// `POST /api/v1/fences/raise`: raises the mark as a request with this token would. It answers when older
@@ -71,7 +69,7 @@ pub(super) async fn reset(
     let wait_max = wait_max(order.timeout.as_deref())?;
     let resource = order.resource;
     let known = known_format(&admin, &resource).await?;
-    let format = chosen(&admin, order.format.map(FormatName::into).or(known))?;
+    let format = chosen(&admin, order.format.map(TokenFormat::from).or(known))?;
     let token = token(&admin, &resource, &order.token, format)?;
     let was = known.unwrap_or(format);
     tracing::warn!(?resource, to = %format.show(token), ?reason, %peer, "an operator is resetting a fence");
@@ -131,20 +129,8 @@ fn token(admin: &Admin, resource: &str, text: &TokenText, format: TokenFormat) -
 
 /// The fence as it stands now. What was asked for is done, also where the store can't be read at this moment.
 async fn after(admin: &Admin, resource: String, token: Token, format: TokenFormat) -> Fence {
-    match show(admin, resource.clone()).await {
-        Ok(Some(view)) => view.into(),
-        Ok(None) | Err(_) => Fence::from(FenceView {
-            resource,
-            highest: Some(token),
-            mark: Some(token),
-            format,
-            in_flight: 0,
-            in_doubt: 0,
-            waiting: 0,
-            raised_at_ms: None,
-            refused: 0,
-        }),
-    }
+    let view = show(admin, resource.clone()).await.ok().flatten();
+    Fence::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
 }
 
 /// `is_floor` says that the resource has no mark, and falls under a floor.

@@ -1,6 +1,6 @@
 //! The answer of the admin address to a request that it refuses or can't fulfil, in the format of RFC 9457.
 
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
@@ -88,15 +88,13 @@ impl IntoResponse for Problem {
         let kind = [(header::CONTENT_TYPE, "application/problem+json")];
         let mut response = (self.0.status, kind, body).into_response();
         let headers = response.headers_mut();
-        headers.insert(REASON, HeaderValue::from_static(self.0.reason));
+        headers.insert("fencegate-reason", HeaderValue::from_static(self.0.reason));
         if self.0.status == StatusCode::SERVICE_UNAVAILABLE {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }
 }
-
-const REASON: HeaderName = HeaderName::from_static("fencegate-reason");
 
 fn as_number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_u16(status.as_u16())

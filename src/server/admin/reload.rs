@@ -7,9 +7,8 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::body;
 use super::problem::Problem;
-use super::{Admin, blocking};
+use super::{Admin, blocking, body};
 
 /// An order to read the configuration file again, and to use it if it is valid.
 #[derive(Debug)]
@@ -49,10 +48,10 @@ struct Order {
 
 /// `POST /api/v1/config/reload`: answers when new requests use the new configuration.
 pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Result<Response, Problem> {
-    let order: Order = body::read_or_default(request).await?;
+    let Order { forget_old_names } = body::read_or_default(request).await?;
     let (reply, answer) = oneshot::channel();
     let order = Reload {
-        forget_old_names: order.forget_old_names,
+        forget_old_names,
         reply,
     };
     let stopping = || {

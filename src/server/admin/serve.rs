@@ -2,7 +2,6 @@
 //! replaces one that is idle, so that idle clients can't block a health check.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::{Admin, router};
 use crate::base::Buf;
 use crate::net::{Duplex, ServerTls, Stream};
-use crate::observe::{Metrics, NO_LISTENER, paced};
+use crate::observe::{NO_LISTENER, paced};
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug)]
@@ -46,10 +45,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the admin address until `stop` is ready. Requests that are under way may still finish.
 pub async fn serve(listener: TcpListener, admin: Admin, stop: impl Future<Output = ()> + Send + 'static) {
-    let tls = admin
-        .tls
-        .as_ref()
-        .map(|tls| Secure::new(Arc::clone(tls), &admin.metrics));
+    let tls = admin.tls.clone().map(|tls| Secure {
+        tls,
+        failures: admin.metrics.tls.handshake_failures(NO_LISTENER),
+    });
     let connections_max = admin.connections_max;
     let router = router(admin);
     let mut connections = JoinSet::new();
@@ -144,11 +143,6 @@ struct Secure {
 }
 
 impl Secure {
-    fn new(tls: Arc<ServerTls>, metrics: &Metrics) -> Secure {
-        let failures = metrics.tls.handshake_failures(NO_LISTENER);
-        Secure { tls, failures }
-    }
-
     /// Shakes hands, in bounded time.
     async fn open(&self, socket: TcpStream) -> io::Result<Stream> {
         let opened = tokio::time::timeout(HEAD_TIMEOUT, self.tls.accept(socket)).await;

@@ -30,7 +30,7 @@ struct Round {
     /// Something has changed since the last look began, for example a client has brought a login.
     is_hurried: bool,
     /// The findings that the log has already.
-    told: Vec<Finding>,
+    logged: Vec<Finding>,
 }
 
 struct Look {
@@ -130,7 +130,7 @@ impl Round {
             looked_at: Instant::now(),
             pause: Duration::ZERO,
             is_hurried: false,
-            told: Vec::new(),
+            logged: Vec::new(),
         }
     }
 
@@ -162,7 +162,7 @@ impl Round {
             );
         }
         for finding in findings {
-            if self.told.contains(finding) || self.told.len() == TOLD_MAX {
+            if self.logged.contains(finding) || self.logged.len() == LOGGED_MAX {
                 continue;
             }
             match finding {
@@ -178,7 +178,7 @@ impl Round {
                 ),
                 Finding::Alive | Finding::Gone => continue,
             }
-            self.told.push(finding.clone());
+            self.logged.push(finding.clone());
         }
     }
 }
@@ -208,4 +208,4 @@ const HURRIED_PAUSE: Duration = Duration::from_millis(100);
 const ALIVE_PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// A round logs no more different findings.
-const TOLD_MAX: usize = 8;
+const LOGGED_MAX: usize = 8;

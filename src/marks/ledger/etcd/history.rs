@@ -26,7 +26,7 @@ pub(super) struct History {
 
 /// Whether the prefix can be trusted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum Trust {
     /// The prefix is the known one, or the first that this instance sees.
     Known,
     /// An operator has adopted the prefix in the cluster that answered.
@@ -69,40 +69,40 @@ impl History {
 
     /// Judges the identity that came with `answer`. `allowed` is the result of [`History::allows`] for that
     /// answer.
-    pub(super) fn standing(
+    pub(super) fn trust(
         &self,
         allowed: Result<(), String>,
         answer: Origin,
         found: Option<&IdentityValue>,
-    ) -> Standing {
+    ) -> Trust {
         match (&self.identity, found) {
             (Some(_), None) => {
-                return Standing::Untrusted(
+                return Trust::Untrusted(
                     "the keys of the prefix are gone; if somebody removed them on purpose, start all instances again"
                         .to_owned(),
                 );
             }
             (_, Some(found)) if found.cluster != shown_cluster(answer.cluster) => {
-                return Standing::Untrusted(format!(
+                return Trust::Untrusted(format!(
                     "the prefix belongs to cluster {}, and cluster {} answers: a copy was restored",
                     found.cluster,
                     shown_cluster(answer.cluster)
                 ));
             }
             (Some(known), Some(found)) if known.earlier.contains(&found.adoption) => {
-                return Standing::Untrusted("the prefix is an older copy of the known one".to_owned());
+                return Trust::Untrusted("the prefix is an older copy of the known one".to_owned());
             }
-            (Some(known), Some(found)) if known.adoption != found.adoption => return Standing::Adopted,
+            (Some(known), Some(found)) if known.adoption != found.adoption => return Trust::Adopted,
             (Some(_) | None, Some(_)) | (None, None) => {}
         }
         match allowed {
-            Err(why) => Standing::Untrusted(why),
-            Ok(()) if self.went_back => Standing::Untrusted(
+            Err(why) => Trust::Untrusted(why),
+            Ok(()) if self.went_back => Trust::Untrusted(
                 "it had answered with an older revision than the known one, and only an operator can say that nothing \
                  is missing"
                     .to_owned(),
             ),
-            Ok(()) => Standing::Known,
+            Ok(()) => Trust::Known,
         }
     }
 
@@ -128,7 +128,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::{History, Origin, Standing};
+    use super::{History, Origin, Trust};
     use crate::marks::ledger::etcd::values::IdentityValue;
 
     fn at(cluster: u64, revision: i64) -> Origin {
@@ -156,16 +156,16 @@ mod tests {
         let mut history = known(at(1, 9), &made);
         // Another cluster for a while says nothing of this one.
         history.distrust(at(2, 3));
-        assert_eq!(history.standing(Ok(()), at(1, 9), Some(&made)), Standing::Known);
+        assert_eq!(history.trust(Ok(()), at(1, 9), Some(&made)), Trust::Known);
         history.distrust(at(1, 8));
         let caught_up = History::allows(history.latest(), at(1, 20));
         assert_eq!(caught_up, Ok(()));
         assert!(matches!(
-            history.standing(caught_up, at(1, 20), Some(&made)),
-            Standing::Untrusted(_)
+            history.trust(caught_up, at(1, 20), Some(&made)),
+            Trust::Untrusted(_)
         ));
         history.begin_again(at(1, 21));
-        assert_eq!(history.standing(Ok(()), at(1, 22), Some(&made)), Standing::Known);
+        assert_eq!(history.trust(Ok(()), at(1, 22), Some(&made)), Trust::Known);
     }
 
     #[test]
@@ -181,19 +181,19 @@ mod tests {
         let made = IdentityValue::new(1, 0);
         let history = known(at(1, 9), &made);
         let back = |answer| History::allows(history.latest(), answer);
-        let standing = |answer, found: &IdentityValue| history.standing(back(answer), answer, Some(found));
-        assert_eq!(standing(at(1, 9), &made), Standing::Known);
-        assert!(matches!(standing(at(1, 5), &made), Standing::Untrusted(_)));
-        assert!(matches!(standing(at(2, 10), &made), Standing::Untrusted(_)));
-        assert_eq!(standing(at(1, 6), &made.clone().adopted(1, 1)), Standing::Adopted);
-        assert_eq!(standing(at(2, 6), &made.clone().adopted(2, 1)), Standing::Adopted);
+        let trust = |answer, found: &IdentityValue| history.trust(back(answer), answer, Some(found));
+        assert_eq!(trust(at(1, 9), &made), Trust::Known);
+        assert!(matches!(trust(at(1, 5), &made), Trust::Untrusted(_)));
+        assert!(matches!(trust(at(2, 10), &made), Trust::Untrusted(_)));
+        assert_eq!(trust(at(1, 6), &made.clone().adopted(1, 1)), Trust::Adopted);
+        assert_eq!(trust(at(2, 6), &made.clone().adopted(2, 1)), Trust::Adopted);
         assert!(matches!(
-            standing(at(2, 6), &made.clone().adopted(1, 1)),
-            Standing::Untrusted(_)
+            trust(at(2, 6), &made.clone().adopted(1, 1)),
+            Trust::Untrusted(_)
         ));
         assert!(matches!(
-            history.standing(Ok(()), at(1, 10), None),
-            Standing::Untrusted(_)
+            history.trust(Ok(()), at(1, 10), None),
+            Trust::Untrusted(_)
         ));
     }
 
@@ -203,8 +203,8 @@ mod tests {
         let adopted = made.clone().adopted(1, 1);
         let history = known(at(1, 9), &adopted);
         assert!(matches!(
-            history.standing(Ok(()), at(1, 10), Some(&made)),
-            Standing::Untrusted(_)
+            history.trust(Ok(()), at(1, 10), Some(&made)),
+            Trust::Untrusted(_)
         ));
     }
 
@@ -213,9 +213,9 @@ mod tests {
         let history = History::default();
         let made = IdentityValue::new(1, 0);
         assert!(matches!(
-            history.standing(Ok(()), at(2, 10), Some(&made)),
-            Standing::Untrusted(_)
+            history.trust(Ok(()), at(2, 10), Some(&made)),
+            Trust::Untrusted(_)
         ));
-        assert_eq!(history.standing(Ok(()), at(1, 10), None), Standing::Known);
+        assert_eq!(history.trust(Ok(()), at(1, 10), None), Trust::Known);
     }
 }

@@ -4,7 +4,7 @@ use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
 
 use super::OpenError;
 use super::cluster::{Answer, Cluster, keys_read};
-use super::history::{History, Origin, Standing};
+use super::history::{History, Origin, Trust};
 use super::settings::DEADLINE;
 use super::values::{self, DecodeError, IdentityValue, Keys, MarkerValue, OwnerValue};
 
@@ -127,9 +127,9 @@ fn judge(
     };
     let identity_value = identity.as_ref().map(|identity| &identity.value);
     let mut history = cluster.history.lock();
-    match history.standing(allowed, origin, identity_value) {
-        Standing::Untrusted(why) => return Err(LookError::Untrusted(why)),
-        Standing::Adopted => {
+    match history.trust(allowed, origin, identity_value) {
+        Trust::Untrusted(why) => return Err(LookError::Untrusted(why)),
+        Trust::Adopted => {
             tracing::warn!(
                 cluster = values::shown_cluster(origin.cluster),
                 revision = origin.revision,
@@ -137,7 +137,7 @@ fn judge(
             );
             history.begin_again(origin);
         }
-        Standing::Known => history.note(origin),
+        Trust::Known => history.note(origin),
     }
     if let Some(value) = identity_value {
         history.belongs_to(value);

@@ -6,9 +6,8 @@ use etcd_client::{Compare, CompareOp, DeleteOptions, KeyValue, TxnOp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::Token;
-use crate::base::TokenFormat;
 use crate::base::clock::wall_ms;
+use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{GateId, Level, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::marks::ledger::etcd::OpenError;
