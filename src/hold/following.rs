@@ -13,7 +13,7 @@ use super::say::say;
 use super::signals::Signals;
 use super::term::Term;
 use super::{LOST, Options, Plan, RETRY, Stop};
-use crate::locks::{Election, Standing, Trouble};
+use crate::locks::{Election, Candidacy, Trouble};
 
 /// Runs the command until it ends, or until its term does. `pattern` is that of `--identity`.
 pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
@@ -91,8 +91,8 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
     let (mut last_leader, mut is_silent) = (None, false);
     loop {
         let question = term.next_question();
-        let standing = match election.ask().await {
-            Ok(standing) => standing,
+        let candidacy = match election.ask().await {
+            Ok(candidacy) => candidacy,
             Err(trouble) => {
                 if !std::mem::replace(&mut is_silent, true) {
                     match term.presented() {
@@ -111,9 +111,9 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
         if std::mem::take(&mut is_silent) {
             say!("the lock service answers again");
         }
-        match standing {
-            Standing::Out(why) => return why,
-            Standing::Leads { number, identity } if term.presented().is_none() => {
+        match candidacy {
+            Candidacy::Out(why) => return why,
+            Candidacy::Leads { number, identity } if term.presented().is_none() => {
                 say!("the command leads as {identity:?}; its number is {number}");
                 let held = Held {
                     name: name.clone(),
@@ -121,8 +121,8 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
                 };
                 term.begin(Presented::new(&[held], options));
             }
-            Standing::Leads { .. } => {}
-            Standing::Waits { leader } => {
+            Candidacy::Leads { .. } => {}
+            Candidacy::Waits { leader } => {
                 term.not_yet(question);
                 match &leader {
                     _ if last_leader.as_ref() == Some(&leader) => {}

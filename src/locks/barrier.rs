@@ -10,8 +10,8 @@ use super::{LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 
 /// A barrier, as one party sees it.
-pub(super) struct Barrier<M> {
-    meeting: M,
+pub(super) struct Barrier<C> {
+    client: C,
     /// How many parties start together.
     parties: usize,
     /// The number of the round that this party takes part in.
@@ -62,23 +62,23 @@ impl Round {
     }
 }
 
-impl<M: BarrierClient> Barrier<M> {
-    pub(super) fn new(meeting: M, parties: usize) -> Barrier<M> {
+impl<C: BarrierClient> Barrier<C> {
+    pub(super) fn new(client: C, parties: usize) -> Barrier<C> {
         Barrier {
-            meeting,
+            client,
             parties,
             round: None,
         }
     }
 }
 
-impl<M: BarrierClient> LockClient for Barrier<M> {
+impl<C: BarrierClient> LockClient for Barrier<C> {
     async fn take(&mut self, _wait: bool) -> Result<Option<Taken>, Trouble> {
         loop {
-            let (place, asked_at) = self.meeting.place().await?;
-            let seen = self.meeting.look().await?;
+            let (place, asked_at) = self.client.place().await?;
+            let seen = self.client.look().await?;
             if !seen.places.contains(&place) {
-                self.meeting.forget_place();
+                self.client.forget_place();
                 continue;
             }
             match &seen.round {
@@ -86,25 +86,25 @@ impl<M: BarrierClient> LockClient for Barrier<M> {
                     self.round = Some(round.number);
                     return Ok(Some(Taken::of(round.number, asked_at)));
                 }
-                Some(round) if round.is_over(&seen) => self.meeting.close(&seen).await?,
+                Some(round) if round.is_over(&seen) => self.client.close(&seen).await?,
                 None if seen.places.len() >= self.parties => {
-                    self.meeting.open(&seen, &seen.places[..self.parties]).await?;
+                    self.client.open(&seen, &seen.places[..self.parties]).await?;
                 }
-                _ => self.meeting.wait(&seen).await?,
+                _ => self.client.wait(&seen).await?,
             }
         }
     }
 
     async fn keep(&mut self) -> Result<Moment, Trouble> {
-        self.meeting.keep().await
+        self.client.keep().await
     }
 
     async fn release(&mut self) -> Result<(), Trouble> {
-        self.meeting.release().await
+        self.client.release().await
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let round = self.meeting.look().await?.round;
+        let round = self.client.look().await?.round;
         Ok(round.map(|round| Number::of(round.number)))
     }
 
@@ -113,12 +113,12 @@ impl<M: BarrierClient> LockClient for Barrier<M> {
             return Ok(());
         };
         loop {
-            let seen = self.meeting.look().await?;
+            let seen = self.client.look().await?;
             match &seen.round {
                 Some(round) if round.number == number && !round.is_over(&seen) => {
-                    self.meeting.wait(&seen).await?
+                    self.client.wait(&seen).await?
                 }
-                Some(round) if round.number == number => return self.meeting.close(&seen).await,
+                Some(round) if round.number == number => return self.client.close(&seen).await,
                 _ => return Ok(()),
             }
         }

@@ -13,7 +13,7 @@ pub(crate) trait Election {
     /// Where the process stands. No answer is older than the question.
     ///
     /// The answers go from `Waits` to `Leads` to `Out` and never back, and `Leads` always has the same number.
-    fn ask(&mut self) -> Doing<'_, Standing>;
+    fn ask(&mut self) -> Doing<'_, Candidacy>;
 
     /// Returns when the answer may have changed, and after a few seconds at most.
     fn changed(&mut self) -> Doing<'_, ()>;
@@ -21,7 +21,7 @@ pub(crate) trait Election {
 
 /// Where a process stands in its election.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum Candidacy {
     /// It has never led. `leader` is the identity of the process that leads now.
     Waits { leader: Option<String> },
     /// It is in its first term.

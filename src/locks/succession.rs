@@ -4,7 +4,7 @@
 //! led if an older record is still there. Without that proof it may have led, and if it may have been this process's,
 //! the process gets no number any more.
 
-use super::{Identity, Number, Standing};
+use super::{Identity, Number, Candidacy};
 
 /// A contender's key or node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Succession {
     queue: Vec<(Record, Owner)>,
     /// The highest number so far.
     highest: u64,
-    standing: Standing,
+    candidacy: Candidacy,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ impl Succession {
             identity,
             queue: Vec::new(),
             highest: 0,
-            standing: Standing::Waits { leader: None },
+            candidacy: Candidacy::Waits { leader: None },
         }
     }
 
@@ -57,11 +57,11 @@ impl Succession {
         queue.sort_unstable_by(|a, b| a.key().cmp(&b.key()));
         self.highest = queue.iter().filter_map(|record| record.number).max().unwrap_or(0);
         self.queue = queue.into_iter().map(|record| (record, Owner::Earlier)).collect();
-        self.standing = self.first_term();
+        self.candidacy = self.first_term();
     }
 
-    pub(super) fn standing(&self) -> &Standing {
-        &self.standing
+    pub(super) fn candidacy(&self) -> &Candidacy {
+        &self.candidacy
     }
 
     /// The oldest record is the first.
@@ -97,15 +97,15 @@ impl Succession {
         }
         let numbers = self.records().filter_map(|record| record.number);
         self.highest = numbers.fold(self.highest, u64::max);
-        match &self.standing {
-            Standing::Waits { .. } if self.may_have_led(&before, unseen) => self.end(MISSED),
-            Standing::Waits { .. } => self.standing = self.first_term(),
-            Standing::Leads { number, .. } if self.own_number() != Some(*number) => self.end(ENDED),
-            Standing::Leads { .. } | Standing::Out(_) => {}
+        match &self.candidacy {
+            Candidacy::Waits { .. } if self.may_have_led(&before, unseen) => self.end(MISSED),
+            Candidacy::Waits { .. } => self.candidacy = self.first_term(),
+            Candidacy::Leads { number, .. } if self.own_number() != Some(*number) => self.end(ENDED),
+            Candidacy::Leads { .. } | Candidacy::Out(_) => {}
         }
         // Behind a leader, two such records do no harm: the older one usually runs out before its turn.
         let own = self.queue.iter().filter(|(_, owner)| *owner == Owner::Process);
-        if matches!(self.standing, Standing::Leads { .. }) && own.count() > 1 {
+        if matches!(self.candidacy, Candidacy::Leads { .. }) && own.count() > 1 {
             self.end(TWICE);
         }
     }
@@ -116,8 +116,8 @@ impl Succession {
     }
 
     fn end(&mut self, reason: &str) {
-        if !matches!(self.standing, Standing::Out(_)) {
-            self.standing = Standing::Out(reason.to_owned());
+        if !matches!(self.candidacy, Candidacy::Out(_)) {
+            self.candidacy = Candidacy::Out(reason.to_owned());
         }
     }
 
@@ -149,15 +149,15 @@ impl Succession {
             || unseen.is_some_and(|place| self.records().next().is_none_or(|first| first.place >= place))
     }
 
-    /// The standing of a process that has never led before.
-    fn first_term(&self) -> Standing {
+    /// The candidacy of a process that has never led before.
+    fn first_term(&self) -> Candidacy {
         let leader = self.records().next().and_then(|first| first.identity.clone());
         match self.own_number() {
-            Some(number) => Standing::Leads {
+            Some(number) => Candidacy::Leads {
                 number,
                 identity: leader.unwrap_or_default(),
             },
-            None => Standing::Waits {
+            None => Candidacy::Waits {
                 leader: leader.filter(|identity| !identity.is_empty()),
             },
         }

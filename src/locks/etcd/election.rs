@@ -17,7 +17,7 @@ use crate::locks::servers::{PATIENCE, PATIENCE_MAX, within};
 use crate::locks::succession::{Record, Succession};
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
-use crate::locks::{Doing, Election, Identity, OBSERVER_TTL, Standing, Trouble};
+use crate::locks::{Doing, Election, Identity, OBSERVER_TTL, Candidacy, Trouble};
 
 pub(super) struct EtcdElection {
     etcd: Cluster,
@@ -59,16 +59,16 @@ impl Election for EtcdElection {
         })
     }
 
-    fn ask(&mut self) -> Doing<'_, Standing> {
+    fn ask(&mut self) -> Doing<'_, Candidacy> {
         Box::pin(async {
-            if !matches!(self.succession.standing(), Standing::Out(_)) {
+            if !matches!(self.succession.candidacy(), Candidacy::Out(_)) {
                 let now = self.read().await?;
                 match self.has_gone_back(&now) {
                     true => self.succession.go_back(),
                     false => self.advance_to(&now).await?,
                 }
             }
-            Ok(self.succession.standing().clone())
+            Ok(self.succession.candidacy().clone())
         })
     }
 
@@ -259,7 +259,7 @@ impl EtcdElection {
     }
 
     fn is_waiting(&self) -> bool {
-        matches!(self.succession.standing(), Standing::Waits { .. })
+        matches!(self.succession.candidacy(), Candidacy::Waits { .. })
     }
 
     fn records_of(&self, now: &Snapshot) -> Vec<Record> {

@@ -12,7 +12,7 @@ use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
-use crate::locks::{Doing, Election, Identity, Standing, Trouble};
+use crate::locks::{Doing, Election, Identity, Candidacy, Trouble};
 
 struct LeaseElection {
     api: Api,
@@ -46,7 +46,7 @@ impl Election for LeaseElection {
         })
     }
 
-    fn ask(&mut self) -> Doing<'_, Standing> {
+    fn ask(&mut self) -> Doing<'_, Candidacy> {
         Box::pin(async {
             if !self.terms.is_over() {
                 let now = self.api.get(&self.name).await?;
@@ -62,15 +62,15 @@ impl Election for LeaseElection {
                      process. End it; or if it is the command's own identity, give all of it in --identity"
                 ));
             }
-            Ok(self.terms.standing())
+            Ok(self.terms.candidacy())
         })
     }
 
     fn changed(&mut self) -> Doing<'_, ()> {
         Box::pin(async {
-            let before = self.terms.standing();
+            let before = self.terms.candidacy();
             let watching = async {
-                while self.terms.standing() == before {
+                while self.terms.candidacy() == before {
                     self.see_next().await?;
                 }
                 Ok(())

@@ -91,7 +91,7 @@ impl LeaseLock {
             let is_renewed = found
                 .as_ref()
                 .is_some_and(|record| seems_renewed(record, SystemTime::now(), self.ttl));
-            if !wait && (look.has_live_rival || is_renewed && !look.left.is_zero()) {
+            if !wait && (look.has_live_holder || is_renewed && !look.left.is_zero()) {
                 return Ok(false);
             }
             if look.left.is_zero() {

@@ -32,7 +32,7 @@ struct Following {
     heard_at: Instant,
     /// When the server last answered in any way.
     answered_at: Instant,
-    next_chores: Instant,
+    next_refresh: Instant,
 }
 
 type News = Vec<(String, LockState)>;
@@ -146,7 +146,7 @@ impl LeaseObserver {
             watch: None,
             heard_at: now,
             answered_at: now,
-            next_chores: now,
+            next_refresh: now,
         });
         news
     }
@@ -164,10 +164,10 @@ impl LeaseObserver {
         prefix: &str,
         matters: &dyn Fn(&str) -> bool,
     ) -> Result<News, WatchError> {
-        if following.next_chores <= Instant::now() {
+        if following.next_refresh <= Instant::now() {
             let (began, news) = (Instant::now(), self.refresh_one(matters).await?);
             // The events get half of the time at least.
-            following.next_chores = Instant::now() + if news.is_empty() { TICK } else { began.elapsed() };
+            following.next_refresh = Instant::now() + if news.is_empty() { TICK } else { began.elapsed() };
             return Ok(news);
         }
         if following.answered_at.elapsed() >= QUIET_MAX {
@@ -184,7 +184,7 @@ impl LeaseObserver {
                 self.api.watch(None, following.version).await?
             }
         };
-        let patience = following.next_chores.saturating_duration_since(Instant::now());
+        let patience = following.next_refresh.saturating_duration_since(Instant::now());
         let Ok(event) = timeout(patience, following.watch.insert(watch).next()).await else {
             return Ok(Vec::new());
         };

@@ -23,20 +23,20 @@ pub(super) struct Look {
     /// The time until the Lease may be taken, unless it is renewed.
     pub(super) left: Duration,
     /// Another contender has taken, renewed or released it since the last look.
-    pub(super) has_live_rival: bool,
+    pub(super) has_live_holder: bool,
 }
 
 impl Waiting {
     /// `now` is after the answer. `usual` is the duration for a holder that names none.
     pub(super) fn look(&mut self, found: Option<&Record>, now: Moment, usual: Duration) -> Look {
         let end_of = |record: &Record| now.plus(record.duration().unwrap_or(usual));
-        let mut has_live_rival = false;
+        let mut has_live_holder = false;
         if let Some((before, _)) = self
             .held
             .take_if(|(before, _)| found.is_none_or(|found| !found.is_unrenewed(before)))
         {
-            has_live_rival = found.is_some_and(|found| found.uid == before.uid);
-            if !has_live_rival {
+            has_live_holder = found.is_some_and(|found| found.uid == before.uid);
+            if !has_live_holder {
                 // It may have been renewed just before the deletion.
                 self.orphan_until = self.orphan_until.max(Some(end_of(&before)));
             }
@@ -51,7 +51,7 @@ impl Waiting {
             left: end
                 .filter(|end| *end > now)
                 .map_or(Duration::ZERO, |end| end.since(now)),
-            has_live_rival,
+            has_live_holder,
         }
     }
 }

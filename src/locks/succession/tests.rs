@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Identity, Number, Record, Standing, Succession};
+use super::{Identity, Number, Record, Candidacy, Succession};
 
 fn record(place: u64, identity: &str) -> Record {
     Record {
@@ -23,14 +23,14 @@ fn begun(queue: &[Record]) -> Succession {
 }
 
 fn number_of(succession: &Succession) -> Option<Number> {
-    match succession.standing() {
-        Standing::Leads { number, .. } => Some(*number),
+    match succession.candidacy() {
+        Candidacy::Leads { number, .. } => Some(*number),
         _ => None,
     }
 }
 
 fn is_out(succession: &Succession) -> bool {
-    matches!(succession.standing(), Standing::Out(_))
+    matches!(succession.candidacy(), Candidacy::Out(_))
 }
 
 struct Dice(u64);
@@ -133,7 +133,7 @@ fn simulate(seed: u64, sight: Sight) -> bool {
                 (gone, false) => succession.remove(&gone.name),
             }
         }
-        let context = format!("seed {seed}, {sight:?}: {:?}", succession.standing());
+        let context = format!("seed {seed}, {sight:?}: {:?}", succession.candidacy());
         if let Some(number) = number_of(&succession) {
             assert_eq!(Some(number), world.first_term.map(Number::of), "{context}");
             has_led = true;
@@ -166,7 +166,7 @@ fn the_record_of_a_predecessor_gives_no_number_and_ends_nothing() {
     succession.put(record(3, "B"));
     succession.remove("n1");
     let leader = Some("B".to_owned());
-    assert_eq!(*succession.standing(), Standing::Waits { leader });
+    assert_eq!(*succession.candidacy(), Candidacy::Waits { leader });
     succession.see(vec![record(3, "B")], None);
     assert_eq!(number_of(&succession), Some(Number::of(3)));
 }

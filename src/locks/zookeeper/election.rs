@@ -18,7 +18,7 @@ use super::{Ensemble, PATHS, is_node_name};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::succession::{Record, Succession};
-use crate::locks::{ASK_AGAIN, Doing, Election, Identity, Standing, Trouble};
+use crate::locks::{ASK_AGAIN, Doing, Election, Identity, Candidacy, Trouble};
 
 pub(super) struct ZookeeperElection {
     sessions: Sessions,
@@ -45,9 +45,9 @@ impl Election for ZookeeperElection {
         })
     }
 
-    fn ask(&mut self) -> Doing<'_, Standing> {
+    fn ask(&mut self) -> Doing<'_, Candidacy> {
         Box::pin(async {
-            if !matches!(self.succession.standing(), Standing::Out(_)) {
+            if !matches!(self.succession.candidacy(), Candidacy::Out(_)) {
                 match self.look().await {
                     // After a pause of this process, the first question only finds that the connection has ended.
                     Err(_) if self.sessions.drop_if_cut() => self.look().await,
@@ -55,7 +55,7 @@ impl Election for ZookeeperElection {
                 }
                 .map_err(not_lost)?;
             }
-            Ok(self.succession.standing().clone())
+            Ok(self.succession.candidacy().clone())
         })
     }
 

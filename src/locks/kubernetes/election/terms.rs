@@ -1,7 +1,7 @@
 //! What the writes of a Lease mean for the process that is followed. Pure.
 
 use crate::locks::kubernetes::record::Record;
-use crate::locks::{Identity, Number, Standing};
+use crate::locks::{Identity, Number, Candidacy};
 
 /// The history of a Lease since the process has started.
 pub(super) struct Terms {
@@ -107,15 +107,15 @@ impl Terms {
         self.out.is_some()
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn candidacy(&self) -> Candidacy {
         let holder = self.last.as_ref().and_then(Record::holder).map(str::to_owned);
         match (&self.out, self.number) {
-            (Some(why), _) => Standing::Out(why.clone()),
-            (None, Some(number)) => Standing::Leads {
+            (Some(why), _) => Candidacy::Out(why.clone()),
+            (None, Some(number)) => Candidacy::Leads {
                 number: Number::of(number),
                 identity: holder.unwrap_or_default(),
             },
-            (None, None) => Standing::Waits { leader: holder },
+            (None, None) => Candidacy::Waits { leader: holder },
         }
     }
 }
@@ -124,7 +124,7 @@ impl Terms {
 mod tests {
     use serde_json::json;
 
-    use super::{Identity, Number, Record, Standing, Terms};
+    use super::{Identity, Number, Record, Candidacy, Terms};
 
     /// Electors take, renew, give up and delete a Lease, and some of their writes are not seen. `B` is followed.
     #[test]
@@ -170,14 +170,14 @@ mod tests {
                     true => terms.skip_to(version, record(version, uid, holder, acquired)),
                     false => terms.see(version, record(version, uid, holder, acquired)),
                 }
-                match terms.standing() {
-                    Standing::Waits { .. } => assert!(first_term.is_empty(), "round {round}"),
-                    Standing::Leads { number, .. } => {
+                match terms.candidacy() {
+                    Candidacy::Waits { .. } => assert!(first_term.is_empty(), "round {round}"),
+                    Candidacy::Leads { number, .. } => {
                         terms_with_number += 1;
                         assert!(!has_ended && first_term.contains(&number), "round {round}");
                         assert!(had_gap || number == first_term[0], "round {round}");
                     }
-                    Standing::Out(_) => assert!(has_ended || had_gap, "round {round}"),
+                    Candidacy::Out(_) => assert!(has_ended || had_gap, "round {round}"),
                 }
             }
         }
