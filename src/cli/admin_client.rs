@@ -174,6 +174,12 @@ impl Client {
         })
     }
 
+    /// Sends an order. It is an error if the gate doesn't carry it out.
+    pub(super) fn post(&self, path: &str, order: Value, time_limit: Duration) -> Result<Reply, Failed> {
+        self.call("POST", path, Some(order), time_limit)?
+            .error_for_status()
+    }
+
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Reply, Failed> {
         let address = &self.address;
         let socket = dial(address).await.map_err(|error| match error.kind() {

@@ -74,19 +74,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
 /// A URL for each host of this one. A failover can make any of them the primary.
 fn each_server(url: &str) -> Vec<String> {
     let is_list = |parts: &Parts<'_>| !parts.scheme.starts_with("http") && !parts.has_late_login();
-    let Some(Parts {
-        scheme,
-        login,
-        hosts,
-        rest,
-    }) = Parts::split(url).filter(is_list)
-    else {
+    let Some(parts) = Parts::split(url).filter(is_list) else {
         return vec![url.to_owned()];
     };
-    hosts
-        .split(',')
-        .map(|host| format!("{scheme}://{login}{host}{rest}"))
-        .collect()
+    let with_host = |host| format!("{}://{}{host}{}", parts.scheme, parts.login, parts.rest);
+    parts.hosts.split(',').map(with_host).collect()
 }
 
 /// Prints the verdict, and gives the exit code.
@@ -125,30 +117,22 @@ fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
 /// The protocol of a URL, and the port that its clients use if the URL has none.
 fn protocol(url: &str) -> Result<(Protocol, u16), String> {
     let port_in = |name| variable(name).and_then(|port| port.parse().ok());
-    Ok(match url.split("://").next().unwrap_or_default() {
-        "http" => (Protocol::Http, 80),
-        "https" => (Protocol::Http, 443),
-        "redis" => (Protocol::Redis, 6379),
-        "postgres" | "postgresql" => (Protocol::Postgres, port_in("PGPORT").unwrap_or(5432)),
-        "mysql" | "mariadb" => (Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306)),
-        "tcp" => (Protocol::Tcp, 0),
-        scheme if scheme.contains("sentinel") => {
-            return Err(
-                "Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT"
-                    .into(),
-            );
-        }
-        "s3" => {
-            return Err(
-                "name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders".into(),
-            );
-        }
+    match url.split("://").next().unwrap_or_default() {
+        "http" => Ok((Protocol::Http, 80)),
+        "https" => Ok((Protocol::Http, 443)),
+        "redis" => Ok((Protocol::Redis, 6379)),
+        "postgres" | "postgresql" => Ok((Protocol::Postgres, port_in("PGPORT").unwrap_or(5432))),
+        "mysql" | "mariadb" => Ok((Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306))),
+        "tcp" => Ok((Protocol::Tcp, 0)),
+        scheme if scheme.contains("sentinel") => Err(
+            "Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT"
+                .into(),
+        ),
+        "s3" => Err("name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders".into()),
         _ => {
-            return Err(
-                "the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://".into(),
-            );
+            Err("the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://".into())
         }
-    })
+    }
 }
 
 impl Probe<'_> {

@@ -45,21 +45,18 @@ pub(super) struct Arguments {
 /// Explains one request.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let config = super::load_for_client(&arguments.configured.config)?;
-    let lock = arguments.lock.iter();
-    let lock = lock.map(|name| format!("Fencing-Lock: {}", percent::encoded(name)));
-    let tokens = arguments.tokens.iter();
-    let tokens = tokens.map(|list| format!("Fencing-Tokens: {list}"));
+    let mut fields = arguments.headers.clone();
+    if let Some(name) = &arguments.lock {
+        fields.push(format!("Fencing-Lock: {}", percent::encoded(name)));
+    }
+    if let Some(list) = &arguments.tokens {
+        fields.push(format!("Fencing-Tokens: {list}"));
+    }
     let asked = Asked {
         words: arguments.words.clone(),
         resource: arguments.resource.clone(),
         token: arguments.token.clone(),
-        fields: arguments
-            .headers
-            .iter()
-            .cloned()
-            .chain(lock)
-            .chain(tokens)
-            .collect(),
+        fields,
         from: arguments.from,
     };
     let wrong = |message| Failed::wrong(format!("fencegate: {message}"));

@@ -171,10 +171,7 @@ impl Session {
 
     fn post(&self, verb: &str, change: &Change, order: Value) -> Result<Reply, Failed> {
         let path = format!("{FENCES}/{verb}");
-        let reply = self
-            .client
-            .call("POST", &path, Some(order), change.timeout + TIME_LIMIT)?;
-        reply.error_for_status()
+        self.client.post(&path, order, change.timeout + TIME_LIMIT)
     }
 
     fn print(&self, reply: &Reply, text: String) -> Result<(), Failed> {

@@ -25,16 +25,12 @@ pub(super) enum Verb {
 /// Describes `program`.
 pub(super) fn run(verb: &Verb, program: &Command) -> Result<(), Failed> {
     // Completions would also offer the hidden commands.
+    let verbs = program.get_subcommands().filter(|verb| !verb.is_hide_set());
     let mut public = Command::new("fencegate")
         .version(env!("CARGO_PKG_VERSION"))
         .about(env!("CARGO_PKG_DESCRIPTION"))
         .subcommand_required(true)
-        .subcommands(
-            program
-                .get_subcommands()
-                .filter(|verb| !verb.is_hide_set())
-                .cloned(),
-        );
+        .subcommands(verbs.cloned());
     match verb {
         Verb::Completions { shell } => {
             let mut script = Vec::new();

@@ -39,10 +39,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         print("requests are now fenced only under the present names of their resources")?;
     }
     if let Some(listener) = &arguments.forget_primary {
-        let order = Some(json!({ "listener": listener }));
-        client
-            .call("POST", "/api/v1/upstreams/forget-primary", order, TIME_LIMIT)?
-            .error_for_status()?;
+        let order = json!({ "listener": listener });
+        client.post("/api/v1/upstreams/forget-primary", order, TIME_LIMIT)?;
         print("the gates now choose the primary from the servers that answer")?;
     }
     Ok(())

@@ -150,17 +150,12 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Fail
 }
 
 fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Failed> {
-    let Snapshot {
-        whole,
-        owner,
-        mut memos,
-        ..
-    } = location.read_existing()?;
+    let snapshot = location.read_existing()?;
+    let mut memos = snapshot.memos;
     // Older versions can't read an export with memos, and the next start writes the others anew.
     memos.retain(|_, entries| !without_memos && entries.iter().any(|entry| entry["in_effect"] == true));
-    let Whole { contents, floors } = whole;
-    let write =
-        |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &contents, &floors, &memos);
+    let Whole { contents, floors } = &snapshot.whole;
+    let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &snapshot.whole, &memos);
     if to == Path::new("-") {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out).and_then(|()| out.flush());
@@ -188,7 +183,7 @@ fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Fai
         counted(contents.resets.len(), "reset"),
         marker_text(contents.found),
     );
-    if let Some(owner) = owner {
+    if let Some(owner) = snapshot.owner {
         eprintln!(
             "{} owns the store and can still change it; don't move the marks with this export",
             plain(&owner)
@@ -216,26 +211,20 @@ fn import(location: &Location, from: &Path, dry_run: bool) -> Result<(), Failed>
     let input: Box<dyn BufRead> = if from == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
-        let file = File::open(from);
-        Box::new(BufReader::new(file.map_err(|error| {
-            Failed::now(format!("{name} can't be read: {error}"))
-        })?))
+        let file = File::open(from).map_err(|error| Failed::now(format!("{name} can't be read: {error}")))?;
+        Box::new(BufReader::new(file))
     };
     let export =
         export::read(input).map_err(|(line, wrong)| Failed::now(format!("{name}:{line}: {wrong}")))?;
-    let offered = Whole {
-        contents: export.contents,
-        floors: export.floors,
-    };
     let (plan, done) = if dry_run {
         let snapshot = location.read()?;
         if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
             eprintln!("{} owns the store; stop it before the import", plain(owner));
         }
         let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
-        (Plan::new(&held, &offered)?, "would be imported")
+        (Plan::new(&held, &export.whole)?, "would be imported")
     } else {
-        (location.import(&offered, &export.memos)?, "imported")
+        (location.import(&export.whole, &export.memos)?, "imported")
     };
     let memos = export
         .memos

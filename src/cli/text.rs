@@ -27,21 +27,14 @@ impl<'m> Table<'m> {
 
     /// The lines of these objects. The first part begins with the heading.
     pub(super) fn lines(&mut self, objects: &[Value]) -> String {
-        let members = self.members.iter();
         let mut rows: Vec<Vec<String>> = Vec::new();
         if !std::mem::replace(&mut self.has_begun, true) {
-            rows.push(
-                members
-                    .clone()
-                    .map(|member| member.replace('_', " ").to_uppercase())
-                    .collect(),
-            );
+            let heading = |member: &&str| member.replace('_', " ").to_uppercase();
+            rows.push(self.members.iter().map(heading).collect());
         }
-        rows.extend(
-            objects
-                .iter()
-                .map(|object| members.clone().map(|member| cell(&object[member])).collect()),
-        );
+        for object in objects {
+            rows.push(self.members.iter().map(|member| cell(&object[member])).collect());
+        }
         for row in &rows {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = cell.chars().count().max(*width);

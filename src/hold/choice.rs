@@ -124,13 +124,11 @@ impl Wanted {
 fn check_together(all: &[Chosen]) -> Result<(), String> {
     let (mut names, mut list_len) = (HashSet::new(), 0);
     for (at, chosen) in all.iter().enumerate() {
-        let Chosen {
-            name, shown, rank, ..
-        } = chosen;
+        let shown = &chosen.shown;
         let before = all[..at]
             .last()
-            .filter(|before| rank.is_some() && before.rank == *rank);
-        match (before, names.insert(name)) {
+            .filter(|before| chosen.rank.is_some() && before.rank == chosen.rank);
+        match (before, names.insert(&chosen.name)) {
             (None, true) => {}
             (Some(_), false) => return Err(format!("{shown} is given twice; leave one out")),
             (Some(before), true) => {
@@ -147,7 +145,7 @@ fn check_together(all: &[Chosen]) -> Result<(), String> {
                 ));
             }
         }
-        list_len += encoded(name.as_deref().unwrap_or_default().as_bytes()).len() + BESIDE_NAME;
+        list_len += encoded(chosen.name.as_deref().unwrap_or_default().as_bytes()).len() + BESIDE_NAME;
     }
     if list_len > LIST_BYTES_MAX {
         return Err(format!(

@@ -13,7 +13,7 @@ use super::say::say;
 use super::signals::Signals;
 use super::term::Term;
 use super::{LOST, Options, Plan, RETRY, Stop};
-use crate::locks::{Election, Candidacy, Trouble};
+use crate::locks::{Candidacy, Election, Trouble};
 
 /// Runs the command until it ends, or until its term does. `pattern` is that of `--identity`.
 pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
@@ -95,14 +95,11 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
             Ok(candidacy) => candidacy,
             Err(trouble) => {
                 if !std::mem::replace(&mut is_silent, true) {
-                    match term.presented() {
-                        Some(_) => {
-                            say!("the lock service doesn't answer; the command keeps its number: {trouble}")
-                        }
-                        None => {
-                            say!("the lock service doesn't answer; the command's requests wait: {trouble}")
-                        }
-                    }
+                    let meanwhile = match term.presented() {
+                        Some(_) => "the command keeps its number",
+                        None => "the command's requests wait",
+                    };
+                    say!("the lock service doesn't answer; {meanwhile}: {trouble}");
                 }
                 sleep(RETRY / 4).await;
                 continue;

@@ -114,7 +114,7 @@ impl GateUrl {
         Ok(GateUrl {
             protocol: scheme.protocol,
             places,
-            client_picks_host: options.has(&["targetsessionattrs", "targetservertype"]),
+            client_picks_host: options.has("targetsessionattrs targetservertype"),
             rest: options.rest(),
             scheme: scheme.local(parts.scheme),
             login: parts.login.to_owned(),
@@ -245,7 +245,7 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
                 // Without TLS, these drivers send a password that the server has not cached only with this option.
                 let is_node = given.0.iter().any(|one| checks_as_node(one).is_some());
                 let needs_key = !is_postgres && (scheme.driver == "jdbc" || is_node);
-                if needs_key && !options.has(&["allowpublickeyretrieval"]) {
+                if needs_key && !options.has("allowpublickeyretrieval") {
                     options.extend(Some("allowPublicKeyRetrieval=true".into()));
                 }
             }

@@ -202,13 +202,11 @@ impl Plan<'_> {
         if !is_field_name(header) {
             return Err(format!("--header {header:?} is not the name of a header field"));
         }
-        if RESERVED.iter().any(|name| header.eq_ignore_ascii_case(name)) {
+        let is_header = |name: &&str| header.eq_ignore_ascii_case(name);
+        if RESERVED.iter().any(is_header) {
             return Err(format!("--header {header} has another meaning in HTTP"));
         }
-        if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD]
-            .iter()
-            .any(|name| header.eq_ignore_ascii_case(name))
-        {
+        if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD].iter().any(is_header) {
             return Err(format!(
                 "--header {header} has another meaning for the gate; choose another field"
             ));

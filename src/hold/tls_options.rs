@@ -36,10 +36,10 @@ impl TlsOptions {
         }
     }
 
-    /// Whether an option with this [plain name](Setting::name) is about TLS.
-    pub(super) fn is_for_tls(name: &str) -> bool {
+    /// Whether an option is about TLS.
+    pub(super) fn is_for_tls(setting: &Setting) -> bool {
         let mut starts = "ssl tls truststore keystore trustcertificate clientcertificate".split(' ');
-        starts.any(|start| name.starts_with(start)) || OTHER_NAMES.split(' ').any(|other| other == name)
+        starts.any(|start| setting.name.starts_with(start)) || setting.is_named(OTHER_NAMES)
     }
 
     /// For `rediss://`.

@@ -190,11 +190,8 @@ impl Observer for Leadership {
             let Some(lock) = locks.first() else {
                 return Ok(Vec::new());
             };
-            Ok(vec![
-                self.ask(Some(lock))
-                    .await?
-                    .map_or(LockState::Unclear, LockState::Held),
-            ])
+            let number = self.ask(Some(lock)).await?;
+            Ok(vec![number.map_or(LockState::Unclear, LockState::Held)])
         })
     }
 

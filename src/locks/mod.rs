@@ -32,7 +32,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
-pub(crate) use self::election::{Election, Identity, Candidacy};
+pub(crate) use self::election::{Candidacy, Election, Identity};
 pub use self::exec::asked;
 pub(crate) use self::exec::{is_asked, unblock_signals};
 pub use self::lease::{Lease, Next};

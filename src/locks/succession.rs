@@ -4,7 +4,7 @@
 //! led if an older record is still there. Without that proof it may have led, and if it may have been this process's,
 //! the process gets no number any more.
 
-use super::{Identity, Number, Candidacy};
+use super::{Candidacy, Identity, Number};
 
 /// A contender's key or node.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -78,13 +78,8 @@ impl<'p> File<'p> {
     }
 
     async fn put(&self) -> io::Result<Response<Bytes>> {
-        let answer = self
-            .ask(
-                "PUT",
-                &self.path,
-                &[("if-none-match", "*"), ("content-length", "0")],
-            )
-            .await;
+        let fields = [("if-none-match", "*"), ("content-length", "0")];
+        let answer = self.ask("PUT", &self.path, &fields).await;
         answer.map_err(|error| io::Error::other(format!("{error}. Remove {} if it exists", self.path)))
     }
 
@@ -145,21 +140,21 @@ impl<'p> File<'p> {
 
     async fn ask(&self, method: &str, target: &str, fields: &[(&str, &str)]) -> io::Result<Response<Bytes>> {
         let host = self.probe.url.host();
-        let login = match &self.login {
-            Login::Anonymous => Vec::new(),
-            Login::Field(value) => vec![("authorization", value.clone())],
-            Login::S3(keys) => keys.fields(method, host, target)?,
-        };
         let mut request = Request::builder()
             .method(method)
             .uri(target)
             .header("host", host)
             .header("user-agent", "fencegate-bypass");
-        for (name, value) in login
-            .iter()
-            .map(|(name, value)| (*name, value.as_str()))
-            .chain(fields.iter().copied())
-        {
+        match &self.login {
+            Login::Anonymous => {}
+            Login::Field(value) => request = request.header("authorization", value),
+            Login::S3(keys) => {
+                for (name, value) in keys.fields(method, host, target)? {
+                    request = request.header(name, value);
+                }
+            }
+        }
+        for &(name, value) in fields {
             request = request.header(name, value);
         }
         let request = request.body(Full::default()).map_err(io::Error::other)?;

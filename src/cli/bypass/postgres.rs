@@ -59,12 +59,8 @@ async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
         Err(error) => return Err(error),
     }
     let first = async |query: &str| {
-        Ok::<_, Error>(
-            client
-                .query_typed_opt(query, &[])
-                .await?
-                .map(|row| row.get::<_, String>(0)),
-        )
+        let row = client.query_typed_opt(query, &[]).await?;
+        Ok::<_, Error>(row.map(|row| row.get::<_, String>(0)))
     };
     if let Some(table) = first(WRITABLE).await? {
         return Ok(Verdict::Open(format!(

@@ -10,9 +10,9 @@ use tokio::net::TcpStream;
 /// Where an object is, and the token that goes with each request.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    pub address: SocketAddr,
-    pub path: &'a str,
-    pub token: Option<u64>,
+    address: SocketAddr,
+    path: &'a str,
+    token: Option<u64>,
 }
 
 /// An answer, read whole.
@@ -32,7 +32,11 @@ impl Answer {
     }
 }
 
-impl Target<'_> {
+impl<'a> Target<'a> {
+    pub fn new(address: SocketAddr, path: &'a str, token: Option<u64>) -> Target<'a> {
+        Target { address, path, token }
+    }
+
     /// Sends a whole request and reads its answer.
     pub async fn ask(self, method: &str, body: &[u8]) -> io::Result<Answer> {
         let mut stream = self.begin(method, body.len()).await?;

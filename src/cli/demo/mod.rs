@@ -14,12 +14,11 @@ mod story;
 mod with_hold;
 mod worker;
 
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
-use std::task::Poll;
 
+use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
@@ -83,13 +82,7 @@ async fn play_until_signal(args: &DemoArgs) -> Result<(), Failed> {
 }
 
 async fn any(signals: &mut [Signal]) {
-    poll_fn(
-        |cx| match signals.iter_mut().any(|signal| signal.poll_recv(cx).is_ready()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        },
-    )
-    .await;
+    select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
 /// The servers that run when the story is over.

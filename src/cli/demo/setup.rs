@@ -127,11 +127,7 @@ pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(Server, Soc
         let (address, admin) = free_ports()?;
         write_file(&config, &gate_config(folder, address, admin, store))?;
         let mut process = start_logged(this_program()?.arg("serve").arg("-c").arg(&config), &log)?;
-        let readyz = Target {
-            address: admin,
-            path: "/readyz",
-            token: None,
-        };
+        let readyz = Target::new(admin, "/readyz", None);
         let is_ready = async || {
             readyz
                 .ask("GET", b"")
@@ -188,12 +184,7 @@ pub fn write_file(path: &PathBuf, text: &str) -> Result<(), Failed> {
 
 /// Asks the store itself, past the gate. Returns the body of the answer.
 pub async fn ask_store(store: SocketAddr, method: &str, path: &str, body: &str) -> Result<String, Failed> {
-    let target = Target {
-        address: store,
-        path,
-        token: None,
-    };
-    let answer = target.ask(method, body.as_bytes()).await;
+    let answer = Target::new(store, path, None).ask(method, body.as_bytes()).await;
     let answer = answer.map_err(because(format!("the store does not answer to {method} {path}")))?;
     let text = String::from_utf8_lossy(&answer.body).into_owned();
     match answer.status {

@@ -71,11 +71,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
         "A",
         "`fencegate hold` sees that the lock is lost, and ends the script: exit code 76",
     );
-    let late = Target {
-        address: gate,
-        path: REPORT,
-        token: Some(number),
-    };
+    let late = Target::new(gate, REPORT, Some(number));
     let answer = late.ask("PUT", b"report of A").await;
     let status = answer.map_err(because("the gate does not answer"))?.status;
     claim("a write with A's number is refused", status == 412, &status)?;

@@ -43,11 +43,8 @@ pub fn run(args: &WorkerArgs) -> ExitCode {
 
 async fn book(args: &WorkerArgs) -> io::Result<()> {
     loop {
-        let account = Target {
-            address: args.server,
-            path: &args.path,
-            token: Some(report("lock")?.parse().map_err(io::Error::other)?),
-        };
+        let token = report("lock")?.parse().map_err(io::Error::other)?;
+        let account = Target::new(args.server, &args.path, Some(token));
         let read = account.ask("GET", b"").await?;
         let mut text = String::from_utf8(read.body).map_err(io::Error::other)?;
         let balance = balance(&text).filter(|_| read.status == 200);

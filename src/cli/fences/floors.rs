@@ -53,10 +53,8 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
     }
     let body =
         json!({ "pattern": order.pattern, "token": order.token, "format": format, "reason": order.reason });
-    let reply = session
-        .client
-        .call("POST", &format!("{FLOORS}/reset"), Some(body), TIME_LIMIT)?;
-    let reply = reply.error_for_status()?;
+    let path = format!("{FLOORS}/reset");
+    let reply = session.client.post(&path, body, TIME_LIMIT)?;
     let [before, after, format] = ["before", "after", "format"].map(|member| cell(&reply.value[member]));
     session.print(&reply, format!("{pattern}: {before} -> {after} ({format})"))
 }

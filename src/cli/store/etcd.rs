@@ -11,7 +11,7 @@ use super::plan::Plan;
 use crate::cli::failed::Failed;
 use crate::marks::ledger::etcd::{
     self, Agent, EtcdLedger, Event, FORMAT, FORMAT_ALL, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader,
-    Settings, View,
+    Settings,
 };
 use crate::marks::ledger::{
     Change, Contents, FloorChange, Ledger, MemoEntries, SettleAfter, StoreError, Whole, change_floors_now,
@@ -22,14 +22,8 @@ use crate::observe::Progress;
 pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
     let _progress = Progress::start("reading the marks from etcd", None);
     let reader = Reader::open(settings.clone())?;
-    let View {
-        owner,
-        found,
-        cluster,
-        made_in,
-        revision,
-    } = reader.view().clone();
-    let Some(found) = found else { return Ok(None) };
+    let view = reader.view().clone();
+    let Some(found) = view.found else { return Ok(None) };
     let mut resets = reader.audit_trail(usize::MAX)?;
     resets.reverse();
     let contents = Contents {
@@ -38,11 +32,11 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
         found,
     };
     let mut details = vec![
-        ("owner", owner.clone().unwrap_or_else(|| "none".into())),
-        ("cluster", cluster.clone()),
-        ("revision", revision.to_string()),
+        ("owner", view.owner.clone().unwrap_or_else(|| "none".into())),
+        ("cluster", view.cluster.clone()),
+        ("revision", view.revision.to_string()),
     ];
-    if let Some(made_in) = made_in.filter(|made_in| *made_in != cluster) {
+    if let Some(made_in) = view.made_in.filter(|made_in| *made_in != view.cluster) {
         details.push(("made_in", made_in));
     }
     if reader.are_all_active() {
@@ -57,7 +51,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
         },
         whole: Whole { contents, floors },
         memos: reader.memos()?,
-        owner,
+        owner: view.owner,
         details,
     }))
 }
@@ -197,10 +191,9 @@ fn submit(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
         answer
     });
     let answers: Vec<_> = submitted.collect();
-    let mut results = answers
+    answers
         .iter()
-        .map(|answer| answer.recv().unwrap_or(Err(StoreError::Closed)));
-    results.try_for_each(|result| result)
+        .try_for_each(|answer| answer.recv().unwrap_or(Err(StoreError::Closed)))
 }
 
 fn owned(owner: &str) -> Failed {

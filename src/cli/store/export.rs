@@ -18,7 +18,9 @@ use self::lines::Lines;
 use crate::base::time::rfc3339;
 use crate::base::{TokenFormat, hex};
 use crate::decide::rules::NamePattern;
-use crate::marks::ledger::{Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries};
+use crate::marks::ledger::{
+    Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries, Whole,
+};
 use crate::observe::Progress;
 
 /// A complete export.
@@ -28,8 +30,7 @@ pub(super) struct Export {
     pub(super) kind: String,
     /// The time of the export, for people.
     pub(super) at: String,
-    pub(super) contents: Contents,
-    pub(super) floors: Floors,
+    pub(super) whole: Whole,
     pub(super) memos: MemoEntries,
 }
 
@@ -109,8 +110,7 @@ pub(super) fn write(
     out: &mut dyn Write,
     kind: &str,
     at_ms: u64,
-    contents: &Contents,
-    floors: &Floors,
+    Whole { contents, floors }: &Whole,
     memos: &MemoEntries,
 ) -> io::Result<()> {
     let Contents { marks, resets, found } = contents;
@@ -209,12 +209,12 @@ pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, String)> {
 
 fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
     let (mut export, format) = read_first(lines.next()?)?;
-    let contents = &mut export.contents;
+    let Whole { contents, floors } = &mut export.whole;
     let progress = Progress::start("reading the export", None);
     loop {
         progress.advance();
         match parse(lines.next()?)? {
-            Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(&mut export.floors, &line)?,
+            Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
             Line::Floor(_) => return Err("an export of format 1 has no floors".into()),
             Line::Memo(line) if format == FORMAT_MEMOS => {
                 export.memos.entry(line.name).or_default().push(line.entry)
@@ -227,7 +227,7 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
             }
             Line::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
-                    || last.floors != count(&export.floors)
+                    || last.floors != count(floors)
                     || !lines.sums().any(|sum| hex(sum.finish().as_ref()) == last.sha256)
                 {
                     return Err("the checksum or the number of lines is wrong, so the export was changed; export again, and name the file instead of redirecting the output".into());
@@ -253,19 +253,16 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
     let Line::Export(first) = parse(text)? else {
         return Err("the first line of the export is missing".into());
     };
-    let found = Found {
+    let mut whole = Whole::default();
+    whole.contents.found = Found {
         clean: first.clean,
         settle_after: Duration::from_millis(first.settle_after_ms),
     };
     let export = Export {
-        floors: Floors::default(),
+        whole,
         memos: MemoEntries::new(),
         kind: first.kind,
         at: first.at,
-        contents: Contents {
-            found,
-            ..Contents::default()
-        },
     };
     Ok((export, first.format))
 }
@@ -282,11 +279,8 @@ fn add_floor(floors: &mut Floors, line: &FloorLine) -> Result<(), String> {
             .ok_or_else(|| format!("{:?} is not a pattern of a floor", line.pattern))?,
         mark: mark(&line.token, &line.format, line.raised_at_ms)?,
     };
-    if floors
-        .all()
-        .last()
-        .is_some_and(|last| last.place() >= floor.place())
-    {
+    let last = floors.all().last();
+    if last.is_some_and(|last| last.place() >= floor.place()) {
         return Err("the floors are not sorted by pattern and format, or one appears twice".into());
     }
     floors.raise(&floor);

@@ -1,7 +1,5 @@
 //! What `fencegate store inspect` prints: JSON, and the text that is made from it.
 
-use std::fmt::Write as _;
-
 use serde_json::{Value, json};
 
 use super::location::Location;
@@ -47,16 +45,11 @@ fn mark((name, mark): (&String, &Mark)) -> Value {
 }
 
 fn reset(entry: &AuditEntry) -> Value {
-    let AuditEntry {
-        sequence,
-        name,
-        mark,
-        audit,
-    } = entry;
+    let AuditEntry { mark, audit, .. } = entry;
     json!({
-        "sequence": sequence,
+        "sequence": entry.sequence,
         "at": rfc3339(mark.raised_at_ms),
-        "resource": name,
+        "resource": entry.name,
         "from": (!audit.from.is_empty()).then_some(&audit.from),
         "to": mark.format.show(mark.token).to_string(),
         "format": mark.format.as_str(),
@@ -73,7 +66,7 @@ pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> S
         marker_text(contents.found)
     );
     for (name, value) in &snapshot.details {
-        let _to_a_string = writeln!(text, "{name:<8} {}", plain(value));
+        text += &format!("{name:<8} {}\n", plain(value));
     }
     text += &format!(
         "marks    {}\nresets   {}\n",
@@ -83,11 +76,7 @@ pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> S
     for (memo, entries) in &snapshot.memos {
         for entry in entries.iter().filter(|entry| entry["in_effect"] == true) {
             let listener = plain(entry["listener"].as_str().unwrap_or_default());
-            let _to_a_string = writeln!(
-                text,
-                "memo     earlier {} of the listener {listener}",
-                memo.as_str()
-            );
+            text += &format!("memo     earlier {} of the listener {listener}\n", memo.as_str());
         }
     }
     let tables: [(&str, &[&str]); 3] = [

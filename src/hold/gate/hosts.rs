@@ -54,11 +54,11 @@ pub(super) fn take(
 }
 
 fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
-    refuse(options, &["service", "socketfactory"])?;
-    let ips = list(options.take(&["hostaddr"]).pop());
+    refuse(options, "service socketfactory")?;
+    let ips = list(options.take("hostaddr").pop());
     let ips: Vec<IpAddr> = (ips.iter().map(|ip| ip.parse()).collect::<Result<_, _>>())
         .map_err(|_| "hostaddr must be a list of IP addresses")?;
-    let mut named = options.take(&["host", "pghost"]);
+    let mut named = options.take("host pghost");
     // SQLAlchemy repeats the option for several hosts. For libpq, the last one counts.
     if scheme.driver.is_empty() {
         named = named.pop().into_iter().collect();
@@ -70,11 +70,11 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Resu
     if !ips.is_empty() && ips.len() != hosts.len() {
         return Err("hostaddr must have one address for each host".into());
     }
-    set_ports(&mut hosts, &list(options.take(&["port", "pgport"]).pop()))?;
+    set_ports(&mut hosts, &list(options.take("port pgport").pop()))?;
     if scheme.driver != "jdbc" {
         check_variables(&hosts)?;
     }
-    if let Some(path) = options.take(&["unixsock"]).pop() {
+    if let Some(path) = options.take("unixsock").pop() {
         return Ok(vec![Address::Unix(path)]);
     }
     let addresses = hosts.into_iter().enumerate();
@@ -113,18 +113,15 @@ fn check_variables(hosts: &[Host]) -> Result<(), String> {
 }
 
 fn of_mysql(hosts: Vec<Host>, options: &mut Options) -> Result<Vec<Address>, String> {
-    refuse(options, &["socketfactory", "pipe", "namedpipe", "dnssrv"])?;
-    if options.has(&["readdefaultfile", "readdefaultgroup", "optionfiles"]) {
+    refuse(options, "socketfactory pipe namedpipe dnssrv")?;
+    if options.has("readdefaultfile readdefaultgroup optionfiles") {
         say!(
             "warning: --via names a file with options; a socket in that file would lead the command past the gate"
         );
     }
-    let mut hosts = with_names(hosts, &list(options.take(&["host"]).pop()))?;
-    set_ports(&mut hosts, &list(options.take(&["port"]).pop()))?;
-    if let Some(path) = options
-        .take(&["unixsocket", "socket", "socketpath", "localsocket"])
-        .pop()
-    {
+    let mut hosts = with_names(hosts, &list(options.take("host").pop()))?;
+    set_ports(&mut hosts, &list(options.take("port").pop()))?;
+    if let Some(path) = options.take("unixsocket socket socketpath localsocket").pop() {
         // MySQL Shell has the path in parentheses.
         return Ok(vec![Address::Unix(path.trim_matches(['(', ')']).to_owned())]);
     }
@@ -138,15 +135,7 @@ fn of_mysql(hosts: Vec<Host>, options: &mut Options) -> Result<Vec<Address>, Str
 fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
     refuse(
         options,
-        &[
-            "host",
-            "port",
-            "path",
-            "addr",
-            "sentinels",
-            "mastername",
-            "sentinelmasterid",
-        ],
+        "host port path addr sentinels mastername sentinelmasterid",
     )?;
     if !scheme.is_for_socket() {
         return match options.path.contains('@') {
@@ -157,7 +146,7 @@ fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<
     if !hosts.is_empty() {
         return Err("the URL of a socket has no host, as unix:///run/gate.sock".into());
     }
-    let database = options.take(&["db", "virtualhost"]).pop();
+    let database = options.take("db virtualhost").pop();
     let database = database.map(|number| format!("/{number}")).unwrap_or_default();
     let path = std::mem::replace(&mut options.path, database);
     Ok(vec![Address::Unix(unescaped(&path))])
@@ -170,8 +159,8 @@ fn only_one(hosts: Vec<Host>) -> Result<Vec<Address>, String> {
     }
 }
 
-fn refuse(options: &Options, names: &[&str]) -> Result<(), String> {
-    match names.iter().find(|name| options.has(&[name])) {
+fn refuse(options: &Options, names: &str) -> Result<(), String> {
+    match names.split(' ').find(|name| options.has(name)) {
         Some(name) => Err(format!(
             "the option {name} could lead the command past the local port; remove it, and write the gate's host and \
              port in the URL"

@@ -1,9 +1,9 @@
 //! The path and the options of a URL. `hold` takes some options out, and the job gets the others as they are
-//! written.
+//! written. As in `clients/options.rs`, a parameter `names` has names that are separated by spaces.
 
 use super::Protocol;
 use crate::base::url::Parts;
-use crate::clients::options::Options as Settings;
+use crate::clients::options::{Options as Settings, Setting};
 use crate::hold::tls_options::setting;
 
 #[derive(Clone)]
@@ -17,35 +17,25 @@ impl Options {
     pub(super) fn read(parts: &Parts<'_>, protocol: Protocol) -> Options {
         // In HTTP and plain TCP, a query is a part of the resource's name.
         let has_options = !matches!(protocol, Protocol::Http | Protocol::Tcp);
-        match parts.rest.split_once('?').filter(|_| has_options) {
-            Some((path, query)) => Options {
-                path: path.to_owned(),
-                written: query.split('&').map(str::to_owned).collect(),
-            },
-            None => Options {
-                path: parts.rest.to_owned(),
-                written: Vec::new(),
-            },
-        }
+        let (path, written) = match parts.rest.split_once('?').filter(|_| has_options) {
+            Some((path, query)) => (path.to_owned(), query.split('&').map(str::to_owned).collect()),
+            None => (parts.rest.to_owned(), Vec::new()),
+        };
+        Options { path, written }
     }
 
     /// Whether there is an option with one of these [plain names](crate::clients::options::plain).
-    pub(super) fn has(&self, names: &[&str]) -> bool {
-        let mut all = self.written.iter();
-        all.any(|option| names.contains(&&*setting(option).name))
+    pub(super) fn has(&self, names: &str) -> bool {
+        self.written.iter().any(|option| setting(option).is_named(names))
     }
 
     /// Removes the options with these plain names. Returns their values that are not empty.
-    pub(super) fn take(&mut self, names: &[&str]) -> Vec<String> {
-        let taken = self.take_all(|name| names.contains(&name)).0.into_iter();
-        let values = taken.map(|setting| setting.value);
-        values.filter(|value| !value.is_empty()).collect()
+    pub(super) fn take(&mut self, names: &str) -> Vec<String> {
+        self.take_all(|one| one.is_named(names)).take(names)
     }
 
-    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&str) -> bool) -> Settings {
-        let taken = self
-            .written
-            .extract_if(.., |option| is_wanted(&setting(option).name));
+    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&Setting) -> bool) -> Settings {
+        let taken = self.written.extract_if(.., |option| is_wanted(&setting(option)));
         Settings(taken.map(|option| setting(&option)).collect())
     }
 

@@ -60,11 +60,7 @@ impl Place {
         Ok(Place {
             scheme: scheme.family.clone(),
             host,
-            tls_mode: if tls.is_some() {
-                options.mode
-            } else {
-                Mode::Disable
-            },
+            tls_mode: tls.as_ref().map_or(Mode::Disable, |_| options.mode),
             protocol: scheme.protocol,
             address,
             port: port.or(scheme.usual_port).unwrap_or_default(),
@@ -179,10 +175,9 @@ pub(super) fn origin(places: &[Place], login: &str) -> String {
         Address::Tcp { ip, .. } => ip.map(|ip| ip.to_string()),
         Address::Unix(_) => None,
     });
-    query.extend(
-        ips.collect::<Option<Vec<_>>>()
-            .map(|ips| format!("hostaddr={}", ips.join(","))),
-    );
+    if let Some(ips) = ips.collect::<Option<Vec<_>>>() {
+        query.push(format!("hostaddr={}", ips.join(",")));
+    }
     match (&first.address, first.protocol) {
         (Address::Unix(path), Protocol::Redis) => {
             return format!("unix://{login}/{}", encoded(path.trim_start_matches('/')));

@@ -71,13 +71,8 @@ impl Entry {
 
 /// The index of Consul's state. A question can wait for a later index.
 pub(super) fn index_of(answer: &Answer) -> Option<u64> {
-    answer
-        .headers()
-        .get("X-Consul-Index")?
-        .to_str()
-        .ok()?
-        .parse()
-        .ok()
+    let field = answer.headers().get("X-Consul-Index")?;
+    field.to_str().ok()?.parse().ok()
 }
 
 pub(super) fn path_of(key: &str) -> String {

@@ -21,14 +21,11 @@ pub(super) struct ConsulObserver {
 impl Observer for ConsulObserver {
     fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
         Box::pin(async move {
-            match locks.first() {
-                Some(lock) => Ok(vec![self.state_of(lock).await?]),
-                None => self
-                    .agents
-                    .ask("GET", "/v1/status/leader", "")
-                    .await
-                    .map(|_| Vec::new()),
-            }
+            let Some(lock) = locks.first() else {
+                self.agents.ask("GET", "/v1/status/leader", "").await?;
+                return Ok(Vec::new());
+            };
+            Ok(vec![self.state_of(lock).await?])
         })
     }
 

@@ -17,7 +17,7 @@ use crate::locks::servers::{PATIENCE, PATIENCE_MAX, within};
 use crate::locks::succession::{Record, Succession};
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
-use crate::locks::{Doing, Election, Identity, OBSERVER_TTL, Candidacy, Trouble};
+use crate::locks::{Candidacy, Doing, Election, Identity, OBSERVER_TTL, Trouble};
 
 pub(super) struct EtcdElection {
     etcd: Cluster,

@@ -1,7 +1,5 @@
 //! What an answer of the API server means, and what the user can do about a refusal.
 
-use std::fmt::Write;
-
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use kube::client::Body;
@@ -85,8 +83,7 @@ impl Answer {
         let mut text = format!("the API server answers 403: {}", message_of(&self.json));
         // A quota, a policy or a namespace that is being deleted give 403 too.
         if text.contains(" cannot ") {
-            let _never_fails = write!(
-                text,
+            text += &format!(
                 "; bind a Role with the verb {} for leases in the API group coordination.k8s.io",
                 verb.name()
             );

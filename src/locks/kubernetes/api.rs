@@ -201,10 +201,7 @@ impl Api {
 
     async fn attempt(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
         let mut outcome = self.send(verb, rest, body).await;
-        if outcome
-            .as_ref()
-            .is_ok_and(|answer| answer.status == StatusCode::UNAUTHORIZED)
-        {
+        if matches!(&outcome, Ok(answer) if answer.status == StatusCode::UNAUTHORIZED) {
             self.connection.lock().await.forget_credentials();
             outcome = self.send(verb, rest, body).await;
         }
@@ -244,12 +241,11 @@ impl Api {
         let mut right = self.rights[verb as usize].get();
         let lasts = right.refused_since.get_or_insert_with(Instant::now).elapsed();
         self.rights[verb as usize].set(right);
-        match lasts
-            < if right.may_be_restart {
-                RESTART_MAX
-            } else {
-                START_MAX
-            } {
+        let patience = match right.may_be_restart {
+            true => RESTART_MAX,
+            false => START_MAX,
+        };
+        match lasts < patience {
             true => Trouble::Away(text),
             false => Trouble::Refused(text),
         }
@@ -339,10 +335,7 @@ fn unreached(server: &str, cause: &str) -> Trouble {
         Trouble::Refused(format!(
             "{text}; check certificate-authority and tls-server-name in the kubeconfig"
         ))
-    } else if variable("HTTPS_PROXY")
-        .or_else(|| variable("https_proxy"))
-        .is_some()
-    {
+    } else if variable("HTTPS_PROXY").is_some() || variable("https_proxy").is_some() {
         Trouble::Away(format!("{text} (HTTPS_PROXY is not used)"))
     } else {
         Trouble::Away(text)

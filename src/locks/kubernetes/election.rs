@@ -12,7 +12,7 @@ use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
-use crate::locks::{Doing, Election, Identity, Candidacy, Trouble};
+use crate::locks::{Candidacy, Doing, Election, Identity, Trouble};
 
 struct LeaseElection {
     api: Api,

@@ -43,12 +43,8 @@ impl Observer for LeaseObserver {
             let Some(lock) = locks.first() else {
                 return self.present_version().await.map(|_| Vec::new());
             };
-            Ok(vec![
-                self.get(lock)
-                    .await?
-                    .as_ref()
-                    .map_or(LockState::Free(None), state_of),
-            ])
+            let record = self.get(lock).await?;
+            Ok(vec![record.as_ref().map_or(LockState::Free(None), state_of)])
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Identity, Number, Record, Candidacy, Succession};
+use super::{Candidacy, Identity, Number, Record, Succession};
 
 fn record(place: u64, identity: &str) -> Record {
     Record {

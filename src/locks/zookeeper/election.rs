@@ -18,7 +18,7 @@ use super::{Ensemble, PATHS, is_node_name};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::succession::{Record, Succession};
-use crate::locks::{ASK_AGAIN, Doing, Election, Identity, Candidacy, Trouble};
+use crate::locks::{ASK_AGAIN, Candidacy, Doing, Election, Identity, Trouble};
 
 pub(super) struct ZookeeperElection {
     sessions: Sessions,

@@ -138,23 +138,12 @@ impl Event {
     }
 
     pub(super) fn json(&self) -> Value {
-        let Event {
-            time,
-            kind,
-            token,
-            before,
-            by,
-            client,
-            raiser,
-            by_read,
-            detail,
-            is_sum_of_raises: _,
-        } = self;
         json!({
-            "time": shown(*time), "event": kind, "token": token, "before": before, "by": by, "detail": detail,
-            "client_says": client.holder, "client_says_lock": client.lock,
-            "raiser_says": raiser.holder, "raiser_says_lock": raiser.lock,
-            "by_read": *by_read && self.changes_mark(), "raised_by_read": self.is_shut_out_by_read(),
+            "time": shown(self.time), "event": self.kind, "token": self.token, "before": self.before,
+            "by": self.by, "detail": self.detail,
+            "client_says": self.client.holder, "client_says_lock": self.client.lock,
+            "raiser_says": self.raiser.holder, "raiser_says_lock": self.raiser.lock,
+            "by_read": self.by_read && self.changes_mark(), "raised_by_read": self.is_shut_out_by_read(),
         })
     }
 }

@@ -53,15 +53,11 @@ impl Timeline {
     /// The events from the last change of the mark before `at` to the next one; without `at`, all events.
     pub(super) fn around(&self, at: Option<Time>) -> &[Event] {
         let Some(at) = at else { return &self.events };
-        let last = self
-            .events
-            .iter()
-            .rposition(|event| event.changes_mark() && event.time <= at);
-        let next = self
-            .events
-            .iter()
-            .position(|event| event.changes_mark() && event.time > at);
-        &self.events[last.unwrap_or(0)..next.map_or(self.events.len(), |next| next + 1)]
+        let up_to = self.events.partition_point(|event| event.time <= at);
+        let (earlier, later) = self.events.split_at(up_to);
+        let last = earlier.iter().rposition(Event::changes_mark);
+        let next = later.iter().position(Event::changes_mark);
+        &self.events[last.unwrap_or(0)..up_to + next.map_or(later.len(), |next| next + 1)]
     }
 
     pub(super) fn answer(&self, at: Time) -> Answer {
@@ -104,11 +100,11 @@ impl Timeline {
 
 fn holder(change: &Event) -> String {
     let [token, by] = [&change.token, &change.by].map(|text| text.as_deref().unwrap_or("unknown"));
+    let time = shown(change.time);
     if by == "watch" {
         let before = change.before.as_deref().unwrap_or("unknown");
         return format!(
-            "no known holder: the lock of token {before} had ended, so the gate raised the mark to {token} at {}",
-            shown(change.time)
+            "no known holder: the lock of token {before} had ended, so the gate raised the mark to {token} at {time}"
         );
     }
     let verb = if change.kind == Kind::Reset {
@@ -123,8 +119,5 @@ fn holder(change: &Event) -> String {
         (None, None) => String::new(),
     };
     let how = if change.by_read { " with a read" } else { "" };
-    format!(
-        "token {token}, {verb} by {by}{says}{how} at {}",
-        shown(change.time)
-    )
+    format!("token {token}, {verb} by {by}{says}{how} at {time}")
 }

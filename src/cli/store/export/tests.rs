@@ -13,21 +13,14 @@ fn contents() -> Contents {
         clean: false,
         settle_after: Duration::from_millis(61_500),
     };
-    let mut contents = Contents {
-        found,
-        ..Contents::default()
-    };
     let highest = u128::from(u64::MAX);
-    contents
-        .marks
-        .insert("a".into(), mark(highest, TokenFormat::Integer));
-    contents
-        .marks
-        .insert("b\n\"\u{1}ß".into(), mark(255, TokenFormat::Hex));
-    contents
-        .marks
-        .insert("c".into(), mark(highest << 64 | 7, TokenFormat::Pair));
-    contents.resets.push(AuditEntry {
+    let marks = [
+        ("a".into(), mark(highest, TokenFormat::Integer)),
+        ("b\n\"\u{1}ß".into(), mark(255, TokenFormat::Hex)),
+        ("c".into(), mark(highest << 64 | 7, TokenFormat::Pair)),
+    ]
+    .into();
+    let resets = vec![AuditEntry {
         sequence: 3,
         name: "a".into(),
         mark: mark(9, TokenFormat::Integer),
@@ -36,21 +29,17 @@ fn contents() -> Contents {
             reason: "größer, \"so\"\n".into(),
             by: "127.0.0.1:9".into(),
         },
-    });
-    contents
+    }];
+    Contents { marks, resets, found }
 }
 
 fn written(contents: &Contents) -> Vec<u8> {
     let mut out = Vec::new();
-    write(
-        &mut out,
-        "file",
-        1_700_000_000_000,
-        contents,
-        &Floors::default(),
-        &[].into(),
-    )
-    .unwrap();
+    let whole = Whole {
+        contents: contents.clone(),
+        floors: Floors::default(),
+    };
+    write(&mut out, "file", 1_700_000_000_000, &whole, &[].into()).unwrap();
     out
 }
 
@@ -78,7 +67,7 @@ const RESET: &str = r#"{"is":"reset","sequence":0,"resource":"a","token":"1","fo
 fn what_is_written_is_read_back() {
     for contents in [contents(), Contents::default()] {
         let export = read(&*written(&contents)).unwrap();
-        assert_eq!(export.contents, contents);
+        assert_eq!(export.whole.contents, contents);
         assert_eq!((&*export.kind, &*export.at), ("file", "2023-11-14T22:13:20.000Z"));
     }
 }
@@ -131,14 +120,12 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
     assert!(read(&*sealed(&[FIRST, A, B, RESET])).is_ok());
     let of = |lines: &[&str]| read(&*sealed(lines)).unwrap_err();
     let second = |line: &str| of(&[FIRST, line]);
+    let first_with = |old: &str, new: &str| of(&[&FIRST.replace(old, new)]);
+    let mark_with = |old: &str, new: &str| second(&A.replace(old, new));
     let with_floors = FIRST.replace("\"format\":1", "\"format\":2");
     let cases = [
         (of(&[A]), 1, "first line of the export is missing"),
-        (
-            of(&[&FIRST.replace("\"format\":1", "\"format\":4")]),
-            1,
-            "has format 4",
-        ),
+        (first_with("\"format\":1", "\"format\":4"), 1, "has format 4"),
         (second(FLOOR), 2, "format 1 has no floors"),
         (of(&[&with_floors, FLOOR, FLOOR]), 3, "appears twice"),
         (
@@ -147,37 +134,21 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
             "is not a pattern",
         ),
         (of(&[&with_floors, FLOOR]), 3, "number of lines is wrong"),
-        (
-            of(&[&FIRST.replace("\"format\":1,", "")]),
-            1,
-            "missing field `format`",
-        ),
+        (first_with("\"format\":1,", ""), 1, "missing field `format`"),
         (of(&["x"]), 1, "column 1"),
         (of(&[FIRST, B, A]), 3, "not sorted by the bytes"),
         (of(&[FIRST, A, A]), 3, "a name appears twice"),
         (of(&[FIRST, RESET, A]), 3, "marks come first"),
         (of(&[FIRST, RESET, RESET]), 3, "not sorted by their sequence"),
         (of(&[FIRST, A, FIRST]), 3, "a second export"),
-        (second(&A.replace("\"7\"", "\"07\"")), 2, "\"07\" is not a token"),
-        (second(&A.replace("\"7\"", "\" 7\"")), 2, "is not a token"),
-        (second(&A.replace("\"7\"", "7")), 2, "invalid type"),
+        (mark_with("\"7\"", "\"07\""), 2, "\"07\" is not a token"),
+        (mark_with("\"7\"", "\" 7\""), 2, "is not a token"),
+        (mark_with("\"7\"", "7"), 2, "invalid type"),
         (second(&B.replace("ff", "FF")), 2, "is not a token"),
         (second(&B.replace("hex", "octal")), 2, "integer, hex or pair"),
-        (
-            second(&A.replace("}", ",\"owner\":1}")),
-            2,
-            "unknown field `owner`",
-        ),
-        (
-            second(&A.replace("}", ",\"token\":\"8\"}")),
-            2,
-            "duplicate field `token`",
-        ),
-        (
-            second(&A.replace("mark\"", "note\"")),
-            2,
-            "unknown variant `note`",
-        ),
+        (mark_with("}", ",\"owner\":1}"), 2, "unknown field `owner`"),
+        (mark_with("}", ",\"token\":\"8\"}"), 2, "duplicate field `token`"),
+        (mark_with("mark\"", "note\""), 2, "unknown variant `note`"),
         (second("[]"), 2, "not a line"),
     ];
     for ((line, wrong), expected, words) in cases {

@@ -1,7 +1,7 @@
 //! What the writes of a Lease mean for the process that is followed. Pure.
 
 use crate::locks::kubernetes::record::Record;
-use crate::locks::{Identity, Number, Candidacy};
+use crate::locks::{Candidacy, Identity, Number};
 
 /// The history of a Lease since the process has started.
 pub(super) struct Terms {
@@ -124,7 +124,7 @@ impl Terms {
 mod tests {
     use serde_json::json;
 
-    use super::{Identity, Number, Record, Candidacy, Terms};
+    use super::{Candidacy, Identity, Number, Record, Terms};
 
     /// Electors take, renew, give up and delete a Lease, and some of their writes are not seen. `B` is followed.
     #[test]
