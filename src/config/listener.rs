@@ -198,11 +198,8 @@ impl ListenerKeys {
 
     /// Checks the host of a backend that has the same port as the listener.
     fn check_own_port(&self, reader: &mut Reader, host: &str) {
-        let (at, path, ip) = (
-            self.places.key("upstream"),
-            self.places.path("upstream"),
-            self.bind.ip(),
-        );
+        let (at, path) = (self.places.key("upstream"), self.places.path("upstream"));
+        let ip = self.bind.ip();
         let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*host.to_ascii_lowercase());
         if host.parse() == Ok(ip) {
             reader.problem(at, format!("{path}: the backend is the listener's own address"));

@@ -4,12 +4,13 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::key::Scalar;
 use super::kinds::{Choice, List, Optional, Placed, WithPlace};
 use super::reader::Reader;
 use super::secret::{self, Inline};
 use super::shape::Form;
 use super::tls::ClientTlsKeys;
-use super::url::HttpUrl;
+use super::url::{HttpUrl, Target};
 use super::values::{File, Folder, Text, clean_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
@@ -115,10 +116,6 @@ pub enum StoreKind {
     Memory,
 }
 
-words! {
-    StoreKind: "file" => StoreKind::File, "etcd" => StoreKind::Etcd, "memory" => StoreKind::Memory;
-}
-
 /// How many of the instances that share a store serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Active {
@@ -129,6 +126,7 @@ pub enum Active {
 }
 
 words! {
+    StoreKind: "file" => StoreKind::File, "etcd" => StoreKind::Etcd, "memory" => StoreKind::Memory;
     Active: "one" => Active::One, "all" => Active::All;
 }
 
@@ -285,8 +283,6 @@ const RIGHT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
 
 /// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn endpoint(text: &str) -> Result<String, String> {
-    use super::key::Scalar;
-    use super::url::Target;
     let has_port = || {
         let authority = text
             .split_once("//")

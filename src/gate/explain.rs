@@ -120,20 +120,16 @@ impl Lines {
                 self.add("lock", &format!("the lock {lock:?}"));
             }
             for service in services {
-                let Some(lock) = service.describe_lock(resource) else {
+                let Some(mut lock) = service.describe_lock(resource) else {
                     continue;
                 };
-                let confirm = if service.confirm {
-                    "; only its holder's token can raise the mark"
-                } else {
-                    ""
-                };
-                let watch = if service.watch {
-                    "; the mark rises when its holder is gone"
-                } else {
-                    ""
-                };
-                self.add("lock", &format!("{lock}{confirm}{watch}"));
+                if service.confirm {
+                    lock += "; only its holder's token can raise the mark";
+                }
+                if service.watch {
+                    lock += "; the mark rises when its holder is gone";
+                }
+                self.add("lock", &lock);
             }
         }
     }

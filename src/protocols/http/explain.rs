@@ -166,10 +166,8 @@ fn trace<'r>(
     judged: Judged<'r, '_>,
     lines: &mut Lines,
 ) -> Option<&'r Rule> {
-    let (mut request, in_path) = (
-        *request,
-        judged.bucket.map(|bucket| format!("/{bucket}{}", request.target)),
-    );
+    let mut request = *request;
+    let in_path = judged.bucket.map(|bucket| format!("/{bucket}{}", request.target));
     if let Some((bucket, target)) = judged.bucket.zip(in_path.as_deref()) {
         (request.host, request.target) = (&request.host[bucket.len() + 1..], target);
         lines.add("s3", &format!("the host names the bucket, so rules see {target}"));

@@ -26,17 +26,16 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         return Err("write the command and its arguments, as SET orders:1 x".into());
     }
     let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect();
+    let rules = &settings.rules;
     let mut identity = Identity::default();
     if let Some(token) = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK)) {
-        let change = settings
-            .rules
-            .read_labelled(Carrier::Fence, token.as_bytes(), labels);
+        let change = rules.read_labelled(Carrier::Fence, token.as_bytes(), labels);
         let change = change.map_err(|unread| match unread {
             Unread::Token => format!("{token:?} is not a token that a rule of this listener reads"),
             Unread::Locks(why) => why.to_owned(),
         })?;
         // The first place in a transaction counts under both scopes.
-        let presented = settings.rules.present(&mut identity, &change, Place::First);
+        let presented = rules.present(&mut identity, &change, Place::First);
         presented.map_err(|misplaced| misplaced.words().1)?;
     } else if labels.name_a_lock() {
         return Err("a lock's name comes with a token; give --token too".into());
@@ -48,7 +47,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
     let refusal = is_refused.then(|| format!("refused: {TOUCHES_SECRETS}"));
     let refusal = refusal.or_else(|| asks_for_addresses(&words).then(|| format!("refused: {NO_SENTINEL}")));
-    let of_scope = of_scope(&settings.rules, &words);
+    let of_scope = of_scope(rules, &words);
     if let Some(decision) = refusal
         .as_deref()
         .or(of_scope)
@@ -61,7 +60,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let command = table.find(words[0], words.get(1).copied());
     let written = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     let name = command.map_or(&*written, |command| &command.name);
-    let Kind { write, undeclared } = Kind::of(command, &keys, &settings.rules);
+    let Kind { write, undeclared } = Kind::of(command, &keys, rules);
     let kind = match (write, command) {
         (true, Some(_)) => "a write",
         (false, _) => "no write",
@@ -86,14 +85,14 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         from: Sender::at(asked.from),
     };
     for key in keys.of(&words, write) {
-        if let Some(captures) = settings.rules.show_captures(&act, key) {
+        if let Some(captures) = rules.show_captures(&act, key) {
             lines.add("captures", &captures);
         }
     }
     let mut notes = Notes::default();
-    settings.rules.extract(&act, keys.of(&words, write), &mut notes);
+    rules.extract(&act, keys.of(&words, write), &mut notes);
     for claim in notes.claims.all() {
-        let rule = &settings.rules.rules[claim.rule];
+        let rule = &rules.rules[claim.rule];
         let token = match claim.token {
             Some(token) => format!("token {}", claim.format.show(token)),
             None => "no token".into(),
@@ -103,7 +102,6 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             &format!("{} by rule {}, {token}", claim.resource, rule.name),
         );
     }
-    let rules = &settings.rules;
     let mut takers = notes
         .claims
         .all()
@@ -122,26 +120,22 @@ fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
     if !rules.has_scope(Scope::Transaction) {
         return None;
     }
-    Some(
-        match (
-            ConnectionCommand::read(words)?,
-            rules.takes_tokens_of_connections(),
-        ) {
-            (ConnectionCommand::Fence, false) => {
-                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; elsewhere it is refused (scope: transaction)"
-            }
-            (ConnectionCommand::Fence, true) => {
-                "handled by the gate: as the first command after MULTI, it presents the token of this transaction; outside a transaction it presents the connection's token, which doesn't count for rules with scope: transaction"
-            }
-            (
-                ConnectionCommand::SetName(_) | ConnectionCommand::Hello { .. } | ConnectionCommand::Auth(_),
-                false,
-            ) => {
-                "passes, unless a name has a token: that is refused, because no transaction would carry it (scope: transaction)"
-            }
-            _ => return None,
-        },
-    )
+    let command = ConnectionCommand::read(words)?;
+    Some(match (command, rules.takes_tokens_of_connections()) {
+        (ConnectionCommand::Fence, false) => {
+            "handled by the gate: as the first command after MULTI, it presents the token of this transaction; elsewhere it is refused (scope: transaction)"
+        }
+        (ConnectionCommand::Fence, true) => {
+            "handled by the gate: as the first command after MULTI, it presents the token of this transaction; outside a transaction it presents the connection's token, which doesn't count for rules with scope: transaction"
+        }
+        (
+            ConnectionCommand::SetName(_) | ConnectionCommand::Hello { .. } | ConnectionCommand::Auth(_),
+            false,
+        ) => {
+            "passes, unless a name has a token: that is refused, because no transaction would carry it (scope: transaction)"
+        }
+        _ => return None,
+    })
 }
 
 /// Asks the server for its command table, and for the keys of the command if the table can't tell them.

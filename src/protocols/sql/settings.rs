@@ -330,6 +330,7 @@ impl RuleKeys {
 
     /// Reports keys that don't fit the rule's scope.
     fn check_scope(&self, reader: &mut Reader, fences: &[Placed<DatabaseFence>]) {
+        let harmless = self.harmless_statements.iter().flatten();
         let is_settable = |fence: &Placed<DatabaseFence>| matches!(&fence.value.token.field, LoginField::Setting(name) if name != "application_name");
         let (key, problem) = match self.scope {
             Scope::Session if self.harmless_statements.is_some() => {
@@ -350,14 +351,10 @@ impl RuleKeys {
                     "needs a token that a statement can set; write token: { startup_option: fencegate.token }",
                 ),
             },
-            Scope::Transaction
-                if listed(reader.protocol(), self.harmless_statements.iter().flatten()).is_none() =>
-            {
-                (
-                    "harmless_statements",
-                    "needs one short statement in each entry, and none that writes",
-                )
-            }
+            Scope::Transaction if listed(reader.protocol(), harmless).is_none() => (
+                "harmless_statements",
+                "needs one short statement in each entry, and none that writes",
+            ),
             Scope::Transaction => return,
         };
         reader.problem_at_key(&self.places, key, problem);

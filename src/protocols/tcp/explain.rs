@@ -54,10 +54,8 @@ fn presented<'a>(
             tlvs.push((kind, text.as_bytes()));
         }
     }
-    if !rule.reads_preface() {
-        return Ok((tlvs, None));
-    }
     match (resource, token) {
+        _ if !rule.reads_preface() => Ok((tlvs, None)),
         (Some(name), token) => Ok((tlvs, Some((name, token)))),
         (None, Some(_)) => Err("a preface names a resource too: give --resource".into()),
         (None, None) => Ok((tlvs, None)),

@@ -6,8 +6,6 @@ mod lenient;
 mod places;
 mod tokens;
 
-use std::net::{IpAddr, Ipv4Addr};
-
 use httparse::Header;
 
 use crate::base::{Reason, Token, TokenFormat};
@@ -15,6 +13,8 @@ use crate::decide::rules::{
     AnyRule, Conditions, FenceRule, Former, Judgement, Missing, Mode, Paths, Pattern, Policy, Reads, Request,
     Rule, RuleSet, RuleTerms, SAFE_METHODS, Scratch, Sender, Template, TokenSource, Tried, Unmatched,
 };
+
+const TOKEN: (&str, &str) = ("Fencing-Token", "7");
 
 fn fence(resource: &str, header: &str, format: TokenFormat, path: &Pattern) -> FenceRule {
     FenceRule {
@@ -26,10 +26,35 @@ fn fence(resource: &str, header: &str, format: TokenFormat, path: &Pattern) -> F
     }
 }
 
-const FROM: Sender<'_> = Sender {
-    ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
-    cert: None,
-};
+pub(in crate::decide::rules) fn field<'a>((name, value): (&'a str, &'a str)) -> Header<'a> {
+    let value = value.as_bytes();
+    Header { name, value }
+}
+
+pub(super) fn request<'a>(
+    method: &'a str,
+    host: &'a str,
+    target: &'a str,
+    fields: &'a [Header<'a>],
+) -> Request<'a> {
+    Request {
+        method,
+        target,
+        host,
+        fields,
+        from: Sender::at([127, 0, 0, 1].into()),
+    }
+}
+
+/// Random numbers, each below the given bound.
+fn xorshift(mut seed: u64) -> impl FnMut(usize) -> usize {
+    move |below| {
+        seed ^= seed << 13;
+        seed ^= seed >> 7;
+        seed ^= seed << 17;
+        usize::try_from(seed % below as u64).unwrap()
+    }
+}
 
 pub(in crate::decide::rules) fn rule(path: &str, resource: &str) -> Rule {
     let path = Pattern::parse(path).unwrap();
@@ -75,20 +100,8 @@ fn ask(rules: &RuleSet, method: &str, target: &str, fields: &[(&str, &str)]) -> 
 }
 
 fn ask_at(host: &str, rules: &RuleSet, method: &str, target: &str, fields: &[(&str, &str)]) -> String {
-    let fields: Vec<Header<'_>> = fields
-        .iter()
-        .map(|(name, value)| Header {
-            name,
-            value: value.as_bytes(),
-        })
-        .collect();
-    let request = Request {
-        method,
-        target,
-        host,
-        fields: &fields,
-        from: FROM,
-    };
+    let fields: Vec<_> = fields.iter().copied().map(field).collect();
+    let request = request(method, host, target, &fields);
     let mut scratch = Scratch::default();
     match rules.judge(&request, &mut scratch) {
         Judgement::Pass { .. } => "pass".into(),
@@ -104,8 +117,16 @@ fn ask_at(host: &str, rules: &RuleSet, method: &str, target: &str, fields: &[(&s
     }
 }
 
+/// Whether the refusal of this request holds even if its rule only observes.
+fn refusal_binds(rules: &RuleSet, method: &str, target: &str, fields: &[Header<'_>]) -> bool {
+    match rules.judge(&request(method, "h", target, fields), &mut Scratch::default()) {
+        Judgement::Refused(refusal) => refusal.binds(),
+        other => panic!("{other:?}"),
+    }
+}
+
 fn put(rules: &RuleSet, target: &str) -> String {
-    ask(rules, "PUT", target, &[("Fencing-Token", "7")])
+    ask(rules, "PUT", target, &[TOKEN])
 }
 
 #[test]
@@ -229,10 +250,7 @@ fn an_ambiguous_read_passes_only_if_no_rule_could_take_it() {
 #[test]
 fn reads_are_compared_when_they_carry_a_token() {
     let mut rules = example();
-    assert_eq!(
-        ask(&rules, "GET", "/orders/1", &[("Fencing-Token", "7")]),
-        "read orders/1=7"
-    );
+    assert_eq!(ask(&rules, "GET", "/orders/1", &[TOKEN]), "read orders/1=7");
     assert_eq!(ask(&rules, "HEAD", "/orders/1", &[]), "pass");
     assert_eq!(
         ask(&rules, "GET", "/orders/1", &[("Fencing-Token", "x")]),
@@ -268,14 +286,8 @@ fn a_token_is_one_field_in_the_rules_format() {
     ] {
         assert_eq!(with(&[("Fencing-Token", bad)]), "malformed-token", "{bad:?}");
     }
-    assert_eq!(
-        with(&[("Fencing-Token", "7"), ("Fencing-Token", "7")]),
-        "malformed-token"
-    );
-    assert_eq!(
-        with(&[("Fencing-Token", "7"), ("fencing-token", "")]),
-        "malformed-token"
-    );
+    assert_eq!(with(&[TOKEN, TOKEN]), "malformed-token");
+    assert_eq!(with(&[TOKEN, ("fencing-token", "")]), "malformed-token");
 }
 
 #[test]
@@ -311,14 +323,7 @@ fn the_first_rule_for_path_and_method_takes_the_request() {
         "bad-request"
     );
     assert_eq!(put(&rules, "/x"), "unmatched-write");
-    let fields = [];
-    let request = Request {
-        method: "PUT",
-        target: "/x/y",
-        host: "",
-        fields: &fields,
-        from: FROM,
-    };
+    let request = request("PUT", "", "/x/y", &[]);
     let trace: Vec<Tried> = rules
         .trace(&request, &mut Scratch::default())
         .into_iter()
@@ -346,7 +351,7 @@ fn fields_that_ask_for_another_method_are_refused() {
         "X_HTTP_Method_Override",
         "X-Original-Method",
     ] {
-        let fields = [("Fencing-Token", "7"), (name, "DELETE")];
+        let fields = [TOKEN, (name, "DELETE")];
         for method in ["PUT", "POST", "GET"] {
             assert_eq!(
                 ask(&rules, method, "/orders/1", &fields),
@@ -364,12 +369,7 @@ fn fields_that_ask_for_another_method_are_refused() {
         );
     }
     assert_eq!(
-        ask(
-            &rules,
-            "PUT",
-            "/orders/1",
-            &[("Fencing-Token", "7"), ("X-HTTP-Methods", "x")]
-        ),
+        ask(&rules, "PUT", "/orders/1", &[TOKEN, ("X-HTTP-Methods", "x")]),
         "orders/1=7"
     );
 }
@@ -384,14 +384,14 @@ fn fields_that_ask_for_another_path_are_refused_if_they_could_bypass_a_rule() {
         "X_Original_URL",
         "X_REWRITE_URL",
     ] {
-        let (token, path) = (("Fencing-Token", "7"), (name, "/orders/2"));
+        let path = (name, "/orders/2");
         for (method, target, fields) in [
-            ("PUT", "/orders/1", &[token, path][..]),
-            ("GET", "/orders/1", &[token, path]),
+            ("PUT", "/orders/1", &[TOKEN, path][..]),
+            ("GET", "/orders/1", &[TOKEN, path]),
             ("GET", "/orders/1", &[path]),
             ("PUT", "/free/x", &[path]),
-            ("GET", "/free/x", &[token, path]),
-            ("GET", "/free//x", &[token, path]),
+            ("GET", "/free/x", &[TOKEN, path]),
+            ("GET", "/free//x", &[TOKEN, path]),
             ("OPTIONS", "*", &[path]),
         ] {
             let verdict = ask(&rules, method, target, fields);
@@ -408,23 +408,12 @@ fn fields_that_ask_for_another_path_are_refused_if_they_could_bypass_a_rule() {
 #[test]
 fn a_connection_field_cannot_take_the_token_away() {
     let rules = example();
-    let with = |value| {
-        ask(
-            &rules,
-            "PUT",
-            "/orders/1",
-            &[("Fencing-Token", "7"), ("Connection", value)],
-        )
-    };
+    let with = |value| ask(&rules, "PUT", "/orders/1", &[TOKEN, ("Connection", value)]);
     assert_eq!(with("keep-alive"), "orders/1=7");
     assert_eq!(with("fencing-token"), "bad-request");
     assert_eq!(with("close ,\tFencing-Token , x"), "bad-request");
     let named = set(vec![rule("/{*all}", "x/{header.X-Share}")]);
-    let fields = [
-        ("Fencing-Token", "7"),
-        ("X-Share", "s"),
-        ("Connection", "x-share"),
-    ];
+    let fields = [TOKEN, ("X-Share", "s"), ("Connection", "x-share")];
     assert_eq!(ask(&named, "PUT", "/a", &fields), "bad-request");
 }
 
@@ -434,7 +423,7 @@ fn names_come_from_host_header_and_query() {
     assert_eq!(put(&host, "/a"), "h/store.test=7");
     let header = set(vec![rule("/{*all}", "s/{header.X-Share}")]);
     let with = |values: &[&str]| {
-        let mut fields = vec![("Fencing-Token", "7")];
+        let mut fields = vec![TOKEN];
         fields.extend(values.iter().map(|v| ("x-share", *v)));
         ask(&header, "PUT", "/a", &fields)
     };
@@ -443,10 +432,10 @@ fn names_come_from_host_header_and_query() {
     assert_eq!(with(&["a", "a"]), "ambiguous-path");
     for twin in ["X_Share", "x_share", "X.Share"] {
         for fields in [[("X-Share", "a"), (twin, "b")], [(twin, "b"), ("X-Share", "a")]] {
-            let fields = [&[("Fencing-Token", "7")][..], &fields].concat();
+            let fields = [&[TOKEN][..], &fields].concat();
             assert_eq!(ask(&header, "PUT", "/a", &fields), "ambiguous-path", "{twin}");
         }
-        let alone = [("Fencing-Token", "7"), (twin, "b")];
+        let alone = [TOKEN, (twin, "b")];
         assert_eq!(ask(&header, "PUT", "/a", &alone), "bad-request", "{twin}");
     }
     assert_eq!(with(&[" "]), "bad-request");
@@ -566,13 +555,7 @@ fn if_two_fences_name_a_resource_the_smaller_step_counts() {
             fence.max_step = step;
         }
         let fields = [("A", b"1"), ("B", b"1")].map(|(name, value)| Header { name, value });
-        let request = Request {
-            method: "PUT",
-            target: "/0/0",
-            host: "h",
-            fields: &fields,
-            from: FROM,
-        };
+        let request = request("PUT", "h", "/0/0", &fields);
         let mut scratch = Scratch::default();
         assert!(matches!(
             rules.judge(&request, &mut scratch),
@@ -621,34 +604,15 @@ fn a_request_whose_rule_is_uncertain_is_refused_even_by_an_observing_rule() {
         ("/orders/1;a", "1", true),
         ("/orders/..", "1", true),
     ] {
-        let fields = [Header {
-            name: "Fencing-Token",
-            value: token.as_bytes(),
-        }];
-        let request = Request {
-            method: "PUT",
-            target,
-            host: "h",
-            fields: &fields,
-            from: FROM,
-        };
-        match rules.judge(&request, &mut Scratch::default()) {
-            Judgement::Refused(refusal) => assert_eq!(refusal.binds(), binds, "{target}"),
-            other => panic!("{other:?}"),
-        }
+        let fields = [field(("Fencing-Token", token))];
+        assert_eq!(refusal_binds(&rules, "PUT", target, &fields), binds, "{target}");
     }
 }
 
 #[test]
 fn a_refusal_says_which_claim_it_is_about() {
     let rules = example();
-    let request = Request {
-        method: "PUT",
-        target: "/orders/1",
-        host: "h",
-        fields: &[],
-        from: FROM,
-    };
+    let request = request("PUT", "h", "/orders/1", &[]);
     let mut scratch = Scratch::default();
     match rules.judge(&request, &mut scratch) {
         Judgement::Refused(refusal) => {
@@ -751,7 +715,7 @@ fn a_rule_covers_a_later_one_that_can_never_match() {
 #[test]
 fn a_write_to_a_destination_with_another_resource_is_refused() {
     let with = |rules: &RuleSet, target: &str, values: &[&str]| {
-        let mut fields = vec![("Fencing-Token", "7")];
+        let mut fields = vec![TOKEN];
         fields.extend(values.iter().map(|v| ("destination", *v)));
         ask(rules, "MOVE", target, &fields)
     };
@@ -792,22 +756,33 @@ fn a_move_from_an_observed_resource_to_an_enforced_one_is_refused() {
     observing.terms.mode = Mode::Observe;
     let rules = set(vec![observing, rule("/locked/{a}", "locked/{a}")]);
     for (destination, binds) in [("/seen/y", false), ("/locked/y", true)] {
-        let fields = [("Fencing-Token", "7"), ("Destination", destination)].map(|(name, value)| Header {
-            name,
-            value: value.as_bytes(),
-        });
-        let request = Request {
-            method: "MOVE",
-            target: "/seen/x",
-            host: "h",
-            fields: &fields,
-            from: FROM,
-        };
-        match rules.judge(&request, &mut Scratch::default()) {
-            Judgement::Refused(refusal) => assert_eq!(refusal.binds(), binds, "{destination}"),
-            other => panic!("{other:?}"),
+        let fields = [TOKEN, ("Destination", destination)].map(field);
+        assert_eq!(
+            refusal_binds(&rules, "MOVE", "/seen/x", &fields),
+            binds,
+            "{destination}"
+        );
+    }
+}
+
+/// Percent-decodes like a backend that keeps invalid escapes.
+fn decode(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut i = 0;
+    while i < text.len() {
+        let hex = text.get(i + 1..i + 3).and_then(|h| std::str::from_utf8(h).ok());
+        match hex.and_then(|h| u8::from_str_radix(h, 16).ok()) {
+            Some(byte) if text[i] == b'%' => {
+                out.push(byte);
+                i += 3;
+            }
+            _ => {
+                out.push(text[i]);
+                i += 1;
+            }
         }
     }
+    out
 }
 
 /// The segments that a backend reads in a path. Each bit of `kind` is one thing that some backends do.
@@ -815,24 +790,6 @@ fn backend_reads(path: &str, kind: u32) -> Vec<String> {
     let takes = |bit: u32| kind & (1 << bit) != 0;
     let slash_late = takes(0);
     let split = |text: &[u8]| -> Vec<Vec<u8>> { text.split(|b| *b == b'/').map(<[u8]>::to_vec).collect() };
-    let decode = |text: &[u8]| -> Vec<u8> {
-        let mut out = Vec::new();
-        let mut i = 0;
-        while i < text.len() {
-            let hex = text.get(i + 1..i + 3).and_then(|h| std::str::from_utf8(h).ok());
-            match hex.and_then(|h| u8::from_str_radix(h, 16).ok()) {
-                Some(byte) if text[i] == b'%' => {
-                    out.push(byte);
-                    i += 3;
-                }
-                _ => {
-                    out.push(text[i]);
-                    i += 1;
-                }
-            }
-        }
-        out
-    };
     let cut = |segment: &[u8]| segment.split(|b| *b == b';').next().unwrap_or_default().to_vec();
     let mut segments = if slash_late {
         split(&decode(path.as_bytes()))
@@ -874,13 +831,7 @@ fn no_backend_reads_another_resource_than_the_gate() {
     ];
     let mut rules = set(vec![rule("/locked/{key}", "locked/{key}")]);
     rules.unmatched.writes = Policy::Pass;
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut random = |below: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        usize::try_from(seed % below as u64).unwrap()
-    };
+    let mut random = xorshift(0x9e37_79b9_7f4a_7c15);
     let (mut fenced, mut passed, mut refused) = (0, 0, 0);
     for round in 0..60_000 {
         let mut path = String::from("/");
@@ -919,17 +870,8 @@ fn no_backend_reads_another_resource_than_the_gate() {
 #[test]
 fn judging_a_write_uses_the_same_buffers_again() {
     let rules = example();
-    let fields = [Header {
-        name: "Fencing-Token",
-        value: b"34",
-    }];
-    let request = Request {
-        method: "PUT",
-        target: "/b/bucket/some%20key",
-        host: "h",
-        fields: &fields,
-        from: FROM,
-    };
+    let fields = [field(("Fencing-Token", "34"))];
+    let request = request("PUT", "h", "/b/bucket/some%20key", &fields);
     let mut scratch = Scratch::default();
     let name = |scratch: &Scratch| scratch.claim(0).map(|c| c.resource.as_ptr());
     rules.judge(&request, &mut scratch);

@@ -1,15 +1,11 @@
 //! Random lists of rules give the same answers with the index as without it, and the index leaves most rules out.
 
-use std::net::{IpAddr, Ipv4Addr};
-
-use httparse::Header;
-
 use super::{Field, Index, Seen};
 use crate::base::TokenFormat;
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, Login, LoginField, LoginSource, Naming,
 };
-use crate::decide::rules::http::tests::{rule, set};
+use crate::decide::rules::http::tests::{field, rule, set};
 use crate::decide::rules::redis::{
     Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
 };
@@ -44,11 +40,6 @@ impl Rng {
         (0..self.below(most + 1)).map(|_| self.word(choices)).collect()
     }
 }
-
-const FROM: Sender<'_> = Sender {
-    ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
-    cert: None,
-};
 
 /// Gives each `{}` and `{*}` a name of its own.
 fn name_captures(pattern: &str) -> String {
@@ -99,20 +90,17 @@ fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
     let query =
         rng.word("|?k|?k=a|?k=A|?k=ab|?k=%61|?k=a+b|?k=a%20b|?k=a%20|?k=a,b|?K=a|?k=a&k=b|?k=SS|?k=%");
     let fields = rng.words(3, "X-K:a|x-k: ab|X-K:b|X-K:\"a\"|X-K:z,a|X_K:a|X-K:SS|X-K:a b|X-Host:a.test|X-Host:?|T:1|T:1|U:1|Connection:X-K");
-    let fields: Vec<Header<'_>> = fields
+    let fields: Vec<_> = fields
         .iter()
         .map(|field| field.split_once(':').unwrap())
-        .map(|(name, value)| Header {
-            name,
-            value: value.as_bytes(),
-        })
+        .map(field)
         .collect();
     let request = Request {
         method: &rng.word("PUT|PUT|DELETE|delete|GET"),
         target: &format!("/{path}{query}"),
         host: &rng.word("a.test|A.TEST.:81|b.test|x.a.test|other|[0::1]|a..test"),
         fields: &fields,
-        from: FROM,
+        from: Sender::at([127, 0, 0, 1].into()),
     };
     match rules.judge(&request, &mut Scratch::default()) {
         Judgement::Pass { rule, .. } => (rule.map(|rule| rule.index), "pass".into()),
@@ -283,7 +271,7 @@ fn redis_commands_find_the_same_rule_and_token() {
             write,
             undeclared: rng.below(2) == 0,
             identity: &identity,
-            from: FROM,
+            from: Sender::at([127, 0, 0, 1].into()),
         };
         let key =
             rng.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &rng.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();

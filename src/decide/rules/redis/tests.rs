@@ -219,22 +219,21 @@ fn an_observing_rule_refuses_nothing_and_has_claims_of_its_own() {
 #[test]
 fn the_latest_token_counts_and_a_name_without_a_token_removes_the_one_before() {
     let set = rules(vec![rule(Some("*"), "all")]);
-    let token = |n| Token(n);
     let mut identity = Identity::default();
     let tell = |identity: &mut Identity, carrier, text: &str| {
         set.read_token(carrier, text.as_bytes())
             .map(|change| identity.apply(&change))
     };
     tell(&mut identity, Carrier::Name, "app;fencing-token=33").unwrap();
-    assert_eq!(identity.presents(0), Presented::Token(token(33), Carrier::Name));
+    assert_eq!(identity.presents(0), Presented::Token(Token(33), Carrier::Name));
     tell(&mut identity, Carrier::Fence, "34").unwrap();
     tell(&mut identity, Carrier::Name, "app").unwrap();
-    assert_eq!(identity.presents(0), Presented::Token(token(34), Carrier::Fence));
+    assert_eq!(identity.presents(0), Presented::Token(Token(34), Carrier::Fence));
     tell(&mut identity, Carrier::Name, "fencing-token=35,x").unwrap();
     tell(&mut identity, Carrier::User, "fencing-token=36").unwrap();
     assert_eq!(
         identity.presents(0),
-        Presented::Token(token(35), Carrier::Name),
+        Presented::Token(Token(35), Carrier::Name),
         "a user's name only counts with a pattern"
     );
     tell(&mut identity, Carrier::Name, "app").unwrap();
@@ -423,7 +422,6 @@ fn an_open_pattern_covers_patterns_that_start_with_it() {
         ("ord", "orders:{id}*", false),
         ("orders:{id}:*", "orders:{id}*", false),
     ] {
-        let pattern = |text| KeyPattern::parse(text).unwrap();
         assert_eq!(pattern(first).covers(&pattern(later)), covers, "{first} {later}");
     }
 }

@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use httparse::Header;
-
-use super::super::tests::{rule, set};
+use super::super::tests::{field, request, rule, set};
 use super::Domains;
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{
-    Action, Former, Guards, LockNames, Mode, Paths, Policy, Request, Rule, RuleSet, Scratch, Sender,
-    take_over,
+    Action, Former, Guards, LockNames, Mode, Paths, Policy, Rule, RuleSet, Scratch, take_over,
 };
 
 fn lenient(rules: Vec<Rule>) -> RuleSet {
@@ -47,19 +44,8 @@ fn judge(rules: &RuleSet, head: &str, keys: Option<&[&str]>) -> String {
     let (host, target) = url.split_at(url.find('/').unwrap());
     let token = (!head.contains("Fencing-Token")).then_some("Fencing-Token: 7");
     let fields = lines.chain(token).map(|line| line.split_once(": ").unwrap());
-    let fields: Vec<_> = fields
-        .map(|(name, value)| Header {
-            name,
-            value: value.as_bytes(),
-        })
-        .collect();
-    let request = Request {
-        method,
-        target,
-        host,
-        fields: &fields,
-        from: Sender::at([127, 0, 0, 1].into()),
-    };
+    let fields: Vec<_> = fields.map(field).collect();
+    let request = request(method, host, target, &fields);
     let keys: Option<Vec<String>> = keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect());
     let (domains, mut scratch) = (Domains::new(vec!["s3.test".into()]), Scratch::default());
     let judged = rules.extract_s3(&domains, &request, keys.as_deref(), &mut scratch);

@@ -1,50 +1,41 @@
 //! Rules with conditions on host, header fields and query fields.
 
-use super::{FROM, Judgement, Request, Scratch, ask, ask_at, rule, set};
+use super::{Scratch, TOKEN, ask, ask_at, field, refusal_binds, request, rule, set, xorshift};
 use crate::decide::rules::{
     Action, AnyRule, Conditions, HostPattern, Mode, Policy, Rule, RuleSet, Tried, ValuePattern,
 };
 
-#[derive(Default, Clone, Copy)]
-struct Asks<'a> {
-    hosts: &'a [&'a str],
-    headers: &'a [(&'a str, &'a str)],
-    query: &'a [(&'a str, &'a str)],
-}
-
-fn with(mut rule: Rule, asks: Asks<'_>) -> Rule {
+fn conditions(hosts: &[&str], headers: &[(&str, &str)], query: &[(&str, &str)]) -> Conditions {
     let pairs = |pairs: &[(&str, &str)]| {
         let read = |(name, value): &(&str, &str)| ((*name).into(), ValuePattern::parse(value).unwrap());
         pairs.iter().map(read).collect()
     };
-    rule.conditions = Conditions {
-        hosts: asks
-            .hosts
-            .iter()
-            .map(|h| HostPattern::parse(h).unwrap())
-            .collect(),
-        headers: pairs(asks.headers),
-        query: pairs(asks.query),
-    };
-    rule
+    Conditions {
+        hosts: hosts.iter().map(|h| HostPattern::parse(h).unwrap()).collect(),
+        headers: pairs(headers),
+        query: pairs(query),
+    }
+}
+
+fn on_query(query: &[(&str, &str)]) -> Conditions {
+    conditions(&[], &[], query)
+}
+
+fn with(rule: Rule, conditions: Conditions) -> Rule {
+    Rule { conditions, ..rule }
 }
 
 /// Resources are `first/…` if the conditions hold, and otherwise `second/…`.
-fn two(asks: Asks<'_>) -> RuleSet {
+fn two(conditions: Conditions) -> RuleSet {
     set(vec![
-        with(rule("/{a}", "first/{a}"), asks),
+        with(rule("/{a}", "first/{a}"), conditions),
         rule("/{a}", "second/{a}"),
     ])
 }
 
-const TOKEN: (&str, &str) = ("Fencing-Token", "7");
-
 #[test]
 fn a_rule_takes_only_its_hosts() {
-    let rules = two(Asks {
-        hosts: &["store.test", "*.b.test", "c.test:81"],
-        ..Asks::default()
-    });
+    let rules = two(conditions(&["store.test", "*.b.test", "c.test:81"], &[], &[]));
     for (host, verdict) in [
         ("store.test", "first/x=7"),
         ("STORE.test.:8080", "first/x=7"),
@@ -85,10 +76,7 @@ fn a_name_by_host_is_refused_if_a_field_names_another_host() {
 
 #[test]
 fn a_rule_takes_only_requests_with_its_header_fields() {
-    let rules = two(Asks {
-        headers: &[("X-Kind", "order-*"), ("X-Copy", "")],
-        ..Asks::default()
-    });
+    let rules = two(conditions(&[], &[("X-Kind", "order-*"), ("X-Copy", "")], &[]));
     for (fields, verdict) in [
         (&[("x-kind", "order-1"), ("x-copy", "")][..], "first/x=7"),
         (&[("X-Kind", " order- "), ("X-COPY", "v")], "first/x=7"),
@@ -122,10 +110,7 @@ fn a_rule_takes_only_requests_with_its_header_fields() {
 
 #[test]
 fn a_rule_takes_only_requests_with_its_query_fields() {
-    let rules = two(Asks {
-        query: &[("delete", ""), ("type", "a*")],
-        ..Asks::default()
-    });
+    let rules = two(on_query(&[("delete", ""), ("type", "a*")]));
     for (query, verdict) in [
         ("delete&type=a", "first/x=7"),
         ("type=%61b&x=%zz&delete=", "first/x=7"),
@@ -148,31 +133,19 @@ fn a_rule_takes_only_requests_with_its_query_fields() {
         let verdict_now = ask(&rules, "PUT", &format!("/x?{query}"), &[TOKEN]);
         assert_eq!(verdict_now, verdict, "{query}");
     }
-    let plus = two(Asks {
-        query: &[("type", "a b")],
-        ..Asks::default()
-    });
+    let plus = two(on_query(&[("type", "a b")]));
     assert_eq!(ask(&plus, "PUT", "/x?type=a%20b", &[TOKEN]), "first/x=7");
     assert_eq!(ask(&plus, "PUT", "/x?type=a+b", &[TOKEN]), "bad-request");
 }
 
 #[test]
 fn conditions_hold_for_reads_too() {
-    let rules = two(Asks {
-        query: &[("list", "")],
-        ..Asks::default()
-    });
+    let rules = two(on_query(&[("list", "")]));
     assert_eq!(ask(&rules, "GET", "/x?list", &[TOKEN]), "read first/x=7");
     assert_eq!(ask(&rules, "GET", "/x", &[TOKEN]), "read second/x=7");
     assert_eq!(ask(&rules, "GET", "/x?list&list", &[]), "bad-request");
     // A rule can only match an ambiguous path if its conditions hold.
-    let mut alone = set(vec![with(
-        rule("/locked/{a}", "x"),
-        Asks {
-            query: &[("list", "")],
-            ..Asks::default()
-        },
-    )]);
+    let mut alone = set(vec![with(rule("/locked/{a}", "x"), on_query(&[("list", "")]))]);
     alone.unmatched.writes = Policy::Pass;
     for (target, verdict) in [
         ("/locked//a", "pass"),
@@ -188,10 +161,7 @@ fn conditions_hold_for_reads_too() {
 fn a_rule_with_fold_case_ignores_the_letter_case_of_values() {
     let mut folding = with(
         rule("/{a}", "first/{a}"),
-        Asks {
-            headers: &[("X-Share", "Docs")],
-            ..Asks::default()
-        },
+        conditions(&[], &[("X-Share", "Docs")], &[]),
     );
     folding.terms.fold_case = true;
     let rules = set(vec![folding]);
@@ -201,13 +171,7 @@ fn a_rule_with_fold_case_ignores_the_letter_case_of_values() {
 
 #[test]
 fn a_denying_rule_refuses_writes_and_leaves_reads_to_the_next_rule() {
-    let mut denying = with(
-        rule("/{a}", "x"),
-        Asks {
-            query: &[("delete", "")],
-            ..Asks::default()
-        },
-    );
+    let mut denying = with(rule("/{a}", "x"), on_query(&[("delete", "")]));
     denying.terms.action = Action::Deny;
     denying.fences = [].into();
     denying.methods = Some(["POST".into()].into());
@@ -232,28 +196,12 @@ fn a_denying_rule_refuses_writes_and_leaves_reads_to_the_next_rule() {
 
 #[test]
 fn an_unclear_request_is_refused_even_by_an_observing_rule() {
-    let mut observing = with(
-        rule("/{a}", "first/{a}"),
-        Asks {
-            query: &[("list", "")],
-            ..Asks::default()
-        },
-    );
+    let mut observing = with(rule("/{a}", "first/{a}"), on_query(&[("list", "")]));
     observing.terms.mode = Mode::Observe;
     observing.methods = Some(["PUT".into()].into());
     let rules = set(vec![observing, rule("/{a}", "second/{a}")]);
     for (method, target) in [("PUT", "/x?list&list"), ("put", "/x?list")] {
-        let request = Request {
-            method,
-            target,
-            host: "h",
-            fields: &[],
-            from: FROM,
-        };
-        match rules.judge(&request, &mut Scratch::default()) {
-            Judgement::Refused(refusal) => assert!(refusal.binds(), "{method} {target}"),
-            other => panic!("{other:?}"),
-        }
+        assert!(refusal_binds(&rules, method, target, &[]), "{method} {target}");
     }
 }
 
@@ -261,17 +209,9 @@ fn an_unclear_request_is_refused_even_by_an_observing_rule() {
 fn a_trace_names_the_first_condition_that_does_not_hold() {
     let rules = set(vec![with(
         rule("/{a}", "x"),
-        Asks {
-            hosts: &["store.test"],
-            headers: &[("A", ""), ("B", "b")],
-            query: &[("q", "")],
-        },
+        conditions(&["store.test"], &[("A", ""), ("B", "b")], &[("q", "")]),
     )]);
-    let field = |name, value: &'static str| httparse::Header {
-        name,
-        value: value.as_bytes(),
-    };
-    let both = [field("A", ""), field("B", "b")];
+    let both = [("A", ""), ("B", "b")].map(field);
     for (host, fields, target, wanted) in [
         ("other", &both[..], "/x?q", Tried::OtherHost),
         ("store.test", &both[..1], "/x?q", Tried::OtherHeader(1)),
@@ -279,13 +219,7 @@ fn a_trace_names_the_first_condition_that_does_not_hold() {
         ("store.test", &both, "/x?q", Tried::Matches),
         ("store.test", &both, "/y/x", Tried::OtherPath),
     ] {
-        let request = Request {
-            method: "PUT",
-            target,
-            host,
-            fields,
-            from: FROM,
-        };
+        let request = request("PUT", host, target, fields);
         let trace = rules.trace(&request, &mut Scratch::default());
         assert_eq!(trace[0].1, wanted, "{host} {target}");
     }
@@ -294,16 +228,7 @@ fn a_trace_names_the_first_condition_that_does_not_hold() {
 #[test]
 fn a_rule_with_conditions_covers_only_rules_with_narrower_ones() {
     let plain = || rule("/{a}", "x");
-    let asks = |hosts, headers, query| {
-        with(
-            plain(),
-            Asks {
-                hosts,
-                headers,
-                query,
-            },
-        )
-    };
+    let asks = |hosts, headers, query| with(plain(), conditions(hosts, headers, query));
     let host = asks(&["*.test"], &[], &[]);
     assert!(!host.covers(&plain()) && plain().covers(&host));
     assert!(host.covers(&asks(&["a.test", "*.b.test"], &[], &[("q", "")])));
@@ -327,26 +252,8 @@ fn a_rule_with_conditions_covers_only_rules_with_narrower_ones() {
 fn backend_takes(query: &str, backend: u32) -> Option<String> {
     let takes = |bit: u32| backend & (1 << bit) != 0;
     let decode = |text: &str| {
-        let mut bytes = Vec::new();
-        let mut rest = text.as_bytes();
-        while let [first, tail @ ..] = rest {
-            let hex = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-            let byte = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok());
-            (match (first, byte) {
-                (b'%', Some(byte)) => {
-                    bytes.push(byte);
-                    rest = &tail[2..];
-                }
-                (b'+', _) if takes(0) => {
-                    bytes.push(b' ');
-                    rest = tail;
-                }
-                (byte, _) => {
-                    bytes.push(*byte);
-                    rest = tail;
-                }
-            });
-        }
+        let plus = if takes(0) { " " } else { "+" };
+        let bytes = super::decode(text.replace('+', plus).as_bytes());
         let mut text = String::from_utf8_lossy(&bytes).into_owned();
         if takes(1) {
             text.truncate(text.find('\0').unwrap_or(text.len()));
@@ -378,17 +285,8 @@ fn every_backend_agrees_whether_the_condition_on_a_query_field_holds() {
         "kind", "kind", "kind=", "kind=", "Kind=", "k%69nd=", "kind%00=", "+kind=", "kind[]=", "ab", "ab",
         "AB", "a%62", "%41b", "%00", "%20", "+", "&", "&", ";", "x", "%zz",
     ];
-    let rules = two(Asks {
-        query: &[("kind", "ab")],
-        ..Asks::default()
-    });
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut random = |below: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        usize::try_from(seed % below as u64).unwrap()
-    };
+    let rules = two(on_query(&[("kind", "ab")]));
+    let mut random = xorshift(0x9e37_79b9_7f4a_7c15);
     let (mut first, mut second, mut refused) = (0, 0, 0);
     for round in 0..12_000 {
         let mut query = String::from(["", "kind=ab&"][round % 2]);

@@ -1,7 +1,7 @@
 //! `paths: lenient`: empty segments and encoded slashes are accepted only if no rule looks at them.
 
-use super::{ask, backend_reads, put, rule, set};
-use crate::decide::rules::{Paths, Policy, RuleSet};
+use super::{ask, backend_reads, put, rule, set, xorshift};
+use crate::decide::rules::{Paths, Pattern, Policy, RuleSet};
 
 fn lenient(patterns: &[(&str, &str)]) -> RuleSet {
     let mut rules = set(patterns.iter().map(|(path, name)| rule(path, name)).collect());
@@ -56,13 +56,8 @@ fn segments_that_name_nothing_may_be_ambiguous() {
     for target in ["/b/k//l", "/b/k%2Fl"] {
         assert_eq!(put(&named, target), "ambiguous-path", "{target}");
     }
-    let any = {
-        let mut any = rule("/{*all}", "all");
-        any.path = crate::decide::rules::Pattern::any();
-        let mut rules = set(vec![any]);
-        rules.paths = Paths::Lenient;
-        rules
-    };
+    let mut any = lenient(&[("/{*all}", "all")]);
+    any.rules[0].path = Pattern::any();
     assert_eq!(put(&any, "/a%2Fb//"), "all=7");
 }
 
@@ -110,13 +105,7 @@ fn no_backend_reads_another_resource_than_the_gate() {
     ];
     let mut rules = lenient(&[("/locked/{key}/{*rest}", "locked/{key}")]);
     rules.unmatched.writes = Policy::Pass;
-    let mut seed = 0x2545_f491_4f6c_dd1d_u64;
-    let mut random = |below: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        usize::try_from(seed % below as u64).unwrap()
-    };
+    let mut random = xorshift(0x2545_f491_4f6c_dd1d);
     let (mut fenced, mut loose, mut passed) = (0, 0, 0);
     for round in 0..60_000 {
         let mut path = String::from(["/", "/locked/", "/locked/a/"][round % 3]);

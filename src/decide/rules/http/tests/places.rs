@@ -2,25 +2,19 @@
 
 use super::{ask, fence, rule, set};
 use crate::base::TokenFormat;
-use crate::decide::rules::{AnyRule, Missing, Pattern, Policy, Rule, RuleSet};
+use crate::decide::rules::{AnyRule, Missing, Policy, Rule, RuleSet};
 
 /// A rule with two fences: one for the request's path, and one for the path in a header field.
-fn rename(pattern: &str, first: &str, second: &str, field: &str) -> Rule {
-    let mut both = rule(pattern, first);
-    let path = Pattern::parse(pattern).unwrap();
-    let mut there = fence(second, "Fencing-Token", TokenFormat::Integer, &path);
+fn rename(pattern: &str, field: &str) -> Rule {
+    let mut both = rule(pattern, "share/{share}");
+    let mut there = both.fences[0].clone();
     there.path_from = Some(field.into());
     both.fences = [both.fences[0].clone(), there].into();
     both
 }
 
 fn shares() -> RuleSet {
-    let mut moves = rename(
-        "/{share}/{*rest}",
-        "share/{share}",
-        "share/{share}",
-        "Destination",
-    );
+    let mut moves = rename("/{share}/{*rest}", "Destination");
     moves.methods = Some(["MOVE".into(), "COPY".into()].into());
     set(vec![
         rule("/locked/{*rest}", "locked"),
@@ -83,18 +77,8 @@ fn a_second_path_is_checked_even_if_unmatched_writes_pass() {
 
 #[test]
 fn a_second_path_does_not_count_for_reads() {
-    let mut moves = rename(
-        "/{share}/{*rest}",
-        "share/{share}",
-        "share/{share}",
-        "Destination",
-    );
-    let rules = set(vec![rename(
-        "/{share}/{*rest}",
-        "share/{share}",
-        "share/{share}",
-        "Destination",
-    )]);
+    let mut moves = rename("/{share}/{*rest}", "Destination");
+    let rules = set(vec![rename("/{share}/{*rest}", "Destination")]);
     let token = [("Fencing-Token", "7")];
     assert_eq!(ask(&rules, "GET", "/a/k", &token), "read share/a=7");
     assert_eq!(ask(&rules, "GET", "/a/k", &[]), "pass");
@@ -113,14 +97,8 @@ fn a_second_path_does_not_count_for_reads() {
 
 #[test]
 fn every_resource_of_the_second_path_must_be_claimed() {
-    let mut rule = rename(
-        "/{share}/{dir}/{*rest}",
-        "share/{share}",
-        "share/{share}",
-        "Destination",
-    );
-    let path = Pattern::parse("/{share}/{dir}/{*rest}").unwrap();
-    let dir = fence("dir/{dir}", "Dir-Token", TokenFormat::Integer, &path);
+    let mut rule = rename("/{share}/{dir}/{*rest}", "Destination");
+    let dir = fence("dir/{dir}", "Dir-Token", TokenFormat::Integer, &rule.path);
     rule.fences = [rule.fences[0].clone(), dir, rule.fences[1].clone()].into();
     rule.terms.missing = Missing::Pass;
     let rules = set(vec![rule]);
@@ -133,12 +111,7 @@ fn every_resource_of_the_second_path_must_be_claimed() {
 
 #[test]
 fn other_fields_can_have_the_second_path_too() {
-    let rules = set(vec![rename(
-        "/{share}/{*rest}",
-        "share/{share}",
-        "share/{share}",
-        "X-Copy-To",
-    )]);
+    let rules = set(vec![rename("/{share}/{*rest}", "X-Copy-To")]);
     let to = |fields: &[(&str, &str)]| {
         let all = [&[("Fencing-Token", "7")][..], fields].concat();
         ask(&rules, "PUT", "/a/k", &all)
