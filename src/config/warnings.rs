@@ -5,7 +5,7 @@ use super::reader::{Item, Places, Reader};
 use super::rule::ReadRule;
 use super::shape::Shape;
 use super::tree::Value;
-use crate::decide::rules::{AnyRule, Shadow, rivals};
+use crate::decide::rules::{AnyRule, Shadow, earlier_overlaps};
 
 /// A single value that can deserve a warning.
 pub trait Lint: Scalar {
@@ -66,7 +66,11 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     rules: &[R],
     shadow: impl Fn(&R, &[&R]) -> Option<Shadow>,
 ) {
-    for ((rule, read), earlier) in rules.iter().zip(read).zip(rivals(rules, EARLIER_RULES_MAX)) {
+    for ((rule, read), earlier) in rules
+        .iter()
+        .zip(read)
+        .zip(earlier_overlaps(rules, EARLIER_RULES_MAX))
+    {
         // `build_rules` warns of a rule that one rule covers.
         let is_news = |_: &Shadow| !earlier.iter().any(|first| first.covers(rule));
         let Some(shadow) = shadow(rule, &earlier).filter(is_news) else {

@@ -154,8 +154,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
         Box::pin(std::future::ready(Vec::new()))
     }
     /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
-    /// of `rivals`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
-    fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _rivals: &[&dyn AnyGate]) -> usize {
+    /// of `others`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
+    fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _others: &[&dyn AnyGate]) -> usize {
         0
     }
     /// Compares the rules with those of an earlier gate in advance. Its sessions ask for the result, and must not
@@ -163,7 +163,7 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
     /// Tells a new gate where it finds the gates of the other listeners.
     fn join(&self, _siblings: &Arc<Siblings>) {}
-    /// How many sessions have commands at the store that could write past the rules of the last `rivals`.
+    /// How many sessions have commands at the store that could write past the rules of the last `others`.
     fn loose_sessions(&self) -> usize {
         0
     }
@@ -329,17 +329,17 @@ impl<P: Protocol> AnyGate for Gate<P> {
         Box::pin(P::prove(self, cases))
     }
 
-    fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, rivals: &[&dyn AnyGate]) -> usize {
+    fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, others: &[&dyn AnyGate]) -> usize {
         let follows = latest
             .and_then(typed)
             .is_some_and(|latest| P::follows(self, latest));
-        let stricter = rivals.iter().filter_map(|rival| match typed::<P>(*rival) {
-            Some(rival) => {
-                let is_stricter = P::rules(&rival.settings).is_stricter_than(P::rules(&self.settings));
-                is_stricter.then(|| StricterRules::SameProtocol(Arc::clone(&rival.settings)))
+        let stricter = others.iter().filter_map(|other| match typed::<P>(*other) {
+            Some(other) => {
+                let is_stricter = P::rules(&other.settings).is_stricter_than(P::rules(&self.settings));
+                is_stricter.then(|| StricterRules::SameProtocol(Arc::clone(&other.settings)))
             }
             None => {
-                let mut rules = rival.rule_counters().into_iter().filter_map(|(rule, _)| rule);
+                let mut rules = other.rule_counters().into_iter().filter_map(|(rule, _)| rule);
                 rules
                     .any(|rule| rule.mode == Mode::Enforce)
                     .then_some(StricterRules::OtherProtocol)

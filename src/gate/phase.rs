@@ -13,8 +13,8 @@ pub struct Phase {
     draining: AtomicBool,
     /// Whether the sessions have had their time already, before the listener closed.
     hurried: AtomicBool,
-    born: Instant,
-    /// When the listener closed: milliseconds after `born`, plus one. Zero until then.
+    created: Instant,
+    /// When the listener closed: milliseconds after `created`, plus one. Zero until then.
     closed_ms: AtomicU64,
     /// Wakes tasks at each step.
     told: Notify,
@@ -27,7 +27,7 @@ impl Default for Phase {
         Phase {
             draining: AtomicBool::new(false),
             hurried: AtomicBool::new(false),
-            born: Instant::now(),
+            created: Instant::now(),
             closed_ms: AtomicU64::new(0),
             told: Notify::new(),
             closing: Notify::new(),
@@ -48,7 +48,7 @@ impl Phase {
 
     /// From now on no new request is begun. Requests in flight are finished.
     pub fn close(&self) {
-        let ms = u64::try_from(self.born.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
+        let ms = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.closed_ms.store(ms + 1, Ordering::SeqCst);
         self.drain();
         self.closing.notify_waiters();
@@ -93,7 +93,7 @@ impl Phase {
     pub fn closed_at(&self) -> Option<Instant> {
         match self.closed_ms.load(Ordering::SeqCst) {
             0 => None,
-            ms => Some(self.born + Duration::from_millis(ms - 1)),
+            ms => Some(self.created + Duration::from_millis(ms - 1)),
         }
     }
 

@@ -43,7 +43,7 @@ struct List<S> {
     open: HashMap<u64, (Arc<Signal>, Obeys<S>)>,
     next: u64,
     /// They stay here for sessions that open after the reload: a client may have connected just before it.
-    rivals: Vec<StricterRules<S>>,
+    stricter: Vec<StricterRules<S>>,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ impl<S> OpenSessions<S> {
     ) -> OpenSession<S> {
         let (signal, obeys): (Arc<Signal>, Obeys<S>) = (Arc::default(), Box::new(obeys));
         let mut list = self.list.lock();
-        if is_outdated(&obeys, &list.rivals) {
+        if is_outdated(&obeys, &list.stricter) {
             signal.raise();
         }
         let number = list.next;
@@ -99,17 +99,17 @@ impl<S> OpenSessions<S> {
 
     /// Tells the sessions to end that could write past these rules, unless they `follow` the reload. Returns their
     /// number.
-    pub(super) fn end_outdated(&self, rivals: Vec<StricterRules<S>>, follow: bool) -> usize {
-        self.is_overruled.store(!rivals.is_empty(), Ordering::Relaxed);
-        let rivals = if follow { Vec::new() } else { rivals };
+    pub(super) fn end_outdated(&self, stricter: Vec<StricterRules<S>>, follow: bool) -> usize {
+        self.is_overruled.store(!stricter.is_empty(), Ordering::Relaxed);
+        let stricter = if follow { Vec::new() } else { stricter };
         let mut list = self.list.lock();
         self.has_stricter_rules
-            .store(!rivals.is_empty(), Ordering::Relaxed);
-        list.rivals = rivals;
+            .store(!stricter.is_empty(), Ordering::Relaxed);
+        list.stricter = stricter;
         let outdated = list
             .open
             .values()
-            .filter(|(_, obeys)| is_outdated(obeys, &list.rivals));
+            .filter(|(_, obeys)| is_outdated(obeys, &list.stricter));
         outdated.map(|(signal, _)| usize::from(signal.raise())).sum()
     }
 }
@@ -157,8 +157,8 @@ impl Signal {
     }
 }
 
-fn is_outdated<S>(obeys: &Obeys<S>, rivals: &[StricterRules<S>]) -> bool {
-    rivals.iter().any(|rival| match rival {
+fn is_outdated<S>(obeys: &Obeys<S>, stricter: &[StricterRules<S>]) -> bool {
+    stricter.iter().any(|rules| match rules {
         StricterRules::SameProtocol(settings) => !obeys(settings),
         StricterRules::OtherProtocol => true,
     })
@@ -175,7 +175,7 @@ impl<S> Default for OpenSessions<S> {
         let list = List {
             open: HashMap::new(),
             next: 0,
-            rivals: Vec::new(),
+            stricter: Vec::new(),
         };
         OpenSessions {
             list: Mutex::new(list),

@@ -57,7 +57,7 @@ pub(crate) use self::miss::Miss;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::named::{BY_LOCK, FieldValue, LIST_BYTES_MAX, LOCKS_MAX, Locks, changes_locks};
 pub use self::overlap::Renaming;
-pub(crate) use self::overlap::{covered, rivals};
+pub(crate) use self::overlap::{covered, earlier_overlaps};
 pub use self::scope::Scope;
 pub use self::scratch::{Claim, Scratch, Unfit};
 pub use self::sent::{Sent, TokenPattern};

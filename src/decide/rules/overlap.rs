@@ -55,7 +55,7 @@ pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
 }
 
 /// For each rule, up to `most` of the rules before it that may share requests with it, in order.
-pub(crate) fn rivals<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item = Vec<&R>> {
+pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item = Vec<&R>> {
     let list = Indexed::new(rules);
     (0..rules.len()).map(move |own| {
         let (mut found, demands) = (BTreeSet::new(), &list.demands[own]);

@@ -87,7 +87,7 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
                 link = Some(kept);
                 Ok(answer)
             }
-            Ok(Err(unheard)) => Err(unheard),
+            Ok(Err(error)) => Err(error),
             Err(_given_up) => silent(),
         };
         let pause = match answer {
@@ -130,7 +130,7 @@ async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer,
         (Ok(mut link), _) => Ok((member.ask(&mut link).await?, (link, Instant::now()))),
         // A server without a free connection still has its role.
         (Err(PollError::Silent(_)), Some(spare)) => Ok(spare),
-        (Err(unheard), _) => Err(unheard),
+        (Err(error), _) => Err(error),
     }
 }
 

@@ -34,7 +34,7 @@ pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
 use self::route::Registration;
 pub(crate) use self::route::Route;
-pub(crate) use self::writable::{Standing, Timeline, search_writable};
+pub(crate) use self::writable::{Role, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
 use crate::base::Buf;

@@ -181,7 +181,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     /// The core's part of the gate, the keeper, and what the session presents.
-    pub(super) fn standing(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
+    pub(super) fn parts(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
         (&self.serving.core, self.keeper, &self.claims)
     }
 

@@ -28,7 +28,7 @@ pub(crate) async fn connect_for_anyone<D: Dialect>(holder: &Holder<'_, D>) -> Re
 }
 
 async fn connect<D: Dialect>(holder: &Holder<'_, D>, for_a_place: Duration) -> Result<Conn, End> {
-    let (core, ..) = holder.standing();
+    let (core, ..) = holder.parts();
     let mut connected = Err(NoConn::Full);
     for (pool, patience) in [
         (&core.pool, for_a_place),
@@ -49,7 +49,7 @@ pub(crate) async fn take_free_place<D: Dialect>(
     holder: &Holder<'_, D>,
     server: &mut Conn,
 ) -> Result<(), End> {
-    match holder.standing().0.spare.counts(server) && !may_raise(holder) {
+    match holder.parts().0.spare.counts(server) && !may_raise(holder) {
         true => take_place(holder, server, false).await,
         false => Ok(()),
     }
@@ -60,14 +60,14 @@ pub(crate) async fn take_freed_place<D: Dialect>(
     holder: &Holder<'_, D>,
     server: &mut Conn,
 ) -> Result<(), End> {
-    match holder.standing().0.spare.counts(server) {
+    match holder.parts().0.spare.counts(server) {
         true => take_place(holder, server, true).await,
         false => Ok(()),
     }
 }
 
 async fn take_place<D: Dialect>(holder: &Holder<'_, D>, server: &mut Conn, raised: bool) -> Result<(), End> {
-    let pool = &holder.standing().0.pool;
+    let pool = &holder.parts().0.pool;
     let patience = if raised { patience(holder) } else { Duration::ZERO };
     let taken = pool.take_over(server, patience).await;
     taken.map_err(|why| no_connection(pool, &why, raised).into())
@@ -75,7 +75,7 @@ async fn take_place<D: Dialect>(holder: &Holder<'_, D>, server: &mut Conn, raise
 
 /// Whether the session has a token that is not the present one. If it is stale, the comparison refuses it.
 fn may_raise<D: Dialect>(holder: &Holder<'_, D>) -> bool {
-    let (_, keeper, claims) = holder.standing();
+    let (_, keeper, claims) = holder.parts();
     holder.has_token()
         && claims.verdict() == Verdict::Compare
         && keeper.quick(&asks_of(claims), false).is_none()

@@ -110,10 +110,10 @@ impl Terms {
             true => (self, other),
             false => (other, self),
         };
-        let are_rivals = second.token.is_some() && !second.is_former;
+        let both_count = second.token.is_some() && !second.is_former;
         let differ = (first.token, first.format) != (second.token, second.format);
         Terms {
-            highest: if are_rivals {
+            highest: if both_count {
                 first.highest.max(second.highest)
             } else {
                 first.highest
@@ -122,7 +122,7 @@ impl Terms {
             max_step: first.max_step.into_iter().chain(second.max_step).min(),
             write: first.write || second.write,
             is_own_read: first.is_own_read || second.is_own_read,
-            has_two_tokens: first.has_two_tokens || second.has_two_tokens || are_rivals && differ,
+            has_two_tokens: first.has_two_tokens || second.has_two_tokens || both_count && differ,
             ..*first
         }
     }

@@ -13,7 +13,7 @@ use crate::observe::UpstreamState;
 
 /// What a server says about itself.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct Role {
     /// The same for two addresses of one server.
     pub(crate) identity: String,
     /// How it is known that the server takes no writes.
@@ -34,7 +34,7 @@ pub(crate) struct Timeline {
 /// A host, and its latest answer.
 pub(super) struct Host {
     url: Url,
-    polled: Option<Polled<Standing>>,
+    polled: Option<Polled<Role>>,
     /// Since when all its answers have said that it takes writes.
     writable_since: Option<Instant>,
 }
@@ -51,7 +51,7 @@ pub(super) struct Memory {
 }
 
 struct Writer {
-    standing: Standing,
+    role: Role,
     past: Past,
 }
 
@@ -59,7 +59,7 @@ struct Writer {
 enum Past {
     Clean,
     /// It has taken writes at the same time as another. Its silence doesn't show that this has ended.
-    Rival,
+    Concurrent,
     /// The gate has gone to another primary.
     Replaced,
 }
@@ -73,11 +73,8 @@ impl Host {
         }
     }
 
-    pub(super) fn note_poll(&mut self, polled: Polled<Standing>, now: Instant) {
-        let is_writable = polled
-            .answer
-            .as_ref()
-            .is_ok_and(|standing| standing.replica.is_none());
+    pub(super) fn note_poll(&mut self, polled: Polled<Role>, now: Instant) {
+        let is_writable = polled.answer.as_ref().is_ok_and(|role| role.replica.is_none());
         self.writable_since = is_writable.then(|| self.writable_since.unwrap_or(now));
         self.polled = Some(polled);
     }
@@ -88,15 +85,15 @@ impl Host {
             .is_some_and(|polled| polled.asked_at >= moment)
     }
 
-    fn server(&self, standing: &Standing) -> Server {
+    fn server(&self, role: &Role) -> Server {
         Server {
             url: self.url.to_string(),
-            identity: standing.identity.clone(),
-            timeline: standing.timeline.as_ref().map(|timeline| timeline.number),
+            identity: role.identity.clone(),
+            timeline: role.timeline.as_ref().map(|timeline| timeline.number),
         }
     }
 
-    fn answer(&self) -> Option<&Result<Standing, PollError>> {
+    fn answer(&self) -> Option<&Result<Role, PollError>> {
         self.polled.as_ref().map(|polled| &polled.answer)
     }
 }
@@ -121,7 +118,7 @@ impl Memory {
         if known.primary.as_ref().is_some_and(answers) {
             self.replaced.retain(|at| {
                 hosts[*at].writable_since.is_none()
-                    || Some(&hosts[*at].url) != present && self.writers[at].past != Past::Rival
+                    || Some(&hosts[*at].url) != present && self.writers[at].past != Past::Concurrent
             });
         }
         let finding = self.choose(hosts, present)?;
@@ -129,7 +126,7 @@ impl Memory {
             .iter()
             .position(|host| Some(&host.url) == finding.server.as_ref());
         if let Some(at) = chosen.filter(|_| finding.state == UpstreamState::Primary) {
-            let server = hosts[at].server(&self.writers[&at].standing);
+            let server = hosts[at].server(&self.writers[&at].role);
             let is_recorded = known
                 .primary
                 .as_ref()
@@ -152,7 +149,7 @@ impl Memory {
         for (at, host) in hosts.iter().enumerate() {
             self.learn(at, host);
             if let Some(writer) = self.writers.get(&at) {
-                let server = host.server(&writer.standing);
+                let server = host.server(&writer.role);
                 let is_old = |old: &Server| {
                     old.is(&server)
                         && old
@@ -162,8 +159,8 @@ impl Memory {
                 };
                 self.replaced
                     .extend(known.replaced.iter().any(is_old).then_some(at));
-            } else if let Some(Ok(standing)) = host.answer().filter(|_| host.was_asked_after(since)) {
-                let replica = host.server(standing);
+            } else if let Some(Ok(role)) = host.answer().filter(|_| host.was_asked_after(since)) {
+                let replica = host.server(role);
                 known.replaced.retain(|old| !old.is(&replica));
                 known.primary.take_if(|last| last.is(&replica));
             }
@@ -192,11 +189,8 @@ impl Memory {
                 None => (is_complete || present.is_some()).then(|| self.without_primary(hosts)),
             };
         };
-        let identity = self.writers[&chosen].standing.identity.clone();
-        if let Some(other) = fit
-            .iter()
-            .find(|at| self.writers[at].standing.identity != identity)
-        {
+        let identity = self.writers[&chosen].role.identity.clone();
+        if let Some(other) = fit.iter().find(|at| self.writers[at].role.identity != identity) {
             return self.between(hosts, [chosen, *other], present);
         }
         if present != Some(chosen) {
@@ -210,7 +204,7 @@ impl Memory {
             }
         }
         for writer in self.writers.values_mut() {
-            writer.past = match writer.standing.identity == identity {
+            writer.past = match writer.role.identity == identity {
                 true => Past::Clean,
                 false => Past::Replaced,
             };
@@ -219,37 +213,37 @@ impl Memory {
     }
 
     fn learn(&mut self, at: usize, host: &Host) {
-        let standing = match host.answer() {
-            Some(Ok(standing)) => standing.clone(),
+        let role = match host.answer() {
+            Some(Ok(role)) => role.clone(),
             Some(Err(PollError::Down)) => {
-                let rival = self
+                let writer = self
                     .writers
                     .get_mut(&at)
-                    .filter(|writer| writer.past == Past::Rival);
-                return rival.into_iter().for_each(|rival| rival.past = Past::Clean);
+                    .filter(|writer| writer.past == Past::Concurrent);
+                return writer.into_iter().for_each(|writer| writer.past = Past::Clean);
             }
             Some(Err(_)) | None => return,
         };
-        if let Some(Timeline { system, number }) = &standing.timeline {
+        if let Some(Timeline { system, number }) = &role.timeline {
             let highest = self.timelines.entry(system.clone()).or_default();
             *highest = (*highest).max(*number);
         }
         let before = self.writers.remove(&at);
-        if standing.replica.is_none() {
-            let is_promoted_anew = |before: &Writer| match (&before.standing.timeline, &standing.timeline) {
+        if role.replica.is_none() {
+            let is_promoted_anew = |before: &Writer| match (&before.role.timeline, &role.timeline) {
                 (Some(old), Some(new)) => old.system == new.system && old.number < new.number,
                 _ => false,
             };
             let past = before.filter(|before| !is_promoted_anew(before));
             let past = past.map_or(Past::Clean, |before| before.past);
-            self.writers.insert(at, Writer { standing, past });
+            self.writers.insert(at, Writer { role, past });
         }
     }
 
     /// Why a host that took writes is an old primary, and the cure.
     fn why_old(&self, at: usize) -> Option<String> {
-        let Writer { standing, past } = self.writers.get(&at)?;
-        let timeline = standing.timeline.as_ref();
+        let Writer { role, past } = self.writers.get(&at)?;
+        let timeline = role.timeline.as_ref();
         let numbers = timeline.map(|timeline| (timeline.number, self.timelines[&timeline.system]));
         match numbers.filter(|(own, highest)| own < highest) {
             Some((own, highest)) => Some(format!(
@@ -271,16 +265,16 @@ impl Memory {
 
     /// Why this host keeps the gate from going to another.
     fn obstacle(&self, at: usize, host: &Host) -> Option<String> {
-        let is_rival = self
+        let was_concurrent = self
             .writers
             .get(&at)
-            .is_some_and(|writer| writer.past == Past::Rival);
+            .is_some_and(|writer| writer.past == Past::Concurrent);
         match host.answer()? {
             Err(_) if self.why_old(at).is_some() => None,
-            Err(unheard @ PollError::Refuses(_)) => {
-                Some(format!("another may do so too. {}", unheard.of(&host.url)))
+            Err(error @ PollError::Refuses(_)) => {
+                Some(format!("another may do so too. {}", error.of(&host.url)))
             }
-            Err(PollError::Silent(_)) if is_rival => Some(format!(
+            Err(PollError::Silent(_)) if was_concurrent => Some(format!(
                 "so did {}, which is silent now; stop it or make it read-only, or take it out of upstream.url",
                 host.url
             )),
@@ -300,7 +294,7 @@ impl Memory {
         for at in both {
             self.writers
                 .entry(at)
-                .and_modify(|writer| writer.past = Past::Rival);
+                .and_modify(|writer| writer.past = Past::Concurrent);
         }
         Some(Finding::none([format!(
             "{} and {} both take writes, and nothing shows which is the newer; make one of them read-only or a \
@@ -326,7 +320,7 @@ impl Memory {
                 host.url,
                 self.why_old(at)?
             )),
-            Err(unheard) => Some(unheard.of(&host.url)),
+            Err(error) => Some(error.of(&host.url)),
         };
         hosts.iter().enumerate().filter_map(trouble).collect()
     }
@@ -338,7 +332,7 @@ const OVERRULE: &str = "If it is meant to be the primary, run `fencegate reload 
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Host, Known, Memory, PollError, Polled, Standing, Timeline, Url};
+    use super::{Host, Known, Memory, PollError, Polled, Role, Timeline, Url};
 
     /// Each word is an answer of host `a`, `b` or `c`: `w` writable, `r` replica, `s` silent, `d` down or `x` refuses.
     /// A digit is its timeline, and `=` means that it is the same server as `a`. Gives the host in use after each.
@@ -354,7 +348,7 @@ mod tests {
         let mut hosts: Vec<Host> = "abc".chars().take(count).map(url).map(Host::new).collect();
         let (mut memory, mut present, mut now) = (Memory::default(), None::<Url>, Instant::now());
         let note_poll = |word: &str| {
-            let standing = |replica| Standing {
+            let role = |replica| Role {
                 is_cluster_up: None,
                 identity: if word.ends_with('=') { "a" } else { &word[..1] }.to_owned(),
                 replica,
@@ -364,8 +358,8 @@ mod tests {
                 }),
             };
             let answer = match &word[1..2] {
-                "w" => Ok(standing(None)),
-                "r" => Ok(standing(Some("replica"))),
+                "w" => Ok(role(None)),
+                "r" => Ok(role(Some("replica"))),
                 "s" => Err(PollError::Silent(String::new())),
                 "d" => Err(PollError::Down),
                 _ => Err(PollError::Refuses(String::new())),

@@ -9,14 +9,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
-pub(crate) use self::choice::{Standing, Timeline};
+pub(crate) use self::choice::{Role, Timeline};
 use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
 
 /// The search for a listener's URL. `member` makes the login at one server.
-pub(crate) fn search_writable<M: Member<Answer = Standing>>(
+pub(crate) fn search_writable<M: Member<Answer = Role>>(
     guide: Guide,
     member: impl Fn(Upstream) -> M,
 ) -> Search {
@@ -33,7 +33,7 @@ pub(crate) fn search_writable<M: Member<Answer = Standing>>(
     Box::pin(follow(guide, several.hosts, members))
 }
 
-async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
+async fn follow<M: Member<Answer = Role>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
     let times = PollTimes::of_search(guide.listener.upstream.connect_timeout);
     let (sender, mut answers) = mpsc::channel(members.len());
     let mut tasks = JoinSet::new();
@@ -55,7 +55,7 @@ async fn follow<M: Member<Answer = Standing>>(guide: Guide, urls: Vec<Url>, memb
 }
 
 /// Only reports. The clients of a single server keep it, whatever it is.
-async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
+async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: M) {
     let upstream = &guide.listener.upstream;
     let times = PollTimes {
         pause: SINGLE_PAUSE,
@@ -68,10 +68,7 @@ async fn watch_one<M: Member<Answer = Standing>>(guide: Guide, member: M) {
         keep_asking(&member, times, &Notify::new(), ((), sender)).await;
     });
     while let Some(((), polled)) = answers.recv().await {
-        let (state, trouble) = match polled
-            .answer
-            .map(|standing| (standing.replica, standing.is_cluster_up))
-        {
+        let (state, trouble) = match polled.answer.map(|role| (role.replica, role.is_cluster_up)) {
             Ok((_, Some(false))) => (UpstreamState::NoPrimary, Some(CLUSTER_DOWN.into())),
             Ok((None, _)) => (UpstreamState::Primary, None),
             Ok((Some(_), Some(true))) => (UpstreamState::ClusterReplica, None),

@@ -18,7 +18,7 @@ use super::link::OwnUser;
 use super::settings::Settings;
 use crate::config::{SentinelAccess, Several, Upstream, Url};
 use crate::gate::upstream::{
-    Finding, Guide, PollError, PollTimes, Polled, Search, Standing, keep_asking, search_writable,
+    Finding, Guide, PollError, PollTimes, Polled, Role, Search, keep_asking, search_writable,
 };
 use crate::observe::UpstreamState;
 
@@ -43,7 +43,7 @@ pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
 /// The server that the Sentinels have named last, and the task that asks for its role.
 struct Candidate {
     url: Url,
-    role: Option<Result<Standing, PollError>>,
+    role: Option<Result<Role, PollError>>,
     _task: JoinSet<()>,
 }
 
@@ -76,7 +76,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         tokio::select! {
             Some((at, heard)) = new_views.recv() => views[at] = Some(heard.answer),
             Some((url, heard)) = new_roles.recv() => {
-                let (url, heard): (Url, Polled<Standing>) = (url, heard);
+                let (url, heard): (Url, Polled<Role>) = (url, heard);
                 if let Some(candidate) = candidate.as_mut().filter(|candidate| candidate.url == url) {
                     candidate.role = Some(heard.answer);
                 }
@@ -103,8 +103,8 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
             });
         }
         let silent = views.iter().zip(&service.hosts).filter_map(|(view, host)| {
-            let unheard = view.as_ref()?.as_ref().err()?;
-            Some(format!("the Sentinel {}", unheard.of(host)))
+            let error = view.as_ref()?.as_ref().err()?;
+            Some(format!("the Sentinel {}", error.of(host)))
         });
         let role = candidate.as_ref().and_then(|candidate| candidate.role.as_ref());
         let is_complete = views.iter().all(Option::is_some);
@@ -125,7 +125,7 @@ async fn watch(sentinel: Sentinel, rhythm: PollTimes, answers: (usize, mpsc::Sen
 /// `None` means that answers are still missing, and nothing changes.
 fn finding(
     choice: Choice,
-    role: Option<&Result<Standing, PollError>>,
+    role: Option<&Result<Role, PollError>>,
     guide: &Guide,
     (silent, is_complete): (Vec<String>, bool),
 ) -> Option<Finding> {
@@ -145,8 +145,8 @@ fn finding(
     let warning = match role {
         None if is_present || present.is_none() => return None,
         None => return none(format!("the Sentinels name {url}, which has not answered yet")),
-        Some(Ok(Standing { replica: None, .. })) => warning,
-        Some(Ok(Standing {
+        Some(Ok(Role { replica: None, .. })) => warning,
+        Some(Ok(Role {
             replica: Some(sign), ..
         })) => {
             return none(format!(
@@ -154,8 +154,8 @@ fn finding(
             ));
         }
         // A primary that is only slow must not lose its clients. The Sentinels decide about it.
-        Some(Err(unheard)) if is_present && *unheard != PollError::Down => Some(unheard.of(&url)),
-        Some(Err(unheard)) => return none(format!("the Sentinels name {}", unheard.of(&url))),
+        Some(Err(error)) if is_present && *error != PollError::Down => Some(error.of(&url)),
+        Some(Err(error)) => return none(format!("the Sentinels name {}", error.of(&url))),
     };
     let state = match warning {
         None => UpstreamState::Primary,

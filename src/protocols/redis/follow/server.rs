@@ -2,7 +2,7 @@
 
 use crate::clients::redis::Connection;
 use crate::config::Upstream;
-use crate::gate::upstream::{Member, PollError, Standing};
+use crate::gate::upstream::{Member, PollError, Role};
 use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::wire::resp::Value;
 
@@ -14,7 +14,7 @@ pub(super) struct Server {
 
 impl Member for Server {
     type Link = Connection;
-    type Answer = Standing;
+    type Answer = Role;
 
     async fn open(&self) -> Result<Connection, PollError> {
         let mut link = connect(&self.upstream).await?;
@@ -25,7 +25,7 @@ impl Member for Server {
     }
 
     /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
-    async fn ask(&self, link: &mut Connection) -> Result<Standing, PollError> {
+    async fn ask(&self, link: &mut Connection) -> Result<Role, PollError> {
         let hello = link.ask(&[b"HELLO", b"2"]).await?;
         let role = match hello.get(b"role") {
             Some(role) => role.clone(),
@@ -50,10 +50,10 @@ impl Member for Server {
             }
             _ => None,
         };
-        Ok(Standing {
+        Ok(Role {
             replica,
             is_cluster_up,
-            ..Standing::default()
+            ..Role::default()
         })
     }
 }

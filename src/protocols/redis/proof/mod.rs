@@ -118,8 +118,8 @@ enum CheckError {
 }
 
 impl From<PollError> for CheckError {
-    fn from(unheard: PollError) -> CheckError {
-        match unheard {
+    fn from(error: PollError) -> CheckError {
+        match error {
             PollError::Down => {
                 CheckError::Other("nothing listens at the address of the session's server".into())
             }

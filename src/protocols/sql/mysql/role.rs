@@ -7,7 +7,7 @@ use super::kill::Killer;
 use super::proof::Own;
 use crate::clients::mysql::{UnknownPlugin, log_in};
 use crate::config::Url;
-use crate::gate::upstream::{Guide, Member, PollError, Search, Standing, search_writable};
+use crate::gate::upstream::{Guide, Member, PollError, Role, Search, search_writable};
 use crate::locks::MysqlFacts;
 
 /// The search for a listener's primary.
@@ -27,13 +27,13 @@ struct Server(Opts);
 
 impl Member for Server {
     type Link = Conn;
-    type Answer = Standing;
+    type Answer = Role;
 
     async fn open(&self) -> Result<Conn, PollError> {
         Ok(log_in(self.0.clone(), None).await?)
     }
 
-    async fn ask(&self, link: &mut Conn) -> Result<Standing, PollError> {
+    async fn ask(&self, link: &mut Conn) -> Result<Role, PollError> {
         let rows: Vec<mysql_async::Row> = link.query(VARIABLES).await?;
         let pairs = rows
             .into_iter()
@@ -44,13 +44,13 @@ impl Member for Server {
                 "it doesn't show the variable read_only".into(),
             ));
         }
-        Ok(Standing {
+        Ok(Role {
             identity: facts.identity(),
             replica: SIGNS
                 .into_iter()
                 .find(|(name, _)| facts.is_on(name))
                 .map(|(_, sign)| sign),
-            ..Standing::default()
+            ..Role::default()
         })
     }
 }

@@ -6,7 +6,7 @@ use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 use crate::base::Secret;
 use crate::clients::postgres::{self, Connection, has_class, text_of};
 use crate::config::Upstream;
-use crate::gate::upstream::{self, Guide, Member, PollError, Search, Standing, Timeline, search_writable};
+use crate::gate::upstream::{self, Guide, Member, PollError, Role, Search, Timeline, search_writable};
 use crate::protocols::sql::End;
 use crate::protocols::sql::proof::{SqlConnection, Unanswered};
 
@@ -57,7 +57,7 @@ struct Link {
 
 impl Member for Server {
     type Link = Link;
-    type Answer = Standing;
+    type Answer = Role;
 
     async fn open(&self) -> Result<Link, PollError> {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
@@ -81,7 +81,7 @@ impl Member for Server {
         })
     }
 
-    async fn ask(&self, link: &mut Link) -> Result<Standing, PollError> {
+    async fn ask(&self, link: &mut Link) -> Result<Role, PollError> {
         let role = link.row(ROLE).await?;
         let replica = match (text(role.as_ref(), 0), text(role.as_ref(), 1)) {
             (Some("t"), _) => Some("it is a standby"),
@@ -89,7 +89,7 @@ impl Member for Server {
             (Some("f"), Some("f")) => None,
             _ => return Err(PollError::Refuses("it doesn't answer like PostgreSQL".into())),
         };
-        Ok(Standing {
+        Ok(Role {
             identity: text(role.as_ref(), 2).unwrap_or_default().to_owned(),
             replica,
             timeline: link.timeline().await?,

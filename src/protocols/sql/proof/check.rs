@@ -30,12 +30,7 @@ impl ProofState {
             Ok(identity) => return Some(Identity::clone(identity)),
             Err(why) => why,
         };
-        if !holder
-            .standing()
-            .0
-            .has_told_no_proof
-            .swap(true, Ordering::Relaxed)
-        {
+        if !holder.parts().0.has_told_no_proof.swap(true, Ordering::Relaxed) {
             let listener = &holder.gate().listener.name;
             tracing::info!(%listener, %why, "a session can't be found again at the server, so after a crash or a lost answer new holders wait for settle_after");
         }
@@ -45,7 +40,7 @@ impl ProofState {
     /// Whether a case has opened since the session's last look.
     #[inline]
     pub fn has_news<D: Dialect>(holder: &Holder<'_, D>) -> bool {
-        holder.proof_state.seen != holder.standing().1.cases().count()
+        holder.proof_state.seen != holder.parts().1.cases().count()
     }
 }
 
@@ -106,7 +101,7 @@ pub(crate) async fn admit<'k, D: SessionQueries>(
 ) -> Result<Flight<'k>, End> {
     // The fences that count are those of the latest rules.
     holder.take_new_rules();
-    let (_, keeper, claims) = holder.standing();
+    let (_, keeper, claims) = holder.parts();
     let may_wait = claims.verdict() == Verdict::Compare && keeper.quick(&asks_of(claims), false).is_none();
     match may_wait || ProofState::has_news(holder) && holder.has_token() {
         true => Box::pin(admit_looking(holder, client, conn)).await,
@@ -170,7 +165,7 @@ struct SessionCheck {
 
 impl SessionCheck {
     fn new<D: Dialect>(holder: &Holder<'_, D>) -> SessionCheck {
-        let ((_, keeper, claims), gate) = (holder.standing(), holder.gate());
+        let ((_, keeper, claims), gate) = (holder.parts(), holder.gate());
         let own = holder.proof_state.own.clone();
         SessionCheck {
             keeper: Arc::clone(keeper),

@@ -105,7 +105,7 @@ impl<D: Dialect> Holder<'_, D> {
     /// The first such session of a core says it in the log.
     fn warn_of_gap(&self) {
         if let Some(why) = self.gap()
-            && !self.standing().0.has_told_gap.swap(true, Ordering::Relaxed)
+            && !self.parts().0.has_told_gap.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 listener = &*self.gate().listener.name,
