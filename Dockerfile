@@ -24,8 +24,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     touch build.rs src/lib.rs src/main.rs \
     && RUSTFLAGS='-C target-feature=+crt-static' \
-        cargo build --release --locked --no-default-features --target host-tuple \
-    && cp "target/$(rustc --print host-tuple)/release/fencegate" /usr/local/bin/fencegate
+        cargo build --profile dist --locked --no-default-features --target host-tuple \
+    && cp "target/$(rustc --print host-tuple)/dist/fencegate" /usr/local/bin/fencegate
 
 FROM debian:12.12-slim
 # Certificate authorities, for a store with https:// and without ca_file.
