@@ -1,6 +1,6 @@
 //! The short part of fuzzing: runs each check of `fuzz/checks` on its seeds, and on some thousand mutations
-//! of them. Each run uses the same mutations. Inputs that once failed are among the seeds. `.ci/fuzz` runs
-//! the same checks under libFuzzer.
+//! of them. Each run uses the same mutations, and `FENCEGATE_LONG=1` five times as many. Inputs that once
+//! failed are among the seeds. `.ci/fuzz` runs the same checks under libFuzzer.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 
 mod checks;
 
-use checks::Draw;
+use self::checks::Draw;
+use crate::harness::gate::is_long_run;
 
-const MUTATIONS: usize = 20_000;
+const MUTATIONS: usize = 4000;
 const BYTES_MAX: usize = 4096;
 
 #[test]
@@ -76,7 +77,7 @@ fn run(target: &str, check: fn(&[u8]), mutations: usize) {
         report_failure(check, seed, name);
     }
     let mut draw = Draw::of(target.as_bytes());
-    for round in 0..mutations {
+    for round in 0..mutations * if is_long_run() { 5 } else { 1 } {
         let mut input = seeds[draw.below(seeds.len())].1.clone();
         for _ in 0..=draw.below(6) {
             mutate(&mut input, &seeds, &words, &mut draw);
