@@ -56,6 +56,12 @@
 //! - *owner*: an instance that may admit writes.
 //! - *join*: a gate records durably that it uses a resource. Until then, and after it *leaves*, the fence is *away*.
 //! - *proof*: the store confirms that a session is gone, so that its writes have settled.
+//! - *case*: a session that awaits proof.
+//! - *door*: the atomics of a fence. A request with the current token needs nothing else.
+//! - *floor*: the lowest token for the resources whose marks are forgotten.
+//! - *tenure*: one period of ownership. It *lapses* when the instance can't be sure of it.
+//! - *crew*: all active gates. A *seat* is one gate's part in one resource.
+//! - *memo*: a list that is stored beside the marks.
 
 pub mod base;
 pub mod cli;
