@@ -17,8 +17,10 @@ pub fn same_variable(a: &str, b: &str) -> bool {
 /// names that nearly every request has.
 #[inline]
 pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
-    <&[u8; N]>::try_from(name.as_bytes())
-        .is_ok_and(|name| name.map(|byte| byte.to_ascii_lowercase()) == *known)
+    <[u8; N]>::try_from(name.as_bytes()).is_ok_and(|mut name| {
+        name.make_ascii_lowercase();
+        name == *known
+    })
 }
 
 /// The part of the request line that a field replaces.
