@@ -50,7 +50,6 @@ fn a_store_that_wants_another_kind_of_login_is_not_closed() {
     says(&bypass(&url, &[]), "can't tell", "kind of login");
 }
 
-#[cfg(feature = "demo")]
 #[test]
 fn s3_is_tried_with_the_keys_of_the_job() {
     use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY};

@@ -6,7 +6,6 @@
 mod apache;
 mod namespace;
 mod nginx;
-#[cfg(feature = "demo")]
 mod s3;
 
 use std::path::Path;
@@ -15,7 +14,6 @@ use std::process::{Command, Stdio};
 pub use self::apache::Apache;
 pub use self::namespace::Namespace;
 pub use self::nginx::Nginx;
-#[cfg(feature = "demo")]
 pub use self::s3::{ACCESS_KEY, S3, SECRET_KEY};
 pub use super::ports::free_port;
 
