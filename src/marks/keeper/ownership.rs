@@ -88,7 +88,8 @@ impl Ownership {
         // Before the wakers are taken, so that a request that registers afterwards sees the lapse.
         self.lapses.fetch_add(1, Ordering::AcqRel);
         for part in self.parts.iter() {
-            let wakers: Vec<Waker> = part.0.wakers.lock().iter_mut().filter_map(Option::take).collect();
+            // A place stays taken until its waiter is dropped, which would otherwise free another waiter's place.
+            let wakers: Vec<Waker> = part.0.wakers.lock().iter().flatten().cloned().collect();
             wakers.into_iter().for_each(Waker::wake);
         }
     }
@@ -122,5 +123,39 @@ impl Drop for LapseWaiter {
         if let Some(index) = self.index {
             self.part.0.wakers.lock()[index] = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Wake;
+
+    use super::*;
+    use crate::marks::ledger::memory::MemoryLedger;
+
+    struct Wakes(AtomicU64);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_waiter_of_an_earlier_lapse_does_not_free_the_place_of_a_later_one() {
+        let ownership = Ownership::new(&(Arc::new(MemoryLedger::new()) as Arc<dyn Ledger>));
+        let (mut earlier, mut later) = (ownership.enter(0), ownership.enter(1));
+        assert!(
+            earlier
+                .poll_lapsed(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
+        ownership.wake_all();
+        let wakes = Arc::new(Wakes(AtomicU64::new(0)));
+        let waker = Waker::from(Arc::clone(&wakes));
+        assert!(later.poll_lapsed(&mut Context::from_waker(&waker)).is_pending());
+        drop(earlier);
+        ownership.wake_all();
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     }
 }
