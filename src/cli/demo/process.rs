@@ -15,7 +15,7 @@ use crate::base::clock::wall_ms;
 use crate::cli::failed::Failed;
 
 /// How long anything in the demo may take before it counts as failed.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Adds what the system says to what can't be done.
 pub fn because<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> Failed {

@@ -101,7 +101,7 @@ impl Job {
         let mut command = this_program()?;
         command
             .current_dir(folder)
-            .args(["hold", "--ttl=2s"])
+            .args(["hold", "--ttl=6s"])
             .arg(format!("--lock=etcd://{etcd}/nightly"))
             .arg(format!("--via=STORE=http://{gate}"))
             .args(["--", "/bin/sh", "nightly.sh", name]);
