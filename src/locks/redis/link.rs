@@ -188,6 +188,10 @@ fn is_about_certificate(error: &std::io::Error) -> bool {
                 | Alert::CertificateExpired
                 | Alert::CertificateUnknown
                 | Alert::CertificateRequired
+                | Alert::CertificateUnobtainable
+                | Alert::BadCertificateStatusResponse
+                | Alert::BadCertificateHashValue
+                | Alert::NoCertificate
                 | Alert::UnknownCA
         ),
         _ => false,
