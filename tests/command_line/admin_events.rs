@@ -414,7 +414,12 @@ fn who_comes_back_too_late_is_told_how_many_it_missed() {
     gate.send(put("/a/b", 4)).is_ok();
     let raise = stream.next_of("raise");
     drop(stream);
-    raise_often(&gate, KEPT_MAX + 100, "b");
+    raise_often(&gate, 100, "b");
+    for part in 0..8 {
+        // Events are kept for a minute after the last reader, and a busy machine can need longer for all raises.
+        drop(EventStream::open(&gate));
+        raise_often(&gate, KEPT_MAX / 8, &format!("b{part}"));
+    }
     let mut stream = EventStream::resume(&gate, &format!("Last-Event-ID: {}\r\n", raise.id));
     let missed = stream.next();
     missed.is("missed", &json!({ "missed": 100, "reason": "not-kept" }));

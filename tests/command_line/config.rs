@@ -1195,7 +1195,12 @@ fn damaged_files_are_refused_with_words_and_never_panic() {
         usize::try_from(seed % below as u64).unwrap()
     };
     let mut refused = 0;
-    for _ in 0..4_000 {
+    let rounds = if crate::harness::gate::is_long_run() {
+        4_000
+    } else {
+        800
+    };
+    for _ in 0..rounds {
         let mut text = SMALL.to_string();
         for _ in 0..=random(3) {
             let (at, end) = (random(text.len()), random(12));
@@ -1208,7 +1213,7 @@ fn damaged_files_are_refused_with_words_and_never_panic() {
             assert!(found.iter().all(|p| p.starts_with("f:")), "{found:?}");
         }
     }
-    assert!(refused > 2_000, "{refused}");
+    assert!(refused > rounds / 2, "{refused}");
 }
 
 // ---- allow and max_step

@@ -1,7 +1,18 @@
-//! Signals to processes that a test has started.
+//! The processes that a test starts, and signals to them.
 
+use std::ffi::OsStr;
 use std::fmt::Display;
+use std::process::Command;
 use std::time::{Duration, Instant};
+
+/// A command whose process is killed when the calling thread ends, also if the test program is killed.
+///
+/// Not with `pre_exec`: it needs a `fork`, which copies the large test program and stalls its other tests.
+pub fn tied_to_thread(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("/usr/bin/setpriv");
+    command.args(["--pdeathsig", "KILL"]).arg(program);
+    command
+}
 
 /// Sends a signal to a process, or to the process group `-pid`.
 ///

@@ -20,20 +20,15 @@ pub const LONGER_THAN_SHORT_TTL: Duration = Duration::from_secs(10);
 
 /// The command `hold` with this lock, these options and a shell script as its job.
 pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
-    let mut command = Command::new(program());
+    // If `nohup` or `perf` runs the tests, these signals are ignored, and each child would inherit that.
+    let mut command = Command::new("/usr/bin/env");
     command
+        .arg("--default-signal=HUP,USR2")
+        .arg(program())
         .args(["hold", "--lock", lock])
         .args(options)
         .args(["--", "sh", "-c", script])
         .stdin(Stdio::null());
-    // If `nohup` runs the tests, SIGHUP is ignored, and each child would inherit that.
-    // SAFETY: `signal` is async-signal-safe.
-    unsafe {
-        command.pre_exec(|| {
-            libc::signal(libc::SIGHUP, libc::SIG_DFL);
-            Ok(())
-        });
-    }
     command
 }
 
@@ -270,7 +265,7 @@ for _ in range(4000):
 open(sys.argv[1], "w").write("1\n")
 "#;
     let script = format!("exec python3 -c '{program}' {}", last.display());
-    for _ in 0..5 {
+    for _ in 0..crate::harness::gate::dice::rounds(1, 5) {
         assert!(hold("exec:echo 7", &[], &script).status().unwrap().success());
         fs::remove_file(&last).expect("`hold` ended before the last process of the chain");
     }

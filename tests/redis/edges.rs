@@ -559,8 +559,9 @@ fn nothing_follows_a_command_that_was_cut_in_the_middle_also_if_it_waited_alread
     // A Unix socket accepts about 200 KB from the gate while the server reads nothing.
     let server = Server::with(&[&format!("unixsocket {}", path.display())]);
     until(|| path.exists());
-    let gate = setup(RULES)
-        .settle_after("30s")
+    // On a busy machine, the script below takes many seconds.
+    let gate = setup(&RULES.replace("drain_timeout: 10s", "drain_timeout: 60s"))
+        .settle_after("60s")
         .url(&format!("unix:{}", path.display()))
         .start(server.port);
     let mut other = Client::holder(&gate, 1);

@@ -1,7 +1,6 @@
 //! Members of an etcd cluster. They have their own folder and ports, and are killed when they are dropped.
 
 use std::cell::RefCell;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use tokio::runtime::Runtime;
 use super::peers::Peers;
 use super::{PATIENCE, wait_for};
 use crate::harness::backends::free_port;
-use crate::harness::processes::send_signal;
+use crate::harness::processes::{send_signal, tied_to_thread};
 
 /// The options of a cluster.
 #[derive(Clone, Default)]
@@ -154,7 +153,7 @@ impl Etcd {
             .append(true)
             .open(self.folder.path().join(format!("{}.log", member.name)))
             .unwrap();
-        let mut command = Command::new(binary("etcd"));
+        let mut command = tied_to_thread(binary("etcd"));
         command
             .args(["--name", &member.name, "--data-dir"])
             .arg(self.data(n))
@@ -177,13 +176,6 @@ impl Etcd {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        // SAFETY: `prctl` is async-signal-safe and touches no memory.
-        unsafe {
-            command.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                Ok(())
-            });
-        }
         self.members[n].child = Some(command.spawn().expect("can't run etcd: `.ci/setup` installs it"));
     }
 

@@ -2,7 +2,6 @@
 //! dropped.
 
 use std::io::{BufRead, BufReader};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -12,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{Ask, Front, PATIENCE, Reply};
 use crate::harness::backends::free_port;
-use crate::harness::processes::{all_threads_wait, send_signal};
+use crate::harness::processes::{all_threads_wait, send_signal, tied_to_thread};
 
 /// The rules of most tests: each bucket is one resource.
 pub const RULE: &str = r#"
@@ -236,7 +235,13 @@ impl Gate {
     fn launch(&mut self) -> bool {
         let config = self.folder.path().join("fencegate.yaml");
         std::fs::write(&config, self.setup.text(self)).unwrap();
-        let mut command = Command::new(&self.setup.program);
+        let mut command = tied_to_thread(&self.setup.program);
+        if let Some((at_first, at_most)) = self.setup.files {
+            command = tied_to_thread("prlimit");
+            command
+                .arg(format!("--nofile={at_first}:{at_most}"))
+                .arg(&self.setup.program);
+        }
         command
             .args(["serve", "-c"])
             .arg(&config)
@@ -245,22 +250,6 @@ impl Gate {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        let files = self.setup.files;
-        // SAFETY: both calls are async-signal-safe and use no memory of the parent.
-        unsafe {
-            command.pre_exec(move || {
-                // If the test program is killed, the gate must end, too.
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                if let Some((at_first, at_most)) = files {
-                    let limit = libc::rlimit {
-                        rlim_cur: at_first,
-                        rlim_max: at_most,
-                    };
-                    libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-                }
-                Ok(())
-            });
-        }
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Log::default());
         let (for_reader, stderr) = (Arc::clone(&log), child.stderr.take().unwrap());

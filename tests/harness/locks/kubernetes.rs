@@ -4,7 +4,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
@@ -16,7 +15,7 @@ use crate::harness::backends::free_port;
 use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Conn, Pki, Reply, ask};
 use crate::harness::poll::{START_MAX, poll};
-use crate::harness::processes::send_signal;
+use crate::harness::processes::{send_signal, tied_to_thread};
 
 /// A running API server. All Leases of these functions are in the namespace `default`.
 ///
@@ -335,7 +334,7 @@ impl Kubernetes {
             .tempfile_in(self.pki.path(""))
             .unwrap();
         let (file, log): (File, PathBuf) = log.keep().unwrap();
-        let mut command = Command::new(&arguments[0]);
+        let mut command = tied_to_thread(&arguments[0]);
         command
             .args(&arguments[1..])
             .env_clear()
@@ -344,13 +343,6 @@ impl Kubernetes {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(file);
-        // SAFETY: `prctl` is async-signal-safe and touches no memory.
-        unsafe {
-            command.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                Ok(())
-            });
-        }
         Process {
             child: command.spawn().unwrap(),
             log,

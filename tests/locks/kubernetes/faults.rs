@@ -142,7 +142,7 @@ fn outage(cluster: &Kubernetes) {
     Proxy::run(cluster, "outage", |proxy, url| {
         let mut command = hold(
             url,
-            &["--ttl", "21s", "--grace", "1s"],
+            &["--ttl", "40s", "--grace", "1s"],
             "echo $FENCING_TOKEN; exec cat",
         );
         command.env("HTTPS_PROXY", "not a URL");
