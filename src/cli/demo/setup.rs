@@ -46,9 +46,10 @@ impl Lock {
         self.token
     }
 
-    /// Makes the lease last for `time` from now. `false` if the token holds no lease any more.
+    /// Makes the lease last for `time` from now. `false` if the lock has been taken again. Until then
+    /// a late renewal is safe, and a busy machine needs it.
     pub fn renew(&mut self, token: u64, time: Duration) -> bool {
-        let is_held = self.token == token && self.ends > Instant::now();
+        let is_held = self.token == token;
         if is_held {
             self.ends = Instant::now() + time;
         }
@@ -192,5 +193,20 @@ pub async fn ask_store(store: SocketAddr, method: &str, path: &str, body: &str) 
         status => Err(Failed::now(format!(
             "the store answers {status} to {method} {path}: {text}"
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LEASE, Lock};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_renewal_works_only_until_the_lock_is_taken_again() {
+        let mut lock = Lock::new();
+        let first = lock.take().await;
+        tokio::time::sleep(2 * LEASE).await;
+        assert!(lock.renew(first, LEASE));
+        lock.take().await;
+        assert!(!lock.renew(first, LEASE));
     }
 }
