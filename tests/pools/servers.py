@@ -12,9 +12,8 @@ from urllib.request import ProxyHandler, build_opener
 import page
 import psycopg2
 import pymysql
-from programs import JAVA, PROGRAMS
-
 import redis
+from programs import JAVA, PROGRAMS
 
 # The ports that docs/pools.md names. Each stands for a free one.
 STORE_PORTS = {"postgres": 5432, "mysql": 3306, "redis": 6379}
