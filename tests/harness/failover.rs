@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::harness::etcd::wait_for;
 use crate::harness::gate::{Conn, Gate, ask, wait_until};
 
 /// Three threads. Each takes the next token, and writes it to one resource until that fails.
@@ -32,14 +33,18 @@ impl Holders {
                 while !shared.is_over.load(Ordering::Relaxed) {
                     // Token 1 is left to the tests, as one that is always stale.
                     let token = shared.tokens.fetch_add(1, Ordering::Relaxed) + 2;
+                    let began = Instant::now();
                     let mut write = open(token);
+                    // While raises are slow, holders that came as often would all be overtaken before they write.
+                    let pause =
+                        (2 * began.elapsed()).clamp(Duration::from_millis(300), Duration::from_secs(5));
                     while !shared.is_over.load(Ordering::Relaxed)
                         && write.as_mut().is_some_and(|write| write())
                     {
                         shared.acknowledged.lock().unwrap().push(token);
                         std::thread::sleep(Duration::from_millis(2));
                     }
-                    std::thread::sleep(Duration::from_millis(300));
+                    std::thread::sleep(pause);
                 }
             })
         };
@@ -51,9 +56,9 @@ impl Holders {
     #[track_caller]
     pub fn wait_for_writes(&self) {
         let before = self.shared.tokens.load(Ordering::Relaxed) + 1;
-        wait_until("writes of new holders", || {
+        wait_for("writes of new holders", || {
             let acknowledged = self.shared.acknowledged.lock().unwrap();
-            acknowledged.iter().filter(|token| **token > before).count() >= 10
+            (acknowledged.iter().filter(|token| **token > before).count() >= 10).then_some(())
         });
     }
 
