@@ -97,10 +97,8 @@ fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
         );
     }
     let url = &probe.url;
-    let (word, why, code) = match super::runtime()?
-        .block_on(probe.attempt(protocol))
-        .map_err(wrong)?
-    {
+    let verdict = super::runtime()?.block_on(probe.attempt(protocol));
+    let (word, why, code) = match verdict.map_err(wrong)? {
         Verdict::Closed(why) => ("closed", why, 0),
         Verdict::Unknown(why) => ("can't tell", why, super::FAILED),
         Verdict::Open(why) => ("open", why, super::FAILED),

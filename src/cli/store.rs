@@ -86,11 +86,9 @@ enum Verb {
 }
 
 fn not_blank(text: &str) -> Result<String, &'static str> {
-    let text = text.trim();
-    if text.is_empty() {
-        Err("it is empty")
-    } else {
-        Ok(text.to_owned())
+    match text.trim() {
+        "" => Err("it is empty"),
+        text => Ok(text.to_owned()),
     }
 }
 
@@ -161,16 +159,13 @@ fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Fai
         let written = write(&mut out).and_then(|()| out.flush());
         written.map_err(|error| Failed::now(format!("standard output can't be written: {error}")))?;
     } else {
+        let name = to.display();
         // Only a new file: an export that fails must not destroy an earlier one.
-        let file = File::create_new(to).map_err(|error| {
-            Failed::now(format!(
-                "{} can't be made: {error}; name a new file",
-                to.display()
-            ))
-        })?;
+        let file = File::create_new(to)
+            .map_err(|error| Failed::now(format!("{name} can't be made: {error}; name a new file")))?;
         write_durably(file, to, write).map_err(|error| {
             let _incomplete = std::fs::remove_file(to);
-            Failed::now(format!("{} can't be written: {error}", to.display()))
+            Failed::now(format!("{name} can't be written: {error}"))
         })?;
     }
     eprintln!(

@@ -7,17 +7,13 @@ use super::problem::At;
 use super::reader::Reader;
 use crate::decide::rules::{FenceIndex, Fenced, NamePattern};
 
-/// A fence, and its place in the configuration.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Origin<'f> {
-    pub(super) at: At,
-    pub(super) fence: &'f Fenced,
-}
+/// A fence, after its place in the configuration.
+type Origin = (At, Fenced);
 
 /// Compares each fence with the first one of each other sort that can name the same resource.
-pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
+pub(super) fn check_across(reader: &mut Reader, origins: &[&Origin]) {
     check_floors(reader, origins);
-    let sort = |origin: &Origin<'_>| (origin.fence.format, origin.fence.mode, origin.fence.fold_case);
+    let sort = |(_, fence): &Origin| (fence.format, fence.mode, fence.fold_case);
     let mut sorts: HashMap<_, Vec<usize>> = HashMap::new();
     for (at, origin) in origins.iter().enumerate() {
         sorts.entry(sort(origin)).or_default().push(at);
@@ -26,27 +22,23 @@ pub(super) fn check_across(reader: &mut Reader, origins: &[Origin<'_>]) {
         return;
     }
     for (own, places) in sorts {
-        let namesakes = FenceIndex::of(places.iter().map(|at| origins[*at].fence.clone()));
+        let namesakes = FenceIndex::of(places.iter().map(|at| origins[*at].1.clone()));
         let others = origins.iter().enumerate().filter(|(_, other)| sort(other) != own);
         for (at, second) in others {
-            let first = namesakes.first_like(second.fence).map(|(first, _)| places[first]);
+            let first = namesakes.first_like(&second.1).map(|(first, _)| places[first]);
             if let Some(first) = first.filter(|first| *first < at) {
-                report(reader, origins[first], *second);
+                report(reader, origins[first], second);
             }
         }
     }
 }
 
 /// Warns of a fence whose resources fall under the floor of another rule, unless both forget the same names.
-fn check_floors(reader: &mut Reader, origins: &[Origin<'_>]) {
-    let forgets = |fence: &&Fenced| fence.shape.forget_after.is_some();
-    let passing: Vec<&Fenced> = origins
-        .iter()
-        .map(|origin| origin.fence)
-        .filter(forgets)
-        .collect();
-    let namesakes = FenceIndex::of(passing.iter().copied().cloned());
-    for Origin { at, fence } in origins {
+fn check_floors(reader: &mut Reader, origins: &[&Origin]) {
+    let forgets = |fence: &Fenced| fence.shape.forget_after.is_some();
+    let fences = origins.iter().map(|(_, fence)| fence);
+    let namesakes = FenceIndex::of(fences.filter(|fence| forgets(fence)).cloned());
+    for (at, fence) in origins {
         let is_other = |other: &Fenced| {
             let is_twin = forgets(fence) && NamePattern::of_fence(other) == NamePattern::of_fence(fence);
             other.rule != fence.rule && !is_twin || !forgets(fence)
@@ -69,9 +61,7 @@ fn check_floors(reader: &mut Reader, origins: &[Origin<'_>]) {
     }
 }
 
-fn report(reader: &mut Reader, first: Origin<'_>, second: Origin<'_>) {
-    let (at, first_at) = (second.at, first.at);
-    let (first, second) = (first.fence, second.fence);
+fn report(reader: &mut Reader, (first_at, first): &Origin, (at, second): &Origin) {
     let both = format!(
         "the resource {:?} of rule {:?} can have the same name as {:?} of rule {:?} ({first_at})",
         second.shape.as_str(),
@@ -85,18 +75,18 @@ fn report(reader: &mut Reader, first: Origin<'_>, second: Origin<'_>) {
             second.format.as_str(),
             first.format.as_str()
         );
-        reader.problem(at, message);
+        reader.problem(*at, message);
     }
     if first.mode != second.mode {
         let message = format!(
             "{both}, but one rule enforces and the other observes; use the same mode, or other names"
         );
-        reader.problem(at, message);
+        reader.problem(*at, message);
     }
     if first.fold_case != second.fold_case {
         let message = format!(
             "{both}, but only one rule has fold_case: one name of the backend could then have two fences"
         );
-        reader.warn(at, message);
+        reader.warn(*at, message);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::key::{Kind, Scalar};
 use super::problem::At;
-use super::reader::{Item, Reader, describe};
+use super::reader::{Item, Reader};
 use super::shape::Shape;
 use super::tree::Value;
 
@@ -142,14 +142,8 @@ impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
     fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
         let entries = match &item.node.value {
             Value::Map(entries) if !entries.is_empty() => entries,
-            Value::Bad => return None,
-            other => {
-                let what = describe(other);
-                let message = format!(
-                    "{} must be a map of field names and their values, and this is {what}",
-                    item.path
-                );
-                reader.problem(item.node.at, message);
+            _ => {
+                reader.wrong_kind(item, &item.path, "a map of field names and their values");
                 return None;
             }
         };

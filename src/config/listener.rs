@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::across::{Origin, check_across};
+use super::across::check_across;
 use super::kinds::Optional;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
@@ -287,10 +287,7 @@ pub(super) fn read<S>(
     }
     check_names(reader, &listeners);
     check_addresses(reader, &listeners, admin);
-    let origins: Vec<Origin<'_>> = listeners
-        .iter()
-        .flat_map(|one| one.fences.iter().map(|(at, fence)| Origin { at: *at, fence }))
-        .collect();
+    let origins: Vec<_> = listeners.iter().flat_map(|one| &one.fences).collect();
     check_across(reader, &origins);
     Some(listeners)
 }
@@ -320,10 +317,7 @@ fn protocol_of<'p, S>(
         _ => None,
     };
     let Some(entry) = told else {
-        return protocols
-            .iter()
-            .find(|protocol| protocol.word == BY_DEFAULT)
-            .copied();
+        return protocols.iter().find(|one| one.word == BY_DEFAULT).copied();
     };
     let path = format!("{}.protocol", item.path);
     let words: Vec<_> = protocols.iter().map(|one| (one.word, *one)).collect();

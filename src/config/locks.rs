@@ -33,11 +33,8 @@ impl LockService {
     /// Names the lock of a resource for people. `None` if this service has none for it.
     #[must_use]
     pub fn describe_lock(&self, resource: &str) -> Option<String> {
-        Some(format!(
-            "the lock {:?} of the service {}",
-            self.names.lock_of(resource)?,
-            self.name
-        ))
+        let lock = self.names.lock_of(resource)?;
+        Some(format!("the lock {lock:?} of the service {}", self.name))
     }
 }
 
@@ -189,10 +186,8 @@ impl LockKeys {
         has_all_fences: bool,
     ) -> Option<TokenFormat> {
         let places = &self.places;
-        let guarded: Vec<_> = fences
-            .iter()
-            .filter(|fence| fence.shape.overlaps(&names.shape, false))
-            .collect();
+        let is_guarded = |fence: &&Fenced| fence.shape.overlaps(&names.shape, false);
+        let guarded: Vec<_> = fences.iter().copied().filter(is_guarded).collect();
         let Some(format) = guarded.first().map(|fence| fence.format) else {
             if !has_all_fences {
                 return None;

@@ -190,13 +190,10 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let last = lines.last_mut().expect("there is always a line");
-        if !last.is_empty() && last.chars().count() + 1 + word.chars().count() > width {
-            lines.push(word.to_owned());
-        } else {
-            if !last.is_empty() {
-                last.push(' ');
-            }
-            last.push_str(word);
+        match last.chars().count() {
+            0 => last.push_str(word),
+            used if used + 1 + word.chars().count() > width => lines.push(word.to_owned()),
+            _ => last.extend([" ", word]),
         }
     }
     lines

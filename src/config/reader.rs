@@ -209,21 +209,22 @@ impl Reader {
     /// Reads one of these words in any letter case, and returns what it means.
     pub(super) fn choose<T: Copy>(&mut self, item: &Item<'_>, words: &[(&str, T)]) -> Option<T> {
         let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-        let text = self.text(item, &format!("one of {}", all.join(", ")))?;
-        let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
-        if found.is_none() {
-            let (hint, all) = (hint::suggestion(text, all.iter().copied()), all.join(", "));
-            let message = format!(
-                "{}: {text:?} is not known; it must be one of {all}{hint}",
-                item.path
-            );
+        self.position_among(item, &all).map(|at| words[at].1)
+    }
+
+    fn position_among(&mut self, item: &Item<'_>, words: &[&str]) -> Option<usize> {
+        let what = format!("one of {}", words.join(", "));
+        let text = self.text(item, &what)?;
+        let Some(at) = words.iter().position(|word| word.eq_ignore_ascii_case(text)) else {
+            let hint = hint::suggestion(text, words.iter().copied());
+            let message = format!("{}: {text:?} is not known; it must be {what}{hint}", item.path);
             self.problem(item.node.at, message);
+            return None;
+        };
+        if words[at] != text {
+            self.respell(item, words[at]);
         }
-        let (word, value) = found?;
-        if *word != text {
-            self.respell(item, *word);
-        }
-        Some(*value)
+        Some(at)
     }
 
     /// Reads the entries of a list. Anything else, or an empty list, is a problem.
@@ -248,10 +249,8 @@ impl Reader {
                 self.problem(item.at, message);
                 None
             }
-            Value::Bad => None,
-            other => {
-                let message = format!("{} must be {what}, and this is {}", item.path, describe(other));
-                self.problem(item.node.at, message);
+            _ => {
+                self.wrong_kind(item, &item.path, what);
                 None
             }
         }
@@ -259,15 +258,10 @@ impl Reader {
 
     /// Opens a map that can have these keys. Reports unknown keys, and required ones that are not there.
     pub fn open<'t>(&mut self, item: &Item<'t>, what: &'static str, keys: Vec<Key>) -> Option<Map<'t>> {
-        let entries = match &item.node.value {
-            Value::Map(entries) => entries,
-            Value::Bad => return None,
-            other => {
-                let whole = if item.path.is_empty() { what } else { &item.path };
-                let message = format!("{whole} must be a map of keys, and this is {}", describe(other));
-                self.problem(item.node.at, message);
-                return None;
-            }
+        let Value::Map(entries) = &item.node.value else {
+            let whole = if item.path.is_empty() { what } else { &item.path };
+            self.wrong_kind(item, whole, "a map of keys");
+            return None;
         };
         let place = |entry: &Entry| (entry.key.clone(), entry.at, entry.node.at);
         let places = Places {
@@ -281,16 +275,22 @@ impl Reader {
             let is_anchor = item.path.is_empty() && entry.key.starts_with("x-");
             if !is_known && !is_anchor && !self.problems.is_cut() {
                 let hint = hint::of_key(&self.protocols, what, &keys, &entry.key);
-                self.problem(
-                    entry.at,
-                    format!("unknown key {:?}{hint}", places.path(&entry.key)),
-                );
+                let path = places.path(&entry.key);
+                self.problem(entry.at, format!("unknown key {path:?}{hint}"));
             }
         }
         for key in keys.iter().filter(|key| key.required && !places.has(key.name)) {
             self.missing(&places, key);
         }
         Some(Map { entries, places })
+    }
+
+    /// Reports that the item must be `what`, unless it has a problem already. The message calls it `name`.
+    pub(super) fn wrong_kind(&mut self, item: &Item<'_>, name: &str, what: &str) {
+        if !matches!(item.node.value, Value::Bad) {
+            let is = describe(&item.node.value);
+            self.problem(item.node.at, format!("{name} must be {what}, and this is {is}"));
+        }
     }
 
     /// Reports that a key is not there.
@@ -334,7 +334,7 @@ fn is_bare_key(entry: &Entry) -> bool {
 }
 
 /// What the value is, as in "this is a list".
-pub(super) fn describe(value: &Value) -> &'static str {
+fn describe(value: &Value) -> &'static str {
     match value {
         Value::Nothing => "empty",
         Value::Text(_) => "a single value",

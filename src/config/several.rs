@@ -132,12 +132,8 @@ fn database(text: &str, protocol: &str) -> Result<Url, String> {
         ));
     }
     let hosts = parts.each_host().unwrap_or_default();
-    several(
-        scheme,
-        hosts.iter().map(|host| host.address(port)).collect(),
-        name,
-        &right,
-    )
+    let addresses = hosts.iter().map(|host| host.address(port)).collect();
+    several(scheme, addresses, name, &right)
 }
 
 /// The hosts are sorted, because their order means nothing, and a reload compares URLs.

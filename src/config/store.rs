@@ -10,7 +10,7 @@ use super::reader::Reader;
 use super::secret::{self, Inline};
 use super::shape::Form;
 use super::tls::ClientTlsKeys;
-use super::url::{HttpUrl, Target};
+use super::url::{HttpUrl, Target, Url};
 use super::values::{File, Folder, Text, clean_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
@@ -248,9 +248,7 @@ impl StoreKeys {
                 password,
             })),
             (None, Some(_)) => {
-                let key = places
-                    .first_of(&["password", "password_file"])
-                    .unwrap_or("password");
+                let key = places.first_of(&["password"]).unwrap_or("password_file");
                 reader.problem_at_key(places, key, "needs username too");
                 None
             }
@@ -284,21 +282,18 @@ const RIGHT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
 /// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn endpoint(text: &str) -> Result<String, String> {
     let has_port = || {
-        let authority = text
-            .split_once("//")
-            .map_or("", |(_, rest)| rest.trim_end_matches('/'));
-        let port = authority.rsplit(':').next().unwrap_or_default();
-        authority.contains(':') && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
+        let rest = text.split_once("//").map_or("", |(_, rest)| rest);
+        let (_, port) = rest.trim_end_matches('/').rsplit_once(':').unwrap_or_default();
+        !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
     };
-    match HttpUrl::parse(text) {
-        Ok(url) if matches!(url.target, Target::Tcp { .. }) && has_port() => Ok(url.to_string()),
-        Ok(url) if matches!(url.target, Target::Tcp { .. }) => {
-            Err(format!("the URL has no port; etcd's is usually 2379; {RIGHT}"))
-        }
-        Ok(_) | Err(_) if text.contains('@') => Err(format!(
+    let is_tcp = |url: &Url| matches!(url.target, Target::Tcp { .. });
+    match HttpUrl::parse(text).ok().filter(is_tcp) {
+        Some(url) if has_port() => Ok(url.to_string()),
+        Some(_) => Err(format!("the URL has no port; etcd's is usually 2379; {RIGHT}")),
+        None if text.contains('@') => Err(format!(
             "the URL of a member can't have a user or a password; use store.username and store.password_file; {RIGHT}"
         )),
-        Ok(_) | Err(_) => Err(format!(
+        None => Err(format!(
             "this is not the URL of one member of etcd; {RIGHT}, each as an entry of its own"
         )),
     }

@@ -1,6 +1,7 @@
 //! The keys under `tls`. The files are read together with the configuration, so that a missing or wrong file
 //! is reported with its line and column.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::kinds::Optional;
@@ -61,10 +62,7 @@ impl ClientTlsKeys {
     /// The certificate and its key. The outer `None` means that a problem was reported: only one of them is
     /// set.
     #[allow(clippy::option_option)]
-    pub(super) fn pair(
-        &self,
-        reader: &mut Reader,
-    ) -> Option<Option<(std::path::PathBuf, std::path::PathBuf)>> {
+    pub(super) fn pair(&self, reader: &mut Reader) -> Option<Option<(PathBuf, PathBuf)>> {
         let (there, lacks) = match (&self.cert_file, &self.key_file) {
             (Some(cert), Some(key)) => return Some(Some((cert.clone(), key.clone()))),
             (None, None) => return Some(None),

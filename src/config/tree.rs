@@ -188,22 +188,16 @@ impl<'t> TreeReader<'t> {
             let node = self.node(event, span, depth + 1)?;
             match value {
                 _ if is_merge && merge.is_some() => {
-                    self.found.add(
-                        at,
-                        "<< is here twice; write it once, with a list: <<: [*a, *b]".into(),
-                    );
+                    let message = "<< is here twice; write it once, with a list: <<: [*a, *b]";
+                    self.found.add(at, message.into());
                 }
                 _ if is_merge => merge = Some((at, node)),
                 Value::Text(key) => {
-                    if let Some(first) = map.add(Entry {
-                        key: Arc::clone(&key),
-                        at,
-                        node,
-                    }) {
-                        self.found.add(
-                            at,
-                            format!("the key {key:?} is here twice; the first is at {first}"),
-                        );
+                    let entry = Entry { key, at, node };
+                    if let Some(first) = map.add(&entry) {
+                        let message =
+                            format!("the key {:?} is here twice; the first is at {first}", entry.key);
+                        self.found.add(at, message);
                     }
                 }
                 _ => self.found.add(at, "a key must be a plain word".into()),
@@ -229,7 +223,7 @@ impl<'t> TreeReader<'t> {
                 return self.found.add(at, message.into());
             };
             for entry in entries.iter() {
-                map.add(entry.clone());
+                map.add(entry);
             }
         }
     }
@@ -282,11 +276,11 @@ struct Entries {
 
 impl Entries {
     /// Adds the entry. If its key is there already, it gives the place of that one instead.
-    fn add(&mut self, entry: Entry) -> Option<At> {
+    fn add(&mut self, entry: &Entry) -> Option<At> {
         let first = self.places.get(&entry.key).copied();
         if first.is_none() {
             self.places.insert(Arc::clone(&entry.key), entry.at);
-            self.all.push(entry);
+            self.all.push(entry.clone());
         }
         first
     }
@@ -300,10 +294,8 @@ pub(super) const TEXT_MIB_MAX: usize = 32;
 /// The parser may keep a whole `[…]` or `{…}` in memory before it gives the first value that could be counted.
 fn check_punctuation(text: &str) -> Result<(), Fatal> {
     const MARKS_MAX: usize = 1 << 20;
-    match text
-        .match_indices([',', ':', '[', '{', '?', '&', '*', '!'])
-        .nth(MARKS_MAX)
-    {
+    let mut marks = text.match_indices([',', ':', '[', '{', '?', '&', '*', '!']);
+    match marks.nth(MARKS_MAX) {
         None => Ok(()),
         Some((index, _)) => Err((
             end_of(&text[..index]),
@@ -333,17 +325,10 @@ fn height(node: &Node) -> usize {
 
 /// The place behind the last character.
 pub(super) fn end_of(text: &str) -> At {
-    let mut end = At { line: 1, column: 1 };
-    let mut rest = text.chars().peekable();
-    while let Some(c) = rest.next() {
-        match c {
-            '\r' if rest.peek() == Some(&'\n') => {}
-            '\r' | '\n' => {
-                end.line += 1;
-                end.column = 1;
-            }
-            _ => end.column += 1,
-        }
+    let text = text.replace("\r\n", "\n");
+    let last = text.rsplit(['\r', '\n']).next().unwrap_or_default();
+    At {
+        line: text.matches(['\r', '\n']).count() + 1,
+        column: last.chars().count() + 1,
     }
-    end
 }

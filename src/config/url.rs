@@ -91,14 +91,10 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
         let (scheme, target) = ("unix", Target::Unix { path });
         return Ok(Url { scheme, target });
     }
-    let known = Parts::split(text).and_then(|parts| {
-        let (scheme, port) = schemes
-            .iter()
-            .find(|(scheme, _)| scheme.eq_ignore_ascii_case(parts.scheme))?;
-        Some((*scheme, *port, parts))
-    });
-    let (scheme, default_port, parts) =
-        known.ok_or_else(|| format!("the backend's URL must start with a known scheme; {right}"))?;
+    let unknown = || format!("the backend's URL must start with a known scheme; {right}");
+    let parts = Parts::split(text).ok_or_else(unknown)?;
+    let is_named = |(scheme, _): &(&str, u16)| scheme.eq_ignore_ascii_case(parts.scheme);
+    let (scheme, default_port) = schemes.iter().copied().find(is_named).ok_or_else(unknown)?;
     if text.contains('@') {
         return Err(format!(
             "the backend's URL can't have a user or a password; {right}"
@@ -119,10 +115,7 @@ const SOCKET_PATH_MAX: usize = 107;
 
 /// `/run/store.sock`, also as `///run/store.sock`: a URL with an empty host.
 fn socket_path(text: &str) -> Option<PathBuf> {
-    let path = text
-        .strip_prefix("//")
-        .filter(|rest| rest.starts_with('/'))
-        .unwrap_or(text);
+    let path = if text.starts_with("///") { &text[2..] } else { text };
     let sound = path.starts_with('/')
         && !path.starts_with("//")
         && !path.ends_with('/')

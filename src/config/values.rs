@@ -212,8 +212,6 @@ fn text(text: &str) -> Result<String, String> {
 /// A whole number without sign, spaces or leading zeros.
 #[must_use]
 pub fn whole(text: &str) -> Option<u64> {
-    let sound = !text.is_empty()
-        && text.bytes().all(|byte| byte.is_ascii_digit())
-        && (text == "0" || !text.starts_with('0'));
-    sound.then(|| text.parse().ok()).flatten()
+    let number: u64 = text.parse().ok()?;
+    (number.to_string() == text).then_some(number)
 }

@@ -55,10 +55,8 @@ impl TlsOptions {
     ) -> Result<TlsOptions, String> {
         let inherited = from_environment(is_postgres && driver != "jdbc");
         let has_own_mode = given.find("sslmode ssl").is_some();
-        let defaults = inherited
-            .0
-            .iter()
-            .filter(|one| !has_own_mode || one.name != "sslmode");
+        let counts = |one: &&Setting| !has_own_mode || one.name != "sslmode";
+        let defaults = inherited.0.iter().filter(counts);
         let all = Options(defaults.chain(&given.0).cloned().collect());
         // Given such a file, SQLAlchemy's drivers for MySQL insist on TLS.
         let has_file = !is_postgres && !driver.is_empty() && all.find("sslca sslcert").is_some();

@@ -156,15 +156,10 @@ mod tests {
     #[test]
     fn the_first_line_that_fits_gives_the_password() {
         let text = "# db:*:*:*:no\ndb:5432:app:you:a\n*:*:app:me:p\\:\\\\q:r\n*:*:*:*:last\nbroken\n";
-        assert_eq!(
-            in_pgpass(text, ["db", "5432", "app", "you"]).as_deref(),
-            Some("a")
-        );
-        assert_eq!(
-            in_pgpass(text, ["x", "1", "app", "me"]).as_deref(),
-            Some("p:\\q:r")
-        );
-        assert_eq!(in_pgpass(text, ["x", "1", "y", "me"]).as_deref(), Some("last"));
+        let password = |wanted| in_pgpass(text, wanted).unwrap();
+        assert_eq!(password(["db", "5432", "app", "you"]), "a");
+        assert_eq!(password(["x", "1", "app", "me"]), "p:\\q:r");
+        assert_eq!(password(["x", "1", "y", "me"]), "last");
         assert_eq!(in_pgpass("a:1:b:c:d", ["x", "1", "b", "c"]), None);
     }
 

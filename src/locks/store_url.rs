@@ -21,7 +21,8 @@ impl<'u> StoreUrl<'u> {
     /// What is wrong with the URL. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
         let parts = Parts::split(text).ok_or(WRONG)?;
-        let url = Url::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
+        let mut url = Url::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
+        url.is_of_store = true;
         let is_one_server =
             matches!(&url.written[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
         // After a password with a plain `/`, the rest of the password would be shown as the path.
@@ -76,7 +77,7 @@ impl<'u> StoreUrl<'u> {
     /// The user is missing, or an option is wrong.
     pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
         let mode = ("sslmode", if tls { "verify-full" } else { "disable" });
-        self.with_option(mode, |url| postgres::server(url, warnings))
+        postgres::server(&self.with_option(mode)?, warnings)
     }
 
     /// The login to a MySQL server, with or without TLS.
@@ -85,15 +86,11 @@ impl<'u> StoreUrl<'u> {
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
         let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
-        self.with_option(mode, |url| mysql::server(url, warnings))
+        mysql::server(&self.with_option(mode)?, warnings)
     }
 
-    /// Calls `open` with one more option. It replaces an earlier option of the same name.
-    fn with_option<T>(
-        &self,
-        option: (&str, &str),
-        open: impl FnOnce(&Url) -> Result<T, String>,
-    ) -> Result<T, String> {
+    /// The URL with one more option. It replaces an earlier option of the same name.
+    fn with_option(&self, option: (&str, &str)) -> Result<Url, String> {
         if self.path().is_empty() {
             return Err(format!(
                 "the URL lacks the database, as {}://me@db/app",
@@ -102,12 +99,7 @@ impl<'u> StoreUrl<'u> {
         }
         let mut url = self.url.clone();
         url.options.push((option.0.to_owned(), option.1.to_owned()));
-        // These errors were written for the URL of a lock.
-        open(&url).map_err(|error| {
-            ["lock's ", "lock, ", "?lock=nightly"]
-                .iter()
-                .fold(error, |error, words| error.replace(words, ""))
-        })
+        Ok(url)
     }
 }
 

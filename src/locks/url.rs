@@ -27,6 +27,8 @@ pub(super) struct Url {
     pub(super) options: Vec<(String, String)>,
     /// The name comes from `--name`. Only then may variables such as `PGPORT` complete a URL that has a host.
     pub(super) is_named_apart: bool,
+    /// The URL is that of a store, so errors speak of no lock.
+    pub(super) is_of_store: bool,
 }
 
 /// Where the URLs of a service name their lock, unless `--name` does.
@@ -186,6 +188,7 @@ impl Url {
             database: String::new(),
             options: Vec::new(),
             is_named_apart: false,
+            is_of_store: false,
         })
     }
 
@@ -207,19 +210,25 @@ impl Url {
             .map(|password| password.reveal().to_owned())
     }
 
+    /// What errors put before "URL" or "host".
+    pub(super) fn whose(&self) -> &'static str {
+        if self.is_of_store { "the" } else { "the lock's" }
+    }
+
     /// The values of the options `known`, in that order.
     ///
     /// # Errors
     /// The URL has an option that is not in `known`.
     pub(super) fn options<const N: usize>(&self, known: [&str; N]) -> Result<[Option<&str>; N], String> {
-        let mut values = [None; N];
+        let (mut values, whose) = ([None; N], self.whose());
         for (key, value) in &self.options {
             match known.iter().position(|known| known == key) {
                 Some(at) => values[at] = Some(&**value),
-                None if N == 0 => return Err(format!("the lock's URL can't have the option {key:?}")),
+                None if N == 0 => return Err(format!("{whose} URL can't have the option {key:?}")),
                 None => {
+                    let lock = if self.is_of_store { "" } else { "lock, " };
                     return Err(format!(
-                        "the lock's URL has an unknown option {key:?}; the options are lock, {}",
+                        "{whose} URL has an unknown option {key:?}; the options are {lock}{}",
                         known.join(", ")
                     ));
                 }

@@ -99,13 +99,10 @@ fn several(file: &Path, started: &[&Note]) -> Failed {
 /// The URL of an admin address for clients on the gate's machine.
 fn local_url(bind: SocketAddr, has_tls: bool) -> String {
     let scheme = if has_tls { "https" } else { "http" };
-    format!("{scheme}://{}", SocketAddr::new(local_ip(bind), bind.port()))
-}
-
-fn local_ip(bind: SocketAddr) -> IpAddr {
-    match bind.ip() {
+    let ip: IpAddr = match bind.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
-    }
+    };
+    format!("{scheme}://{}", SocketAddr::new(ip, bind.port()))
 }

@@ -17,10 +17,8 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
     let without_tls = match write(probe, &plain).await {
         Ok(verdict) => return Ok(verdict),
         Err(Error::Io(error)) => {
-            return Ok(probe
-                .unreachable()
-                .await
-                .unwrap_or(Verdict::Unknown(error.to_string())));
+            let verdict = probe.unreachable().await;
+            return Ok(verdict.unwrap_or(Verdict::Unknown(error.to_string())));
         }
         Err(error) => judge(probe, &plain, &error),
     };

@@ -28,11 +28,10 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
         return Ok(without_login);
     }
     // A user with `nopass` takes any password.
-    let login = ["AUTH"]
-        .into_iter()
-        .chain(probe.url.user())
-        .chain([password.as_deref().unwrap_or_default()]);
-    let reply = ask(connection, &login.collect::<Vec<_>>()).await?;
+    let mut login = vec!["AUTH"];
+    login.extend(probe.url.user());
+    login.push(password.as_deref().unwrap_or_default());
+    let reply = ask(connection, &login).await?;
     let with_login = match &*code(&reply) {
         "OK" => write(connection, probe, "with the job's login").await?,
         "WRONGPASS" if password.is_none() => probe.lacks_credentials(PASSWORD),

@@ -61,18 +61,13 @@ fn reset(entry: &AuditEntry) -> Value {
 /// The same for people. `shown` is the JSON.
 pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> String {
     let (contents, format) = (&snapshot.whole.contents, snapshot.format);
-    let mut text = format!(
-        "store    {location}\nformat   {format}\nmarker   {}\n",
-        marker_text(contents.found)
-    );
+    let marker = marker_text(contents.found);
+    let mut text = format!("store    {location}\nformat   {format}\nmarker   {marker}\n");
     for (name, value) in &snapshot.details {
         text += &format!("{name:<8} {}\n", plain(value));
     }
-    text += &format!(
-        "marks    {}\nresets   {}\n",
-        contents.marks.len(),
-        contents.resets.len()
-    );
+    text += &format!("marks    {}\n", contents.marks.len());
+    text += &format!("resets   {}\n", contents.resets.len());
     for (memo, entries) in &snapshot.memos {
         for entry in entries.iter().filter(|entry| entry["in_effect"] == true) {
             let listener = plain(entry["listener"].as_str().unwrap_or_default());

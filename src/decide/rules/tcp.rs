@@ -362,19 +362,14 @@ mod tests {
 
     #[test]
     fn a_fixed_resource_ignores_what_the_client_names() {
-        let fixed = rule(
-            Missing::Pass,
-            &[fence(TcpResource::Fixed("db".into()), TcpToken::Tlv(0xe1))],
-        );
+        let with = |token| rule(Missing::Pass, &[fence(TcpResource::Fixed("db".into()), token)]);
+        let fixed = with(TcpToken::Tlv(0xe1));
         assert_eq!(
             ask(&fixed, &[(0xe0, b"\xff"), (0xe0, b""), (0xe1, b"7")], None),
             "db=7 "
         );
         assert_eq!(ask(&fixed, &[], None), "db=none ");
-        let lines = rule(
-            Missing::Pass,
-            &[fence(TcpResource::Fixed("db".into()), TcpToken::Preface)],
-        );
+        let lines = with(TcpToken::Preface);
         assert_eq!(ask(&lines, &[], Some(("other", Some("7")))), "db=7 ");
         assert_eq!(ask(&lines, &[], None), "db=none ");
         assert_eq!(

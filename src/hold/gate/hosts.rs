@@ -41,10 +41,8 @@ pub(super) fn take(
     if addresses.is_empty() || !addresses.iter().all(is_whole) {
         return Err(WRONG_HOST.into());
     }
-    if addresses
-        .iter()
-        .any(|address| matches!(address, Address::Unix(_)))
-    {
+    let is_socket = |address: &Address| matches!(address, Address::Unix(_));
+    if addresses.iter().any(is_socket) {
         say!(
             "warning: fencegate doesn't listen on Unix sockets. Unless the socket in --via is forwarded to the gate, \
              the command's writes are not protected"
@@ -77,10 +75,8 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Resu
     if let Some(path) = options.take("unixsock").pop() {
         return Ok(vec![Address::Unix(path)]);
     }
-    let addresses = hosts.into_iter().enumerate();
-    Ok(addresses
-        .map(|(at, host)| postgres_address(host, ips.get(at).copied()))
-        .collect())
+    let address = |(at, host): (usize, Host)| postgres_address(host, ips.get(at).copied());
+    Ok(hosts.into_iter().enumerate().map(address).collect())
 }
 
 /// A host that begins with a slash is the folder of a socket.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::base::url::{Host, Parts, is_secret};
 use crate::clients::options::{Options, flag};
 use crate::locks::url::{Form, Url, name_and_port};
-use crate::locks::variable;
 use crate::locks::warnings::warn;
+use crate::locks::{named_file, variable};
 use crate::net::{ClientFiles, ClientTls};
 use crate::wire::resp::Value;
 
@@ -69,11 +69,7 @@ impl Target {
                 Kind::Sentinel(master, Arc::new(sentinels))
             }
             None => {
-                access.login = login(
-                    url.user.clone().or(own_login.0),
-                    url.password().or(own_login.1),
-                    PASSWORD,
-                );
+                access.login = login(either((url.user.clone(), url.password()), own_login), PASSWORD);
                 kind_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
             }
         };
@@ -132,12 +128,9 @@ fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Res
             names.push(name.to_owned());
             before.clone_into(end);
         }
-        let segments = path
-            .split('/')
-            .filter(|segment| !segment.is_empty())
-            .map(str::to_owned);
+        let segments = path.split('/').filter(|segment| !segment.is_empty());
         let (numbers, words): (Vec<_>, Vec<_>) = segments.partition(|segment| segment.parse::<u32>().is_ok());
-        names.extend(words);
+        names.extend(words.into_iter().map(str::to_owned));
         *path = numbers.join("/");
     }
     names.extend(options.take("sentinelmasterid mastername servicename master"));
@@ -156,11 +149,8 @@ fn hosts(url: &Url, are_sentinels: bool, options: &mut Options) -> Result<Vec<St
         let host = Host::read(&more).filter(|host| !host.name.is_empty());
         hosts.push(host.ok_or("the option addr must be HOST:PORT")?);
     }
-    let is_odd = |host: &Host| {
-        host.name
-            .contains(|letter: char| letter.is_whitespace() || "<>\\^|[]".contains(letter))
-    };
-    if hosts.iter().any(is_odd) {
+    let is_odd = |letter: char| letter.is_whitespace() || "<>\\^|[]".contains(letter);
+    if hosts.iter().any(|host| host.name.contains(is_odd)) {
         return Err("a host of the URL is not the address of a Redis server".into());
     }
     let port = if are_sentinels { 26379 } else { 6379 };
@@ -217,11 +207,7 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
             "the certificate of Redis is checked although the URL turns that off; name its authority with ssl_ca_certs=FILE",
         );
     }
-    let mut file = |name| {
-        options
-            .take_one(name)
-            .map(|path| path.map(crate::locks::named_file))
-    };
+    let mut file = |name| options.take_one(name).map(|path| path.map(named_file));
     let (ca, cert, key) = (file("sslcacerts")?, file("sslcertfile")?, file("sslkeyfile")?);
     if !has_tls && (ca.is_some() || cert.is_some() || key.is_some()) {
         return Err("the URL has files for TLS, but no TLS; begin it with rediss".into());
@@ -241,7 +227,11 @@ fn login_in_options(options: &mut Options, user: &str, password: &str) -> Result
     Ok((options.take_one(user)?, options.take_one(password)?))
 }
 
-fn login(user: Option<String>, password: Option<String>, in_variable: &str) -> Option<Login> {
+fn either((user, password): Given, other: Given) -> Given {
+    (user.or(other.0), password.or(other.1))
+}
+
+fn login((user, password): Given, in_variable: &str) -> Option<Login> {
     let password = password.or_else(|| variable(in_variable));
     (user.is_some() || password.is_some()).then(|| Login {
         user,
@@ -262,18 +252,17 @@ impl Access {
     ) -> Result<Access, String> {
         let in_url = (url.user.clone(), url.password());
         let of_sentinels = login_in_options(options, "sentinelusername sentineluser", "sentinelpassword")?;
-        let either = |(user, password): Given, other: Given| (user.or(other.0), password.or(other.1));
         let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
             true => (either(in_url, own), of_sentinels),
             false => (own, either(of_sentinels, in_url)),
         };
-        let of_primary = login(of_primary.0, of_primary.1, PASSWORD);
+        let of_primary = login(of_primary, PASSWORD);
         match scheme.is_sentinel {
             true => self.login.clone_from(&of_primary),
             false => self.fallback.clone_from(&of_primary),
         }
         Ok(Access {
-            login: login(of_sentinels.0, of_sentinels.1, "REDIS_SENTINEL_PASSWORD"),
+            login: login(of_sentinels, "REDIS_SENTINEL_PASSWORD"),
             fallback: of_primary,
             database: 0,
             is_sentinel: true,

@@ -15,6 +15,10 @@ use crate::decide::rules::{
 };
 
 const TOKEN: (&str, &str) = ("Fencing-Token", "7");
+pub(in crate::decide::rules) const ONLY_READS: Unmatched = Unmatched {
+    reads: Policy::Pass,
+    writes: Policy::Deny,
+};
 
 fn fence(resource: &str, header: &str, format: TokenFormat, path: &Pattern) -> FenceRule {
     FenceRule {
@@ -79,10 +83,7 @@ pub(in crate::decide::rules) fn set(mut rules: Vec<Rule>) -> RuleSet {
         rules: rules.into(),
         safe_methods: SAFE_METHODS.map(Box::from).into(),
         paths: Paths::Strict,
-        unmatched: Unmatched {
-            reads: Policy::Pass,
-            writes: Policy::Deny,
-        },
+        unmatched: ONLY_READS,
     }
 }
 
@@ -308,20 +309,11 @@ fn the_first_rule_for_path_and_method_takes_the_request() {
     let mut first = rule("/{a}/{b}", "first/{a}");
     first.methods = Some(["DELETE".into()].into());
     let rules = set(vec![first, rule("/{a}/{*b}", "second/{a}")]);
-    assert_eq!(
-        ask(&rules, "DELETE", "/x/y", &[("Fencing-Token", "1")]),
-        "first/x=1"
-    );
+    let with = |method| ask(&rules, method, "/x/y", &[("Fencing-Token", "1")]);
+    assert_eq!(with("DELETE"), "first/x=1");
     assert_eq!(put(&rules, "/x/y"), "second/x=7");
-    assert_eq!(
-        ask(&rules, "GET", "/x/y", &[("Fencing-Token", "1")]),
-        "read first/x=1",
-        "safe methods go by path alone"
-    );
-    assert_eq!(
-        ask(&rules, "delete", "/x/y", &[("Fencing-Token", "1")]),
-        "bad-request"
-    );
+    assert_eq!(with("GET"), "read first/x=1", "safe methods go by path alone");
+    assert_eq!(with("delete"), "bad-request");
     assert_eq!(put(&rules, "/x"), "unmatched-write");
     let request = request("PUT", "", "/x/y", &[]);
     let trace: Vec<Tried> = rules
@@ -359,14 +351,10 @@ fn fields_that_ask_for_another_method_are_refused() {
                 "{method} {name}"
             );
         }
-        assert_eq!(
-            ask(&rules, "GET", "/free/x", &[(name, "DELETE")]),
-            "method-override"
-        );
-        assert_eq!(
-            ask(&rules, "GET", "/free//x", &[(name, "DELETE")]),
-            "method-override"
-        );
+        for target in ["/free/x", "/free//x"] {
+            let verdict = ask(&rules, "GET", target, &[(name, "DELETE")]);
+            assert_eq!(verdict, "method-override", "{target} {name}");
+        }
     }
     assert_eq!(
         ask(&rules, "PUT", "/orders/1", &[TOKEN, ("X-HTTP-Methods", "x")]),
@@ -688,16 +676,10 @@ fn templates_overlap_if_some_name_fits_both() {
         ("x", "x", false, true),
         ("x", "xy", false, false),
     ] {
-        assert_eq!(
-            read(first).shape().overlaps(&read(second).shape(), fold_case),
-            wanted,
-            "{first} {second}"
-        );
-        assert_eq!(
-            read(second).shape().overlaps(&read(first).shape(), fold_case),
-            wanted,
-            "{second} {first}"
-        );
+        for (one, other) in [(first, second), (second, first)] {
+            let overlaps = read(one).shape().overlaps(&read(other).shape(), fold_case);
+            assert_eq!(overlaps, wanted, "{one} {other}");
+        }
     }
 }
 

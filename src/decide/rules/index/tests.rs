@@ -5,14 +5,15 @@ use crate::base::TokenFormat;
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, Login, LoginField, LoginSource, Naming,
 };
-use crate::decide::rules::http::tests::{field, rule, set};
+use crate::decide::rules::http::tests::{ONLY_READS, field, rule, set};
+use crate::decide::rules::redis::tests::act;
 use crate::decide::rules::redis::{
-    Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+    Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
 };
 use crate::decide::rules::{
     Action, AnyRule, FenceIndex, Fenced, Former, HostPattern, Judgement, Mode, Paths, Policy, Renaming,
     Request, Rule, RuleSet, RuleTerms, Rules, Scratch, Sender, Shape, ShapePart, TokenPattern, TokenSource,
-    Unmatched, ValuePattern, covered,
+    ValuePattern, covered,
 };
 
 struct Rng(u64);
@@ -250,10 +251,7 @@ fn redis_rules(seed: u64) -> RedisRules {
     };
     RedisRules {
         rules: (0..60).map(rule).collect(),
-        unmatched: Unmatched {
-            reads: Policy::Pass,
-            writes: Policy::Deny,
-        },
+        unmatched: ONLY_READS,
         former: Former::default(),
     }
 }
@@ -266,13 +264,8 @@ fn redis_commands_find_the_same_rule_and_token() {
         let name = rng.word("fencing-token=10|t11|t12,fencing-token=13");
         identity.apply(&rules.read_token(Carrier::Name, name.as_bytes()).unwrap());
         let (name, write) = (rng.word("set|del|flushall"), rng.below(4) > 0);
-        let act = Act {
-            name: &name,
-            write,
-            undeclared: rng.below(2) == 0,
-            identity: &identity,
-            from: Sender::at([127, 0, 0, 1].into()),
-        };
+        let mut act = act(&name, write, &identity);
+        act.undeclared = rng.below(2) == 0;
         let key =
             rng.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &rng.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
         let keys = (rng.below(10) > 0).then_some(Key {

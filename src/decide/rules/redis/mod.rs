@@ -10,7 +10,7 @@ mod renamed;
 mod scope;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod uncompared;
 
 use std::collections::HashMap;

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::base::{Reason, Token};
-use crate::decide::rules::{Missing, Mode, Policy, Sender};
+use crate::decide::rules::http::tests::ONLY_READS;
+use crate::decide::rules::{Missing, Mode, Sender};
 
 fn pattern(text: &str) -> KeyPattern {
     KeyPattern::parse(text).unwrap()
@@ -42,10 +43,17 @@ fn rules(rules: Vec<RedisRule>) -> RedisRules {
     RedisRules {
         former: Former::default(),
         rules: rules.collect(),
-        unmatched: Unmatched {
-            reads: Policy::Pass,
-            writes: Policy::Deny,
-        },
+        unmatched: ONLY_READS,
+    }
+}
+
+pub(in crate::decide::rules) fn act<'a>(name: &'a str, write: bool, identity: &'a Identity) -> Act<'a> {
+    Act {
+        name,
+        write,
+        undeclared: name == "eval",
+        identity,
+        from: Sender::at([127, 0, 0, 1].into()),
     }
 }
 
@@ -61,13 +69,8 @@ fn judged(
     if let Some(token) = token {
         identity.apply(&rules.read_token(Carrier::Fence, token.as_bytes()).unwrap());
     }
-    let act = Act {
-        name,
-        write: keys.is_empty() || keys.iter().any(|(_, write)| *write),
-        undeclared: name == "eval",
-        identity: &identity,
-        from: Sender::at([127, 0, 0, 1].into()),
-    };
+    let write = keys.is_empty() || keys.iter().any(|(_, write)| *write);
+    let act = act(name, write, &identity);
     let mut notes = Notes::default();
     let keys = keys.iter().map(|(name, write)| Key {
         name: name.as_bytes(),
@@ -437,13 +440,7 @@ fn if_two_rules_name_a_resource_the_smaller_step_counts() {
         let rules = rules(vec![step("a:{id}", steps[0]), step("b:{id}", steps[1])]);
         let mut identity = Identity::default();
         identity.apply(&rules.read_token(Carrier::Fence, b"34").unwrap());
-        let act = Act {
-            name: "mset",
-            write: true,
-            undeclared: false,
-            identity: &identity,
-            from: Sender::at([127, 0, 0, 1].into()),
-        };
+        let act = act("mset", true, &identity);
         let keys = [&b"a:1"[..], b"b:1"].map(|name| Key { name, write: true });
         let mut notes = Notes::default();
         rules.judge(&act, keys.into_iter(), &mut notes);

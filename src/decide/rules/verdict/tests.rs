@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use super::{Claims, Fault, RESOURCES_MAX, Verdict};
 use crate::base::{Token, TokenFormat};
+use crate::decide::rules::redis::tests::act;
 use crate::decide::rules::redis::{
-    Act, Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+    Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
 };
 use crate::decide::rules::{
-    Action, Allow, Former, Guards, LockNames, Missing, Mode, Policy, Reads, RuleTerms, Sender, TokenPattern,
+    Action, Allow, Former, Guards, LockNames, Missing, Mode, Policy, Reads, RuleTerms, TokenPattern,
     Unmatched, take_over,
 };
 
@@ -112,13 +113,7 @@ fn claims(rules: &RedisRules, name: &str, keys: &[(String, bool)]) -> Claims {
     if let Ok(change) = rules.read_token(Carrier::Name, name.as_bytes()) {
         identity.apply(&change);
     }
-    let act = Act {
-        name: "mset",
-        write: true,
-        undeclared: false,
-        identity: &identity,
-        from: Sender::at([127, 0, 0, 1].into()),
-    };
+    let act = act("mset", true, &identity);
     let keys = keys.iter().map(|(name, write)| Key {
         name: name.as_bytes(),
         write: *write,

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::SERVICE;
-use crate::base::url::Host;
 use crate::clients::options::{Options, flag};
 use crate::clients::tls::{Mode, Tls};
 use crate::locks::password::{self, Account};
@@ -96,50 +95,31 @@ impl Sources<'_> {
             .filed_or("port", "MYSQL_TCP_PORT")
             .filter(|_| !options::is_fixed(self.url));
         let usual = self.options.get("port").or(usual.as_deref());
-        let place = |host: &Host| {
-            let path = Some(host.name.clone()).filter(|name| name.starts_with('/'));
-            if let Some(path) = path.or_else(|| options::socket_in(&host.name)) {
+        let place = |name: &str, port: Option<u16>| -> Result<Place, String> {
+            let path = name.starts_with('/').then(|| name.to_owned());
+            if let Some(path) = path.or_else(|| options::socket_in(name)) {
                 return Ok(Place::Socket(path));
             }
-            let port = host.port.map(Ok).or_else(|| usual.map(options::port));
-            let name = if host.name.is_empty() {
-                "localhost"
-            } else {
-                &host.name
-            };
+            let port = port.map(Ok).or_else(|| usual.map(options::port));
+            let name = if name.is_empty() { "localhost" } else { name };
             Ok(Place::Tcp(name.to_owned(), port.unwrap_or(Ok(SERVICE.port))?))
         };
-        let named = |name: &str, port| Host {
-            name: name.to_owned(),
-            port,
-        };
         match (self.options.get("host"), &self.url.written[..]) {
-            (Some(name), written) => Ok(vec![place(&named(
-                name,
-                written.first().and_then(|host| host.port),
-            ))?]),
-            (None, []) => match self
-                .filed_or("host", "MYSQL_HOST")
-                .filter(|name| name != "localhost")
-            {
-                Some(name) => Ok(vec![place(&named(&name, None))?]),
-                None if self.options.get("port").is_some() => Ok(vec![place(&named("", None))?]),
-                None => Ok(vec![self.usual_socket()]),
+            (Some(name), written) => Ok(vec![place(name, written.first().and_then(|host| host.port))?]),
+            (None, []) => match self.filed_or("host", "MYSQL_HOST") {
+                Some(name) if name != "localhost" => Ok(vec![place(&name, None)?]),
+                _ if self.options.get("port").is_some() => Ok(vec![place("", None)?]),
+                _ => Ok(vec![self.usual_socket()]),
             },
-            (None, written) => written.iter().map(place).collect(),
+            (None, written) => written.iter().map(|host| place(&host.name, host.port)).collect(),
         }
     }
 
     fn usual_socket(&self) -> Place {
         let in_folder = |path: &&str| Path::new(path).parent().is_some_and(Path::is_dir);
-        let usual = || {
-            SOCKETS
-                .into_iter()
-                .find(in_folder)
-                .unwrap_or("/tmp/mysql.sock")
-                .to_owned()
-        };
-        Place::Socket(self.filed_or("socket", "MYSQL_UNIX_PORT").unwrap_or_else(usual))
+        let usual = || SOCKETS.into_iter().find(in_folder).unwrap_or("/tmp/mysql.sock");
+        let named = self.filed_or("socket", "MYSQL_UNIX_PORT");
+        Place::Socket(named.unwrap_or_else(|| usual().to_owned()))
     }
 
     fn warning(&self) -> Option<String> {
@@ -156,11 +136,8 @@ impl Sources<'_> {
             Some(_) => format!("port={port} in ~/.my.cnf"),
             None => format!("MYSQL_TCP_PORT={port}"),
         };
-        Some(not_obeyed(
-            &source,
-            "at port 3306",
-            &format!("HOST:{port} or HOST:3306 for each host"),
-        ))
+        let form = format!("HOST:{port} or HOST:3306 for each host");
+        Some(not_obeyed(&source, "at port 3306", &form))
     }
 
     fn login_max(&self) -> Result<Duration, String> {

@@ -150,7 +150,9 @@ impl<'a> Sources<'a> {
             None if self.is_fixed => said.or_else(own),
             None => own().or(said),
         };
-        user.ok_or_else(|| "the lock's URL lacks the user, as postgres://me@db/app?lock=nightly".into())
+        let lock = if self.url.is_of_store { "" } else { "?lock=nightly" };
+        let whose = self.url.whose();
+        user.ok_or_else(|| format!("{whose} URL lacks the user, as postgres://me@db/app{lock}"))
     }
 
     fn places(&self) -> Result<Vec<Place>, String> {
@@ -159,6 +161,7 @@ impl<'a> Sources<'a> {
                 .get(name)
                 .map_or(Vec::new(), |all| all.split(',').collect())
         };
+        let whose = self.url.whose();
         let (addresses, ports) = (list("hostaddr"), list("port"));
         // SQLAlchemy repeats the option for each host.
         let each = self.options.each("host").filter(|all| !all.is_empty());
@@ -166,11 +169,13 @@ impl<'a> Sources<'a> {
         let count = hosts.len().max(addresses.len()).max(1);
         let fits = |length: usize| length == 0 || length == count;
         if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
-            return Err("the lock's hosts, addresses and ports must be lists of the same length".into());
+            return Err(format!(
+                "{whose} hosts, addresses and ports must be lists of the same length"
+            ));
         }
         let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
         let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
-        let place = |at| Place::new(&nth(&hosts, at), &nth(&addresses, at), &port(at));
+        let place = |at| Place::new(&nth(&hosts, at), &nth(&addresses, at), &port(at), whose);
         (0..count).map(place).collect()
     }
 
@@ -189,10 +194,8 @@ impl<'a> Sources<'a> {
         }
         let lacks = |option| self.options.get(option).is_none();
         if let Some(other) = set("PGDATABASE").filter(|other| lacks("dbname") && other != database) {
-            let (source, instead) = (
-                format!("PGDATABASE={other}"),
-                format!("in the database {database}"),
-            );
+            let source = format!("PGDATABASE={other}");
+            let instead = format!("in the database {database}");
             warnings.push(not_obeyed(&source, &instead, "HOST/DATABASE"));
         }
         if set("PGHOSTADDR")
@@ -234,8 +237,9 @@ impl<'a> Sources<'a> {
 }
 
 impl Place {
-    /// Each of the three may be empty.
-    fn new(host: &str, address: &str, port: &str) -> Result<Place, String> {
+    /// Host, address and port may be empty. `whose` is from [`Url::whose`].
+    fn new(host: &str, address: &str, port: &str, whose: &str) -> Result<Place, String> {
+        let wrong = || format!("{whose} host must be a name, an IP address, or the folder of a socket");
         let usual = Some(port).filter(|port| !port.is_empty());
         let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
         let host = match (host, address) {
@@ -248,7 +252,7 @@ impl Place {
             // SQLAlchemy writes `host=NAME:PORT`.
             false => Host::read(host)
                 .map(|host| (host.name, host.port.unwrap_or(usual)))
-                .ok_or(NO_HOST)?,
+                .ok_or_else(wrong)?,
         };
         let address = match address {
             "" if name.starts_with('/') => format!("{}/.s.PGSQL.{port}", name.trim_end_matches('/')),
@@ -257,7 +261,7 @@ impl Place {
                 port: None,
             }
             .address(port),
-            address => std::net::SocketAddr::new(address.parse().map_err(|_| NO_HOST)?, port).to_string(),
+            address => std::net::SocketAddr::new(address.parse().map_err(|_| wrong())?, port).to_string(),
         };
         let password = None;
         Ok(Place {
@@ -274,16 +278,11 @@ fn hosts_and_ports(url: &Url, options: &Options) -> (String, String) {
     let name = |host: &Host| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
     let port = |host: &Host| host.port.map(|port| port.to_string()).unwrap_or_default();
     let hosts: Vec<String> = url.written.iter().map(name).collect();
-    let ports: Vec<String> = url.written.iter().map(port).collect();
-    let is_replaced = options.get("host").is_some() && ports.iter().all(String::is_empty);
-    (
-        hosts.join(","),
-        if is_replaced {
-            String::new()
-        } else {
-            ports.join(",")
-        },
-    )
+    let mut ports: Vec<String> = url.written.iter().map(port).collect();
+    if options.get("host").is_some() && ports.iter().all(String::is_empty) {
+        ports.clear();
+    }
+    (hosts.join(","), ports.join(","))
 }
 
 fn usual_socket_folder() -> &'static str {
@@ -305,15 +304,13 @@ fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, S
             .map(str::trim)
             .filter(|line| !line.is_empty() && !line.starts_with('#'));
         if lines.any(|line| line == format!("[{service}]")) {
-            let lines = lines.take_while(|line| !line.starts_with('['));
-            let pairs = lines.map(|line| {
-                line.split_once('=')
-                    .map(|(name, value)| (name.into(), value.into()))
-            });
             let wrong = |why: &str| format!("{}, service {service}: {why}", path.display());
-            let pairs: Vec<_> = pairs
-                .collect::<Option<_>>()
-                .ok_or_else(|| wrong("a line is not NAME=VALUE"))?;
+            let mut pairs = Vec::new();
+            for line in lines.take_while(|line| !line.starts_with('[')) {
+                let pair = line.split_once('=');
+                let (name, value) = pair.ok_or_else(|| wrong("a line is not NAME=VALUE"))?;
+                pairs.push((name.to_owned(), value.to_owned()));
+            }
             return KNOWN.read(&pairs, "it").map_err(|why| wrong(&why));
         }
     }
@@ -335,15 +332,12 @@ fn without_search_path(options: &str) -> (String, Option<String>) {
             .strip_prefix("--")
             .or(word.strip_prefix("-c"))
             .unwrap_or(word);
-        match setting
-            .split_once('=')
-            .filter(|(name, _)| plain(name) == "searchpath")
-        {
-            Some((_, value)) => {
+        match setting.split_once('=') {
+            Some((name, value)) if plain(name) == "searchpath" => {
                 kept.pop_if(|last| *last == "-c");
                 path = Some(value.replace('\0', " "));
             }
-            None => kept.push(word),
+            _ => kept.push(word),
         }
     }
     (kept.join(" ").replace('\0', "\\ "), path)
@@ -361,7 +355,6 @@ fn first_schema(search_path: &str) -> Option<String> {
 /// The options that every version knows.
 pub(super) const ORIGINAL: [&str; 2] = ["sslmode", "sslrootcert"];
 const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
-const NO_HOST: &str = "the lock's host must be a name, an IP address, or the folder of a socket";
 
 #[cfg(test)]
 mod tests;

@@ -42,12 +42,8 @@ impl Sources<'_> {
     }
 
     fn mode(&self) -> Result<Option<Mode>, String> {
-        let in_url = self.url.options.iter().any(|(name, _)| plain(name) == "sslmode");
-        let names = if in_url || self.options.get("ssl").is_none() {
-            "sslmode"
-        } else {
-            "ssl"
-        };
+        let is_mode = self.is_in_url("sslmode") || self.options.get("ssl").is_none();
+        let names = if is_mode { "sslmode" } else { "ssl" };
         let Some(word) = self.options.get(names) else {
             return Ok(None);
         };
@@ -79,12 +75,16 @@ impl Sources<'_> {
             .ok_or(no_key.to_owned());
         match pair.and_then(|pair| as_libpq::own(&pair).map(|_| pair)) {
             Ok(pair) => Ok(Some(pair)),
-            Err(why) if self.url.options.iter().any(|(name, _)| plain(name) == "sslcert") => Err(why),
+            Err(why) if self.is_in_url("sslcert") => Err(why),
             Err(why) => {
                 warnings.push(format!("the client's certificate is not used: {why}"));
                 Ok(None)
             }
         }
+    }
+
+    fn is_in_url(&self, option: &str) -> bool {
+        self.url.options.iter().any(|(name, _)| plain(name) == option)
     }
 
     fn usual_file(&self, name: &str) -> Option<PathBuf> {

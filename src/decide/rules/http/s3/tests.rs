@@ -18,6 +18,10 @@ fn lenient(rules: Vec<Rule>) -> RuleSet {
     }
 }
 
+fn only(path: &str, resource: &str) -> RuleSet {
+    lenient(vec![rule(path, resource)])
+}
+
 fn table_rule() -> Rule {
     rule("/lake/{table}/{*key}", "table/{table}")
 }
@@ -27,7 +31,7 @@ fn tables() -> RuleSet {
 }
 
 fn buckets() -> RuleSet {
-    lenient(vec![rule("/{bucket}/{*key}", "bucket/{bucket}")])
+    only("/{bucket}/{*key}", "bucket/{bucket}")
 }
 
 fn denial(path: &str) -> Rule {
@@ -114,7 +118,7 @@ fn an_object_has_one_resource_in_every_spelling() {
         ],
     );
     check(
-        &lenient(vec![rule("/lake/{*key}", "{key}")]),
+        &only("/lake/{*key}", "{key}"),
         &[("PUT /lake/a%5Cb%2Fc%3Bd", "a\\b/c;d=7, a/b/c;d=7")],
     );
     check(
@@ -205,12 +209,9 @@ fn a_listing_reads_the_resource_in_which_its_prefix_lies() {
             ("GET /lake", "read lake=7"),
         ],
     );
+    check(&only("/lake/t/{*key}", "t"), &[("GET /lake", "pass")]);
     check(
-        &lenient(vec![rule("/lake/t/{*key}", "t")]),
-        &[("GET /lake", "pass")],
-    );
-    check(
-        &lenient(vec![rule("/lake/{*key}", "{key}")]),
+        &only("/lake/{*key}", "{key}"),
         &[("GET /lake?prefix=t/a", "pass")],
     );
 }
@@ -239,7 +240,7 @@ fn a_folder_belongs_to_its_keys_and_those_above_can_be_made() {
         ],
     );
     check(&buckets(), &[("PUT /lake", "bucket/lake=7")]);
-    let rules = lenient(vec![rule("/lake/tables/{table}/{*key}", "table/{table}")]);
+    let rules = only("/lake/tables/{table}/{*key}", "table/{table}");
     check(
         &rules,
         &[
@@ -353,10 +354,7 @@ fn each_key_of_a_delete_objects_is_a_delete() {
 #[test]
 fn after_a_reload_each_object_has_its_earlier_name_too() {
     let rules = tables();
-    take_over(
-        &rules,
-        &Arc::new(lenient(vec![rule("/lake/{table}/{*key}", "old/{table}")])),
-    );
+    take_over(&rules, &Arc::new(only("/lake/{table}/{*key}", "old/{table}")));
     let list = "POST /lake?delete\nFencing-Tokens: tables/t=1,tables/u=2";
     assert_eq!(
         judge(&rules, list, Some(&["t/a", "u/a"])),
@@ -364,9 +362,6 @@ fn after_a_reload_each_object_has_its_earlier_name_too() {
     );
     check(&rules, &[("GET /lake?prefix=t/", "read table/t=7, read old/t=7")]);
     let rules = tables();
-    take_over(
-        &rules,
-        &Arc::new(lenient(vec![rule("/lake/{table}/{day}/{*key}", "old/{day}")])),
-    );
+    take_over(&rules, &Arc::new(only("/lake/{table}/{day}/{*key}", "old/{day}")));
     check(&rules, &[("GET /lake?prefix=t/", "read table/t=7")]);
 }
