@@ -11,7 +11,6 @@
 mod across;
 mod cover;
 mod credentials;
-mod encoding;
 mod expand;
 mod expressions;
 mod findings;
@@ -72,12 +71,12 @@ pub use self::url::{HttpUrl, Target, TcpUrl, Url};
 pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
 pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_about_resource};
 
-pub(crate) use self::encoding::Encoding;
 pub(crate) use self::paths::file_named;
 pub(crate) use self::units::means_the_same;
 
 use self::hint::Protocols;
 use self::process::ProcessKeys;
+use crate::base::encoding::Encoding;
 use crate::decide::rules::Fenced;
 
 /// A whole configuration, checked. `S` is what a protocol makes of a listener's own keys.

@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
-use super::encoding::text_of;
 use super::reader::{Places, Reader};
 use super::shape::Form;
 use crate::base::Secret;
+use crate::base::encoding::text_of;
 use crate::scalars;
 
 scalars! {

@@ -1,10 +1,11 @@
-//! A client of HTTP/1.1 for our own requests. It reads each answer whole.
+//! A client of HTTP/1.1 for our own requests.
 
 use std::error::Error;
 use std::io;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
@@ -46,13 +47,17 @@ impl HttpClient {
         self.sender.ready().await.map_err(explained)
     }
 
+    /// Waits only for the head of the answer.
+    pub(crate) async fn send(&mut self, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
+        self.sender.send_request(request).await.map_err(explained)
+    }
+
     pub(crate) async fn ask(
         &mut self,
         request: Request<Full<Bytes>>,
         bytes_max: usize,
     ) -> io::Result<Response<Bytes>> {
-        let answer = self.sender.send_request(request).await;
-        let (head, body) = answer.map_err(explained)?.into_parts();
+        let (head, body) = self.send(request).await?.into_parts();
         let body = Limited::new(body, bytes_max).collect().await;
         let body = body.map_err(|error| explained(&*error))?;
         Ok(Response::from_parts(head, body.to_bytes()))

@@ -2,11 +2,13 @@
 
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use kube::client::Body;
+use hyper::body::Incoming;
 use serde_json::Value;
 
+use super::client::Client;
 use super::connection::cause_of;
 use crate::locks::Trouble;
+use crate::net::HttpClient;
 
 /// As in a Role.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,17 +25,21 @@ pub(super) struct Answer {
     pub(super) status: StatusCode,
     json: Value,
     /// Only of a watch.
-    pub(super) stream: Option<Body>,
+    pub(super) stream: Option<(Incoming, HttpClient)>,
 }
 
 impl Answer {
-    pub(super) async fn read(response: Response<Body>, verb: Verb) -> Result<Answer, Trouble> {
+    pub(super) async fn read(
+        (response, connection): (Response<Incoming>, HttpClient),
+        client: &Client,
+        verb: Verb,
+    ) -> Result<Answer, Trouble> {
         let (status, body) = (response.status(), response.into_body());
         if verb == Verb::Watch && status == StatusCode::OK {
             return Ok(Answer {
                 status,
                 json: Value::Null,
-                stream: Some(body),
+                stream: Some((body, connection)),
             });
         }
         let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
@@ -43,6 +49,7 @@ impl Answer {
                 cause_of(&*error)
             ))
         })?;
+        client.keep(connection);
         let json = serde_json::from_slice(&bytes.to_bytes()).unwrap_or_default();
         Ok(Answer {
             status,

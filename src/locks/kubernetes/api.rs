@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{Request, StatusCode};
+use http::StatusCode;
+use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
 use http_body_util::BodyExt;
-use kube::client::Body;
+use hyper::body::Incoming;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -21,6 +21,7 @@ use super::record::{Record, is_name, is_namespace, version_of};
 use crate::locks::servers::within;
 use crate::locks::url::{NO_NAMESPACE, Url};
 use crate::locks::{Trouble, variable};
+use crate::net::HttpClient;
 
 /// A client for the namespace of a URL. It reads no file and connects to nothing before its first call.
 pub(super) struct Api {
@@ -60,7 +61,8 @@ pub(super) enum Event {
 
 /// The changes after some version, in their order.
 pub(super) struct Watch {
-    body: Body,
+    body: Incoming,
+    _connection: HttpClient,
     unread: Vec<u8>,
     /// The server ends the watch before this. If it doesn't, the connection is dead.
     ends_at: Instant,
@@ -172,8 +174,10 @@ impl Api {
             selector(name)
         );
         let mut answer = unless_compacted(self.call(Verb::Watch, &query, None).await?)?;
+        let (body, _connection) = answer.stream.take().ok_or_else(|| answer.trouble())?;
         Ok(Watch {
-            body: answer.stream.take().ok_or_else(|| answer.trouble())?,
+            body,
+            _connection,
             unread: Vec::new(),
             ends_at: Instant::now() + WATCH_TIME + CALL_MIN,
         })
@@ -253,24 +257,17 @@ impl Api {
 
     async fn send(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
         let route = self.connection.lock().await.route().await?;
-        let mut request = Request::builder()
+        let request = route
+            .request
             .method(verb.method())
-            .uri(format!(
-                "/apis/coordination.k8s.io/v1/namespaces/{}/leases{rest}",
-                route.namespace
-            ))
+            .uri(route.path + rest)
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, concat!("fencegate/", env!("CARGO_PKG_VERSION")));
-        if let Some(authorization) = route.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let body = body.map_or_else(Body::empty, |body| body.to_string().into_bytes().into());
-        let request = request
-            .body(body)
+            .header(USER_AGENT, concat!("fencegate/", env!("CARGO_PKG_VERSION")))
+            .body(body.map(Value::to_string).unwrap_or_default().into())
             .map_err(|error| Trouble::Refused(error.to_string()))?;
         match route.client.send(request).await {
-            Ok(response) => Answer::read(response, verb).await,
+            Ok(response) => Answer::read(response, &route.client, verb).await,
             Err(error) => Err(unreached(&route.server, &cause_of(&error))),
         }
     }

@@ -1,16 +1,21 @@
 //! The connections to the API server, and the credentials that each request carries.
 
 use std::error::Error;
+use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use http::HeaderValue;
-use kube::{Client, Config};
+use http::header::{AUTHORIZATION, HOST};
+use http::request::Builder;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::credentials::Source;
+use super::client::Client;
+use super::credentials::{Config, Source};
+use super::kubeconfig::{User, data_or_file, is_true};
 use super::plugin::Plugin;
 use super::record::is_namespace;
 use crate::locks::Trouble;
+use crate::net::{ClientTls, Contents};
 
 /// It reads no file before its first use.
 pub(super) struct Connection {
@@ -21,7 +26,7 @@ pub(super) struct Connection {
     /// The files may have changed since `config` was read.
     is_stale: bool,
     /// With the plugin's certificate that it shows.
-    client: Option<(Client, Option<String>)>,
+    client: Option<(Arc<Client>, Option<String>)>,
     plugin: Plugin,
     /// The last text of the token file.
     token: Option<String>,
@@ -29,11 +34,13 @@ pub(super) struct Connection {
 
 /// All that one request needs.
 pub(super) struct Route {
-    pub(super) client: Client,
+    pub(super) client: Arc<Client>,
     /// `HOST:PORT`, for messages.
     pub(super) server: String,
-    pub(super) namespace: String,
-    pub(super) authorization: Option<HeaderValue>,
+    /// The path of the namespace's Leases.
+    pub(super) path: String,
+    /// It has the host and the credentials.
+    pub(super) request: Builder,
 }
 
 impl Connection {
@@ -70,7 +77,7 @@ impl Connection {
             }
         }
         let config = self.config.as_ref().expect("it was just loaded");
-        let namespace = match (&self.namespace, config.default_namespace.trim()) {
+        let namespace = match (&self.namespace, config.namespace.trim()) {
             (Some(namespace), _) => namespace.clone(),
             (None, "") => "default".into(),
             (None, namespace) if is_namespace(namespace) => namespace.into(),
@@ -81,9 +88,10 @@ impl Connection {
             }
         };
         self.namespace = Some(namespace.clone());
-        let (user, mut token, mut pair) = (&config.auth_info, None, None);
-        if let Some(file) = &user.token_file {
-            // For each request, because the kubelet replaces the token. `kube` would keep it for a minute.
+        let (user, mut token, mut pair) = (&config.user, None, None);
+        let file = &user.token_file;
+        if !file.is_empty() {
+            // For each request, because the kubelet replaces the token.
             match std::fs::read_to_string(file) {
                 Ok(text) if !text.trim().is_empty() => self.token = Some(text),
                 Err(error) if self.token.is_none() => {
@@ -94,8 +102,10 @@ impl Connection {
                 _ => {}
             }
             token = self.token.as_deref();
-        } else if let Some(plugin) = user.exec.as_ref().filter(|_| user.token.is_none()) {
-            let issued = self.plugin.credentials(plugin).await?;
+        } else if !user.token.is_empty() {
+            token = Some(&user.token);
+        } else if let Some(plugin) = &user.exec {
+            let issued = self.plugin.credentials(plugin, config).await?;
             token = issued.token.as_deref();
             pair = issued
                 .client_certificate_data
@@ -105,46 +115,89 @@ impl Connection {
         let certificate = pair.map(|(certificate, _)| certificate);
         let client = match &self.client {
             Some((client, shown)) if shown.as_ref() == certificate => client.clone(),
-            _ => client_of(config.clone(), pair)?,
+            _ => Arc::new(client_of(config, pair).map_err(|error| {
+                Trouble::Refused(format!(
+                    "the certificates or credentials for Kubernetes can't be used: {error}"
+                ))
+            })?),
         };
         self.client = Some((client.clone(), certificate.cloned()));
         let authority = config
-            .cluster_url
+            .server
             .authority()
             .map_or("", |authority| authority.as_str());
+        let server = authority.rsplit('@').next().unwrap_or_default();
+        let base = config.server.path().trim_end_matches('/');
         Ok(Route {
             client,
-            server: authority.rsplit('@').next().unwrap_or_default().to_owned(),
-            namespace,
-            authorization: token.map(bearer).transpose()?,
+            server: server.to_owned(),
+            path: format!("{base}/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"),
+            request: request_of(user, token)?.header(HOST, server),
         })
     }
 }
 
-fn client_of(mut config: Config, pair: Option<(&String, &String)>) -> Result<Client, Trouble> {
-    // Its pauses would use up a lease.
-    config.default_retry = false;
-    let user = &mut config.auth_info;
-    user.exec = None;
-    if user.token_file.take().is_some() {
-        user.token = None;
+fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Client, Box<dyn Error>> {
+    let (server, cluster, user) = (config.server.clone(), &config.cluster, &config.user);
+    if server.scheme_str() == Some("http") {
+        return Ok(Client::new(server, None));
     }
-    if let Some((certificate, key)) = pair {
-        user.client_certificate_data = Some(STANDARD.encode(certificate));
-        user.client_key_data = Some(STANDARD.encode(key).into());
+    let (certificate, key) = match issued {
+        Some((certificate, key)) => (Some(certificate.clone().into()), Some(key.clone().into())),
+        None => (
+            data_or_file(
+                "client-certificate",
+                &user.client_certificate_data,
+                &user.client_certificate,
+            )?,
+            data_or_file("client-key", &user.client_key_data, &user.client_key)?,
+        ),
+    };
+    if certificate.is_some() != key.is_some() {
+        return Err("the user needs both client-certificate and client-key, or neither".into());
     }
-    Client::try_from(config).map_err(|error| {
-        Trouble::Refused(format!(
-            "the certificates or credentials for Kubernetes can't be used: {error}"
-        ))
-    })
+    let mut contents = Contents(Vec::new());
+    for (role, name, pem) in [
+        ("ca_file", "certificate-authority", config.authorities.clone()),
+        ("cert_file", "client-certificate", certificate),
+        ("key_file", "client-key", key),
+    ] {
+        contents.0.extend(pem.map(|pem| (role, name.into(), Ok(pem))));
+    }
+    let name = Some(&*cluster.tls_server_name).filter(|name| !name.is_empty());
+    let tls = ClientTls::of_contents(contents, name, !is_true(&cluster.insecure_skip_tls_verify)).map_err(
+        |unfit| {
+            let what = unfit.what.replace("cert_file", "client-certificate");
+            what.replace("ca_file", "certificate-authority")
+        },
+    )?;
+    Ok(Client::new(server, Some(tls)))
 }
 
-fn bearer(token: &str) -> Result<HeaderValue, Trouble> {
-    let mut value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
-        .map_err(|_| Trouble::Refused("the token for Kubernetes must be one line of text".into()))?;
-    value.set_sensitive(true);
-    Ok(value)
+fn request_of(user: &User, token: Option<&str>) -> Result<Builder, Trouble> {
+    let mut request = Builder::new();
+    let authorization = match user.auth_provider["config"]["id-token"].as_str() {
+        None if !user.username.is_empty() && !user.password.is_empty() => {
+            let login = format!("{}:{}", user.username, user.password);
+            Some(format!("Basic {}", BASE64_STANDARD.encode(login)))
+        }
+        provided => provided.or(token).map(|token| format!("Bearer {}", token.trim())),
+    };
+    if let Some(authorization) = authorization {
+        let value = HeaderValue::try_from(authorization)
+            .map_err(|_| Trouble::Refused("the token for Kubernetes must be one line of text".into()))?;
+        request = request.header(AUTHORIZATION, value);
+    }
+    let mut others = vec![("user".to_owned(), &user.r#as), ("uid".into(), &user.as_uid)];
+    others.extend(user.as_groups.iter().map(|group| ("group".into(), group)));
+    for (key, values) in &user.as_user_extra {
+        let name = format!("extra-{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
+        others.extend(values.iter().map(|value| (name.clone(), value)));
+    }
+    for (name, value) in others.into_iter().filter(|(_, value)| !value.is_empty()) {
+        request = request.header(format!("impersonate-{name}"), value);
+    }
+    Ok(request)
 }
 
 /// The innermost error, which says what has happened.

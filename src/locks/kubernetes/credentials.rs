@@ -1,10 +1,11 @@
 //! Finds the API server and the credentials where kubectl finds them. No error shows the text of a file.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use kube::Config;
-use kube::config::{AuthInfo, Kubeconfig, KubeconfigError};
+use http::Uri;
 
+use super::kubeconfig::{Cluster, Kubeconfig, Named, User, data_or_file};
 use crate::locks::variable;
 
 /// Where the settings are. After the first [`Source::load`] it names one context, so that
@@ -22,6 +23,15 @@ pub(super) enum Source {
     ServiceAccount,
 }
 
+/// The settings of one context.
+pub(super) struct Config {
+    pub(super) server: Uri,
+    pub(super) authorities: Option<Vec<u8>>,
+    pub(super) cluster: Cluster,
+    pub(super) user: User,
+    pub(super) namespace: String,
+}
+
 impl Source {
     /// Reads the files. It connects to nothing and runs nothing.
     pub(super) fn load(&mut self) -> Result<Config, String> {
@@ -30,8 +40,8 @@ impl Source {
                 *self = find(kubeconfig.as_deref(), context.as_deref())?;
                 self.load()
             }
-            Source::Files { files, context } => of_context(merged(files)?, context),
-            Source::ServiceAccount => Config::incluster().map_err(|error| {
+            Source::Files { files, context } => of_context(Kubeconfig::read(files)?, context),
+            Source::ServiceAccount => of_pod().map_err(|error| {
                 format!(
                     "the pod's service account can't be used: {error}; set automountServiceAccountToken: true, or add \
                      ?kubeconfig=FILE to the URL"
@@ -52,8 +62,8 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, Stri
             file.into_iter().filter(|file| file.exists()).collect()
         }
     };
-    let all = merged(&files)?;
-    let current = all.current_context.filter(|context| !context.is_empty());
+    let all = Kubeconfig::read(&files)?;
+    let current = Some(all.current_context).filter(|context| !context.is_empty());
     let is_in_pod = variable("KUBERNETES_SERVICE_HOST").is_some();
     match context.map(str::to_owned).or(current) {
         Some(context) if !files.is_empty() => Ok(Source::Files { files, context }),
@@ -63,59 +73,68 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, Stri
     }
 }
 
-fn merged(files: &[PathBuf]) -> Result<Kubeconfig, String> {
-    files.iter().try_fold(Kubeconfig::default(), |all, file| {
-        let merged = Kubeconfig::read_from(file).and_then(|next| all.merge(next));
-        merged.map_err(|error| match error {
-            KubeconfigError::ReadConfig(error, _) => {
-                format!("the kubeconfig {} can't be read: {error}", file.display())
-            }
-            // The parser's message quotes lines of the file.
-            _ => format!(
-                "{} is no valid kubeconfig; `kubectl config view` says what is wrong",
-                file.display()
-            ),
-        })
-    })
-}
-
-fn of_context(mut all: Kubeconfig, context: &str) -> Result<Config, String> {
-    let named = all.contexts.iter().find(|named| named.name == context);
-    let Some(cluster) = named.and_then(|named| Some(&named.context.as_ref()?.cluster)) else {
+fn of_context(all: Kubeconfig, name: &str) -> Result<Config, String> {
+    let find = |list: Vec<Named>, name: &str| list.into_iter().find(|named| named.name == name);
+    let Some(Named { context, .. }) = find(all.contexts, name) else {
         return Err(format!(
-            "the kubeconfig has no context {context:?}; `kubectl config get-contexts` lists them"
+            "the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them"
         ));
     };
-    let named = all.clusters.iter_mut().find(|named| named.name == *cluster);
-    if let Some(cluster) = named.and_then(|named| named.cluster.as_mut()) {
-        if cluster.proxy_url.as_ref().is_some_and(|url| !url.is_empty()) {
-            return Err("the kubeconfig has a proxy-url, and fencegate uses no proxy; connect directly, or through `kubectl proxy`".into());
-        }
-        // Without one, `kube` reads HTTPS_PROXY and fails for a value that it doesn't understand.
-        cluster.proxy_url = Some("unused".into());
+    let cluster = find(all.clusters, &context.cluster).unwrap_or_default().cluster;
+    let user = find(all.users, &context.user).unwrap_or_default().user;
+    if !cluster.proxy_url.is_empty() {
+        return Err("the kubeconfig has a proxy-url, and fencegate uses no proxy; connect directly, or through `kubectl proxy`".into());
     }
-    all.current_context = Some(context.to_owned());
-    let mut config = Config::try_from(all)
-        .map_err(|error| format!("the kubeconfig's context {context:?} can't be used: {error}"))?;
-    config.proxy_url = None;
-    if config.cluster_url.scheme_str() != Some("https") {
-        // Like kubectl, it sends no credentials without TLS.
-        config.auth_info = AuthInfo::default();
-    }
-    let user = &mut config.auth_info;
-    if let Some(cluster) = user.exec.as_mut().and_then(|plugin| plugin.cluster.as_mut()) {
-        cluster.proxy_url = None;
-    }
-    if user
-        .auth_provider
-        .as_ref()
-        .is_some_and(|provider| provider.name != "oidc")
-    {
+    let config = Config::new(cluster, user, context.namespace)
+        .map_err(|error| format!("the kubeconfig's context {name:?} can't be used: {error}"))?;
+    let provider = &config.user.auth_provider;
+    if !provider.is_null() && (provider["name"] != "oidc" || !provider["config"]["id-token"].is_string()) {
         return Err(
             "the kubeconfig's user has an auth-provider; use a credential plugin (exec) in its place".into(),
         );
     }
     Ok(config)
+}
+
+fn of_pod() -> io::Result<Config> {
+    let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
+    let set = |name: &str| variable(name).ok_or_else(|| io::Error::other(format!("{name} is not set")));
+    let (host, port) = (set("KUBERNETES_SERVICE_HOST")?, set("KUBERNETES_SERVICE_PORT")?);
+    let (mut cluster, mut user) = (Cluster::default(), User::default());
+    cluster.server = match host.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("https://[{host}]:{port}"),
+        Err(_) => format!("https://{host}:{port}"),
+    };
+    (cluster.certificate_authority, user.token_file) = (file("ca.crt"), file("token"));
+    Config::new(cluster, user, std::fs::read_to_string(file("namespace"))?)
+}
+
+impl Config {
+    fn new(cluster: Cluster, user: User, namespace: String) -> io::Result<Config> {
+        let server: Uri = cluster.server.parse().unwrap_or_default();
+        let user = match server.scheme_str() {
+            Some("https") => user,
+            // Like kubectl, it sends no credentials without TLS.
+            Some("http") => User::default(),
+            _ => {
+                return Err(io::Error::other(
+                    "it needs a cluster with a server such as https://HOST:6443",
+                ));
+            }
+        };
+        let (data, file) = (
+            &cluster.certificate_authority_data,
+            &cluster.certificate_authority,
+        );
+        let authorities = data_or_file("certificate-authority", data, file)?;
+        Ok(Config {
+            server,
+            authorities,
+            cluster,
+            user,
+            namespace,
+        })
+    }
 }
 
 const NONE: &str = "there are no credentials for Kubernetes: no file in KUBECONFIG or at ~/.kube/config, and no service \

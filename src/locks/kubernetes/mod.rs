@@ -2,15 +2,18 @@
 
 mod answer;
 mod api;
+mod client;
 mod connection;
 mod credentials;
 mod election;
+mod kubeconfig;
 mod lock;
 mod observer;
 mod plugin;
 mod record;
 mod term;
 mod waiting;
+mod yaml;
 
 use self::lock::LeaseLock;
 use self::observer::LeaseObserver;

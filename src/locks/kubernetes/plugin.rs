@@ -1,15 +1,16 @@
-//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`. The `kube` crate would run it without a
-//! time limit, on the only thread, and as a child process that `hold` takes for a part of the job.
+//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`.
 
 use std::time::{Duration, SystemTime};
 
-use kube::config::ExecConfig;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::credentials::Config;
+use super::kubeconfig::{Exec, is_true};
 use crate::locks::Trouble;
 use crate::locks::exec::output_of;
 
@@ -34,10 +35,10 @@ pub(super) struct Plugin {
 
 impl Plugin {
     /// The credentials to use now. It waits for the plugin only if there are none.
-    pub(super) async fn credentials(&mut self, config: &ExecConfig) -> Result<&Issued, Trouble> {
+    pub(super) async fn credentials(&mut self, exec: &Exec, config: &Config) -> Result<&Issued, Trouble> {
         let now = SystemTime::now();
         if self.running.is_none() && (self.issued.is_none() || self.renew_at.is_some_and(|at| at <= now)) {
-            self.running = Some(tokio::spawn(run(config.clone())));
+            self.running = Some(tokio::spawn(run(command(exec, config))));
         }
         let mut failure = String::new();
         if let Some(running) = &mut self.running
@@ -74,20 +75,39 @@ impl Issued {
     }
 }
 
-/// No error shows the plugin's arguments or its output.
-async fn run(config: ExecConfig) -> Result<Issued, String> {
-    let program = config.command.unwrap_or_default();
-    let failed = |what: String| format!("the kubeconfig's credential plugin {program:?} {what}");
-    let mut about = json!({ "apiVersion": config.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
-    if let Some(cluster) = config.cluster {
-        about["spec"]["cluster"] = json!(cluster);
+fn command(exec: &Exec, config: &Config) -> Command {
+    let mut about =
+        json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
+    if is_true(&exec.provide_cluster_info) {
+        let (cluster, mut extensions) = (&config.cluster, config.cluster.extensions.iter());
+        let own = extensions.find(|named| named.name == "client.authentication.k8s.io/exec");
+        let skips = is_true(&cluster.insecure_skip_tls_verify);
+        let authorities = config.authorities.as_ref().map(|pem| BASE64_STANDARD.encode(pem));
+        for (key, value) in [
+            ("server", json!(cluster.server)),
+            ("tls-server-name", json!(cluster.tls_server_name)),
+            ("insecure-skip-tls-verify", json!(skips.then_some(true))),
+            ("certificate-authority-data", json!(authorities)),
+            ("config", json!(own.map(|named| &named.extension))),
+        ] {
+            if !value.is_null() && value != "" {
+                about["spec"]["cluster"][key] = value;
+            }
+        }
     }
-    let variables = config.env.iter().flatten();
-    let mut command = Command::new(&program);
+    let variables = exec.env.iter();
+    let mut command = Command::new(&exec.command);
     command
-        .args(config.args.iter().flatten())
-        .envs(variables.filter_map(|variable| variable.get("name").zip(variable.get("value"))))
+        .args(&exec.args)
+        .envs(variables.filter_map(|variable| Some((&variable.name, variable.value.as_ref()?))))
         .env("KUBERNETES_EXEC_INFO", about.to_string());
+    command
+}
+
+/// No error shows the plugin's arguments or its output.
+async fn run(command: Command) -> Result<Issued, String> {
+    let program = command.as_std().get_program().display().to_string();
+    let failed = |what: String| format!("the kubeconfig's credential plugin {program:?} {what}");
     let (status, output) = timeout(RUN_MAX, output_of(command, OUTPUT_BYTES_MAX))
         .await
         .map_err(|_late| {

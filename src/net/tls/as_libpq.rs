@@ -50,6 +50,10 @@ pub(crate) fn own(
     pair.map_err(|unfit| unfit.what.replace("cert_file", "sslcert"))
 }
 
+pub(super) fn no_check() -> Arc<dyn ServerCertVerifier> {
+    Arc::new(Check::new(&ClientFiles::default(), Checked::Nothing).expect("this reads no file"))
+}
+
 #[derive(Debug)]
 struct Check {
     checked: Checked,

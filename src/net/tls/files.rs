@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::Unfit;
 
 /// What the files held at one moment, each with its key in the configuration.
-pub struct Contents(Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
+pub struct Contents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
 
 /// Larger than any bundle of authorities.
 const FILE_BYTES_MAX: u64 = 4 << 20;

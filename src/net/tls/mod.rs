@@ -192,6 +192,29 @@ impl ClientTls {
         Ok(ClientTls { name, held })
     }
 
+    /// From contents that never change, under the keys `ca_file`, `cert_file` and `key_file`. Without a `name`, it is
+    /// for any host. Unless it `verifies`, it takes any certificate.
+    pub(crate) fn of_contents(
+        contents: Contents,
+        name: Option<&str>,
+        verifies: bool,
+    ) -> Result<ClientTls, Unfit> {
+        let name = name.map(server_name).transpose()?;
+        let system = match contents.get("ca_file") {
+            _ if !verifies => Some(RootCertStore::empty()),
+            Some(_) => None,
+            None => Some(system_authorities()?),
+        };
+        let held = Arc::new(FromFiles::new([], move |_| {
+            let (mut config, not_after) = client_config(&contents, system.as_ref(), "http/1.1")?;
+            if !verifies {
+                config.dangerous().set_certificate_verifier(as_libpq::no_check());
+            }
+            Ok((config, not_after))
+        })?);
+        Ok(ClientTls { name, held })
+    }
+
     /// The same files for several servers, each with a certificate for its own host.
     pub(crate) fn for_any_host(&self) -> ClientTls {
         let (name, held) = (None, Arc::clone(&self.held));

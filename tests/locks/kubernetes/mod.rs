@@ -3,6 +3,7 @@
 mod credentials;
 mod faults;
 mod gate;
+mod kubeconfig;
 mod lock;
 mod urls;
 

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Chain, Cursor, Read as _};
 use ring::digest::{Context, SHA256};
 use serde::de::IgnoredAny;
 
-use crate::config::Encoding;
+use crate::base::encoding::Encoding;
 
 pub(super) struct Lines<R> {
     /// The first bytes, which told the encoding, and the rest.

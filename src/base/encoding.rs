@@ -69,6 +69,6 @@ impl Encoding {
 }
 
 /// The text of a whole file. `None` if it is no text.
-pub(super) fn text_of(bytes: &[u8]) -> Option<String> {
+pub(crate) fn text_of(bytes: &[u8]) -> Option<String> {
     Encoding::of(bytes).decode(bytes).ok()
 }

@@ -1,0 +1,62 @@
+//! HTTP/1.1 to one API server. Connections are used again.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{Request, Response, Uri};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+
+use crate::net::{ClientTls, HttpClient, Stream, dial};
+
+pub(super) struct Client {
+    server: Uri,
+    tls: Option<ClientTls>,
+    idle: Mutex<Vec<(HttpClient, Instant)>>,
+}
+
+impl Client {
+    pub(super) fn new(server: Uri, tls: Option<ClientTls>) -> Client {
+        let idle = Mutex::default();
+        Client { server, tls, idle }
+    }
+
+    /// The answer's body ends when the connection is dropped. The caller has to limit the time.
+    pub(super) async fn send(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> io::Result<(Response<Incoming>, HttpClient)> {
+        let idle = self.idle.lock().pop();
+        // The server may have closed it. All our requests may be sent twice.
+        if let Some((mut connection, since)) = idle
+            && since.elapsed() < IDLE_MAX
+            && connection.ready().await.is_ok()
+            && let Ok(response) = connection.send(request.clone()).await
+        {
+            return Ok((response, connection));
+        }
+        let mut connection = HttpClient::new(self.connect().await?).await?;
+        Ok((connection.send(request).await?, connection))
+    }
+
+    /// Takes back a connection whose answer has been read to its end.
+    pub(super) fn keep(&self, connection: HttpClient) {
+        self.idle.lock().push((connection, Instant::now()));
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
+        let usual_port = if self.tls.is_some() { 443 } else { 80 };
+        let socket = dial((host, self.server.port_u16().unwrap_or(usual_port))).await?;
+        socket.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => tls.for_host(host).connect(socket).await,
+            None => Ok(Stream::tcp(socket)),
+        }
+    }
+}
+
+/// A load balancer may forget an idle connection without a word.
+const IDLE_MAX: Duration = Duration::from_secs(90);

@@ -1,0 +1,141 @@
+//! The keys of a kubeconfig that fencegate uses. As for kubectl, an empty text is the same as a missing key.
+//! Nothing here has `Debug`, and no error shows the text of a file, because there are secrets in it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::yaml;
+use crate::base::encoding::text_of;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Kubeconfig {
+    pub(super) clusters: Vec<Named>,
+    pub(super) users: Vec<Named>,
+    pub(super) contexts: Vec<Named>,
+    pub(super) current_context: String,
+}
+
+/// An entry of any list. It has a name and one of the other keys.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Named {
+    pub(super) name: String,
+    pub(super) cluster: Cluster,
+    pub(super) user: User,
+    pub(super) context: Context,
+    pub(super) extension: Value,
+    pub(super) value: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Context {
+    pub(super) cluster: String,
+    pub(super) user: String,
+    pub(super) namespace: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Cluster {
+    pub(super) server: String,
+    pub(super) certificate_authority: String,
+    pub(super) certificate_authority_data: String,
+    pub(super) tls_server_name: String,
+    pub(super) insecure_skip_tls_verify: String,
+    pub(super) proxy_url: String,
+    pub(super) extensions: Vec<Named>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct User {
+    pub(super) token: String,
+    #[serde(rename = "tokenFile")]
+    pub(super) token_file: String,
+    pub(super) username: String,
+    pub(super) password: String,
+    pub(super) client_certificate: String,
+    pub(super) client_certificate_data: String,
+    pub(super) client_key: String,
+    pub(super) client_key_data: String,
+    pub(super) r#as: String,
+    pub(super) as_uid: String,
+    pub(super) as_groups: Vec<String>,
+    pub(super) as_user_extra: BTreeMap<String, Vec<String>>,
+    pub(super) auth_provider: Value,
+    pub(super) exec: Option<Exec>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Exec {
+    pub(super) api_version: String,
+    pub(super) command: String,
+    pub(super) args: Vec<String>,
+    pub(super) env: Vec<Named>,
+    pub(super) provide_cluster_info: String,
+}
+
+impl Kubeconfig {
+    /// All files as one. The first current context counts, and the first entry of each name.
+    pub(super) fn read(files: &[PathBuf]) -> Result<Kubeconfig, String> {
+        let mut all = Kubeconfig::default();
+        for file in files {
+            let name = file.display();
+            let bytes =
+                fs::read(file).map_err(|error| format!("the kubeconfig {name} can't be read: {error}"))?;
+            all.add(&bytes, file).ok_or_else(|| {
+                format!("{name} is no valid kubeconfig; `kubectl config view` says what is wrong")
+            })?;
+        }
+        Ok(all)
+    }
+
+    fn add(&mut self, bytes: &[u8], file: &Path) -> Option<()> {
+        let folder = file.parent()?;
+        for document in yaml::documents(&text_of(bytes)?)? {
+            let mut next = Option::<Kubeconfig>::deserialize(&document)
+                .ok()?
+                .unwrap_or_default();
+            for Named { cluster, user, .. } in next.clusters.iter_mut().chain(&mut next.users) {
+                let program = user.exec.as_mut().map(|exec| &mut exec.command);
+                let mut paths = vec![&mut cluster.certificate_authority, &mut user.token_file];
+                paths.extend([&mut user.client_certificate, &mut user.client_key]);
+                paths.extend(program.filter(|program| program.contains('/')));
+                for path in paths.into_iter().filter(|path| !path.is_empty()) {
+                    *path = folder.join(&path).display().to_string();
+                }
+            }
+            self.clusters.append(&mut next.clusters);
+            self.users.append(&mut next.users);
+            self.contexts.append(&mut next.contexts);
+            if self.current_context.is_empty() {
+                self.current_context = next.current_context;
+            }
+        }
+        Some(())
+    }
+}
+
+/// The bytes of a pair of keys such as `client-key-data` and `client-key`, if one of them is set.
+pub(super) fn data_or_file(key: &str, data: &str, file: &str) -> io::Result<Option<Vec<u8>>> {
+    let bytes = match (data, file) {
+        ("", "") => return Ok(None),
+        ("", file) => fs::read(file).map_err(|error| format!("the {key} {file} can't be read: {error}")),
+        (data, _) => BASE64_STANDARD
+            .decode(data.replace(['\r', '\n'], ""))
+            .map_err(|_| format!("{key}-data is not base64")),
+    };
+    bytes.map(Some).map_err(io::Error::other)
+}
+
+pub(super) fn is_true(word: &str) -> bool {
+    matches!(&*word.to_ascii_lowercase(), "true" | "yes" | "y" | "on")
+}

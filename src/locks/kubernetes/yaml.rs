@@ -1,0 +1,96 @@
+//! The YAML of a kubeconfig as JSON values. Other programs write these files, so this accepts more than the reader of
+//! fencegate's own configuration does: tags, and several documents.
+
+use saphyr_parser::{Event, Parser, ScalarStyle};
+use serde_json::{Map, Value};
+
+/// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
+/// whose value a plugin gets, are there numbers and booleans.
+pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
+    let mut reader = Reader {
+        events: Vec::new(),
+        anchors: Vec::new(),
+        bytes_left: BYTES_MAX,
+    };
+    let mut roots = Vec::new();
+    for (at, event) in Parser::new_from_str(text).enumerate() {
+        let (event, _) = event.ok()?;
+        match event {
+            Event::DocumentStart(_) => roots.push(at + 1),
+            Event::Scalar(_, _, id @ 1.., _)
+            | Event::SequenceStart(id @ 1.., _)
+            | Event::MappingStart(id @ 1.., _) => {
+                reader.anchors.resize(id + 1, at);
+            }
+            _ => {}
+        }
+        reader.events.push(event);
+    }
+    roots.iter_mut().map(|at| reader.value(at, 0, false)).collect()
+}
+
+struct Reader<'t> {
+    events: Vec<Event<'t>>,
+    /// The first event of each anchor. The parser numbers the anchors in their order.
+    anchors: Vec<usize>,
+    bytes_left: usize,
+}
+
+impl Reader<'_> {
+    /// Reads the value that begins with the event `at`, and moves `at` behind it.
+    fn value(&mut self, at: &mut usize, depth: usize, is_typed: bool) -> Option<Value> {
+        let event = self.events.get(*at).filter(|_| depth < DEPTH_MAX)?;
+        *at += 1;
+        self.bytes_left = self.bytes_left.checked_sub(size_of::<Value>())?;
+        match event {
+            Event::Alias(id) => self.value(&mut self.anchors.get(*id).copied()?, depth + 1, is_typed),
+            Event::Scalar(text, style, ..) => {
+                self.bytes_left = self.bytes_left.checked_sub(text.len())?;
+                Some(match (&**text, style) {
+                    ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain) => Value::Null,
+                    (text, ScalarStyle::Plain) if is_typed => {
+                        serde_json::from_slice(text.as_bytes()).unwrap_or(text.into())
+                    }
+                    (text, _) => text.into(),
+                })
+            }
+            Event::SequenceStart(..) => {
+                let mut items = Vec::new();
+                while *self.events.get(*at)? != Event::SequenceEnd {
+                    items.push(self.value(at, depth + 1, is_typed)?);
+                }
+                *at += 1;
+                Some(Value::Array(items))
+            }
+            Event::MappingStart(..) => self.map(at, depth + 1, is_typed),
+            _ => None,
+        }
+    }
+
+    fn map(&mut self, at: &mut usize, depth: usize, is_typed: bool) -> Option<Value> {
+        let mut map = Map::new();
+        while *self.events.get(*at)? != Event::MappingEnd {
+            let key = self.value(at, depth, false)?.as_str()?.to_owned();
+            let value = self.value(at, depth, is_typed || key == "extension")?;
+            if map.insert(key, value).is_some() {
+                return None;
+            }
+        }
+        *at += 1;
+        let merged = match map.remove("<<") {
+            Some(Value::Array(several)) => several,
+            one => one.into_iter().collect(),
+        };
+        for other in merged {
+            for (key, value) in other.as_object()? {
+                map.entry(key).or_insert_with(|| value.clone());
+            }
+        }
+        map.retain(|_, value| is_typed || !value.is_null());
+        Some(Value::Object(map))
+    }
+}
+
+/// Aliases count in full towards both limits.
+const BYTES_MAX: usize = 32 << 20;
+const DEPTH_MAX: usize = 64;
