@@ -57,16 +57,19 @@ impl Key {
         default: Option<&'static str>,
         example: Option<&'static str>,
     ) -> Key {
-        let lines: Vec<&str> = text.iter().map(|line| line.trim()).collect();
         Key {
             name: plain_name(name),
-            text: lines.join(" "),
+            text: one_line(text),
             shape: K::shape(),
             default,
             required: default.is_none() && K::left_out().is_none(),
             example,
         }
     }
+}
+
+fn one_line(lines: &[&str]) -> String {
+    lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }
 
 /// Removes `r#`: the key `match` is a keyword of Rust, so its field is `r#match`.
@@ -83,7 +86,22 @@ impl Reader {
         name: &'static str,
         default: Option<&'static str>,
     ) -> Option<K::Value> {
-        let name = plain_name(name);
+        let mut value = K::left_out();
+        self.read_key(map, plain_name(name), default, &mut |reader, item| {
+            value = K::read(reader, item);
+            value.is_some().then(K::shape)
+        });
+        value
+    }
+
+    /// The part that is compiled once for all kinds. `read` gives the shape of a value that it could read.
+    fn read_key(
+        &mut self,
+        map: &Map<'_>,
+        name: &'static str,
+        default: Option<&str>,
+        read: &mut dyn FnMut(&mut Reader, &Item<'_>) -> Option<Shape>,
+    ) {
         let implied;
         let (node, at) = match (map.entry(name), default) {
             (Some(entry), _) => (&entry.node, entry.at),
@@ -91,16 +109,14 @@ impl Reader {
                 implied = tree::implied(text, map.places.at);
                 (&implied, map.places.at)
             }
-            (None, None) => return K::left_out(),
+            (None, None) => return,
         };
         let item = Item::new(node, at, map.places.path(name));
-        let value = K::read(self, &item);
+        let shape = read(self, &item);
         // Taken also after a problem: the node of a default is dropped here, and its address is used again.
         let respelled = std::mem::take(&mut self.respelled);
-        let value = value?;
-        let shown = K::shape().show(node, &respelled);
+        let shown = shape.and_then(|shape| shape.show(node, &respelled));
         self.shown.extend(shown.map(|json| (item.path, json)));
-        Some(value)
     }
 }
 

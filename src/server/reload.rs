@@ -241,7 +241,7 @@ impl Watch {
         loop {
             tokio::time::sleep(PERIOD).await;
             let path = self.path.clone();
-            if let Ok(Ok(text)) = tokio::task::spawn_blocking(move || std::fs::read(path)).await
+            if let Ok(Ok(text)) = crate::net::task::spawn_blocking(move || std::fs::read(path)).await
                 && self.seen.as_ref() != Some(&text)
             {
                 self.seen = Some(text);

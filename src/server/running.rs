@@ -225,7 +225,7 @@ impl Running {
     /// connections and answering at the admin address.
     async fn reload_aside(mut self, order: Option<Reload>) -> Running {
         let runtime = Handle::current();
-        let reloading = tokio::task::spawn_blocking(move || {
+        let reloading = task::spawn_blocking(move || {
             let forget_old_names = order.as_ref().is_some_and(|order| order.forget_old_names);
             let outcome = self.reload(&runtime, forget_old_names);
             let _nobody_waits = order.map(|order| order.reply.send(outcome));

@@ -10,10 +10,15 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use bytes::Bytes;
 use http::{Method, StatusCode, Uri};
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 
 use super::process::because;
+use crate::base::Buf;
 use crate::cli::failed::Failed;
+use crate::net::{Duplex, Stream, task};
 
 /// Serve a folder over HTTP (what `fencegate demo` runs as its store)
 #[derive(clap::Args, Debug)]
@@ -41,10 +46,16 @@ async fn serve(args: &StoreArgs) -> Result<(), Failed> {
     let answer = move |method: Method, uri: Uri, body: Bytes| async move {
         apply(&folder, &method, uri.path(), &body)
     };
-    let store = Router::new()
+    let store: Router = Router::new()
         .fallback(answer)
         .layer(DefaultBodyLimit::max(OBJECT_BYTES_MAX));
-    axum::serve(listener, store).await.map_err(not_listening())
+    // `axum::serve` would bring another server of HTTP/2 into the program.
+    loop {
+        let (socket, _) = listener.accept().await.map_err(not_listening())?;
+        let socket = TokioIo::new(Duplex::new(Stream::tcp(socket), Buf::default()));
+        let serving = http1::Builder::new().serve_connection(socket, TowerToHyperService::new(store.clone()));
+        task::spawn(async { drop(serving.await) });
+    }
 }
 
 /// This blocks the only thread, so no request sees half an object.

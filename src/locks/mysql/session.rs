@@ -271,14 +271,17 @@ impl Link {
     }
 
     async fn rows<T: FromRow>(&mut self, statement: String) -> Result<Vec<T>, Error> {
+        let read = |row| T::from_row_opt(row).map_err(|error| DriverError::FromRow { row: error.0 }.into());
+        self.query(statement).await?.into_iter().map(read).collect()
+    }
+
+    async fn query(&mut self, statement: String) -> Result<Vec<Row>, Error> {
         while self.tasks.try_join_next().is_some() {}
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
         let (answer, answered) = oneshot::channel();
         self.tasks
             .spawn(async move { drop(answer.send(connection.query::<Row, _>(statement).await)) });
-        let rows = answered.await.map_err(|_| DriverError::ConnectionClosed)??;
-        let read = |row| T::from_row_opt(row).map_err(|error| DriverError::FromRow { row: error.0 }.into());
-        rows.into_iter().map(read).collect()
+        answered.await.map_err(|_| DriverError::ConnectionClosed)?
     }
 }
 

@@ -254,6 +254,6 @@ async fn config(State(admin): State<Admin>) -> Result<Response, Problem> {
 
 /// Does slow work on another thread, because this thread also accepts the clients' connections.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = crate::net::task::spawn_blocking(work).await;
     done.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
 }
