@@ -290,16 +290,19 @@ fn folder() -> TempDir {
 
 /// A command that doesn't run as root: databases refuse that.
 fn as_nobody(program: &str) -> Command {
-    let mut command = Command::new(installed(program));
+    // `CommandExt::uid` needs a `fork`, which copies the large test program.
+    let mut command = Command::new("/usr/bin/setpriv");
+    if is_root() {
+        command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
+        command.arg("--clear-groups");
+    }
     command
+        .arg(installed(program))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .process_group(0);
     command.current_dir("/").env_remove("PGPASSWORD");
-    if is_root() {
-        command.uid(NOBODY).gid(NOBODY);
-    }
     command
 }
 
