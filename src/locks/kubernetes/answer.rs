@@ -88,6 +88,9 @@ impl Answer {
 
     pub(super) fn missing_right(&self, verb: Verb) -> String {
         let mut text = format!("the API server answers 403: {}", message_of(&self.json));
+        if text.contains("User \"system:anonymous\"") {
+            return text + "; the request had no credentials, so check the context's user in the kubeconfig";
+        }
         // A quota, a policy or a namespace that is being deleted give 403 too.
         if text.contains(" cannot ") {
             text += &format!(

@@ -1,7 +1,7 @@
 //! The YAML of a kubeconfig as JSON values. Other programs write these files, so this accepts more than the reader of
-//! fencegate's own configuration does: tags, and several documents.
+//! fencegate's own configuration does: tags, several documents, and loose indentation.
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use granit_parser::{Event, Options, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
 /// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
@@ -12,14 +12,15 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
         anchors: Vec::new(),
         bytes_left: BYTES_MAX,
     };
-    let mut roots = Vec::new();
-    for (at, event) in Parser::new_from_str(text).enumerate() {
+    let (mut roots, mut options) = (Vec::new(), Options::default());
+    options.set_emit_comments(false);
+    for (at, event) in Parser::new_from_str_with_options(text, options).enumerate() {
         let (event, _) = event.ok()?;
         match event {
-            Event::DocumentStart(_) => roots.push(at + 1),
+            Event::DocumentStart(..) => roots.push(at + 1),
             Event::Scalar(_, _, id @ 1.., _)
-            | Event::SequenceStart(id @ 1.., _)
-            | Event::MappingStart(id @ 1.., _) => {
+            | Event::SequenceStart(_, id @ 1.., _)
+            | Event::MappingStart(_, id @ 1.., _) => {
                 reader.anchors.resize(id + 1, at);
             }
             _ => {}

@@ -83,6 +83,12 @@ fn rights(cluster: &Kubernetes) {
         &cluster.kubeconfig_with("stranger", &json!({ "token": "hunter2" })),
     );
     assert_ends(hold(&stranger, &[], "true"), 125, &["401"]);
+    let mistyped = cluster.kubeconfig_with("mistyped", &json!({ "tokn": "hunter2" }));
+    assert_ends(
+        hold(&url_with("least", &mistyped), &[], "true"),
+        125,
+        &["no credentials"],
+    );
 }
 
 fn certificates(cluster: &Kubernetes) {
