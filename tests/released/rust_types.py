@@ -3,7 +3,7 @@
     rust_types.py                  compares; the exit code is 1 after a difference
     rust_types.py --record FILE    writes the snapshot of this checkout
 
-It asks clippy for the checked dependencies, so it compiles nothing after CI's lints. Then it calls rustdoc itself:
+It asks cargo for the dependencies as .ci/lint does, so it compiles nothing after the lints. Then it calls rustdoc itself:
 JSON needs RUSTC_BOOTSTRAP, and cargo would build many dependencies again if it saw this variable.
 """
 
@@ -20,14 +20,15 @@ from rust_items import HAS, Items
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-CLIPPY = "clippy --locked --lib --tests --message-format json-render-diagnostics -- -D warnings"
+# As in .ci/lint.
+VERB = "build" if os.environ.get("RUSTC_WORKSPACE_WRAPPER") == "clippy-driver" else "clippy"
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--record", type=Path, metavar="FILE")
     record = parser.parse_args().record
-    library = this_library(cargo(CLIPPY))
+    library = this_library(cargo(f"{VERB} --locked --lib --tests --message-format json-render-diagnostics"))
     if record:
         record.write_text(written(facts(*library)))
         return 0
@@ -50,19 +51,23 @@ def cargo(arguments):
 
 
 def this_library(messages):
-    """rustdoc's JSON, the features, and the versions of the dependencies. `messages` come from cargo's check."""
+    """rustdoc's JSON, the features, and the versions of the dependencies. `messages` come from cargo."""
     [metadata] = cargo("metadata --locked --format-version 1 --filter-platform host-tuple")
     packages = {it["id"]: it for it in metadata["packages"]}
     package = packages[metadata["resolve"]["root"]]
     node = next(it for it in metadata["resolve"]["nodes"] if it["id"] == package["id"])
     environment = {f"CARGO_PKG_{key.upper()}": package[key] for key in ("name", "version", "description")}
-    files = {}
+    built = []
     for message in messages:
         if message["reason"] == "build-script-executed" and message["package_id"] == package["id"]:
             environment |= dict(message["env"])
-        # A crate that a build script uses is there once more, with an .rlib as its first file.
-        elif message["reason"] == "compiler-artifact" and message["filenames"][0].endswith((".rmeta", ".so")):
-            files[message["package_id"]] = Path(message["filenames"][0])
+        elif message["reason"] == "compiler-artifact" and not message["profile"]["test"]:
+            kinds = set(message["target"]["kind"]) - {"bin", "custom-build"}
+            built += [(message["package_id"], Path(message["filenames"][-1]))] if kinds else []
+    # A crate that a build script uses may be there twice. The library names the one that it uses.
+    listing = ["rustc", "-Zls=root", dict(built)[package["id"]]]
+    used = subprocess.check_output(listing, env=os.environ | {"RUSTC_BOOTSTRAP": "1"}, text=True).split()
+    files = {crate: file for crate, file in built if file.stem.removeprefix("lib") in used}
     flags = [f'--cfg=feature="{name}"' for name in node["features"]]
     flags += [f"--extern={it['name']}={files[it['pkg']]}" for it in node["deps"] if it["pkg"] in files]
     flags += {f"-Ldependency={file.parent}" for file in files.values()}
