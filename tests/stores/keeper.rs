@@ -687,7 +687,7 @@ fn what_began_before_a_lapse_is_over_with_it_although_the_ownership_is_regained(
     let mut sent = keeper
         .quick(&ask_for_orders(1), true)
         .unwrap()
-        .settles_after(SETTLE_AFTER);
+        .settles_after(Duration::from_secs(2));
     sent.commit().unwrap();
     let wakes = Arc::new(WakeCounter::default());
     let waker = Waker::from(Arc::clone(&wakes));
