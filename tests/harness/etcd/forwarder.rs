@@ -45,7 +45,9 @@ impl Forwarder {
         let callers = incoming(listener);
         std::thread::spawn(move || {
             for client in callers {
-                if *acceptor.mode.lock().unwrap() == Mode::Cut {
+                // Locked until the connection is listed, so that a cut finds it.
+                let mode = acceptor.mode.lock().unwrap();
+                if *mode == Mode::Cut {
                     continue;
                 }
                 if let Ok(server) = TcpStream::connect(("127.0.0.1", port)) {
