@@ -11,7 +11,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::client::Client;
 use super::credentials::{Config, Source};
-use super::kubeconfig::{User, data_or_file, is_true};
+use super::kubeconfig::{User, data_or_file};
 use super::plugin::Plugin;
 use super::record::is_namespace;
 use crate::locks::Trouble;
@@ -165,12 +165,10 @@ fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Clie
         contents.0.extend(pem.map(|pem| (role, name.into(), Ok(pem))));
     }
     let name = Some(&*cluster.tls_server_name).filter(|name| !name.is_empty());
-    let tls = ClientTls::of_contents(contents, name, !is_true(&cluster.insecure_skip_tls_verify)).map_err(
-        |unfit| {
-            let what = unfit.what.replace("cert_file", "client-certificate");
-            what.replace("ca_file", "certificate-authority")
-        },
-    )?;
+    let tls = ClientTls::of_contents(contents, name, !cluster.insecure_skip_tls_verify).map_err(|unfit| {
+        let what = unfit.what.replace("cert_file", "client-certificate");
+        what.replace("ca_file", "certificate-authority")
+    })?;
     Ok(Client::new(server, Some(tls)))
 }
 

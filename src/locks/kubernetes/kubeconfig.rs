@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 use serde_json::Value;
 
 use super::yaml;
@@ -48,7 +48,8 @@ pub(super) struct Cluster {
     pub(super) certificate_authority: String,
     pub(super) certificate_authority_data: String,
     pub(super) tls_server_name: String,
-    pub(super) insecure_skip_tls_verify: String,
+    #[serde(deserialize_with = "boolean")]
+    pub(super) insecure_skip_tls_verify: bool,
     pub(super) proxy_url: String,
     pub(super) extensions: Vec<Named>,
 }
@@ -80,7 +81,8 @@ pub(super) struct Exec {
     pub(super) command: String,
     pub(super) args: Vec<String>,
     pub(super) env: Vec<Named>,
-    pub(super) provide_cluster_info: String,
+    #[serde(deserialize_with = "boolean")]
+    pub(super) provide_cluster_info: bool,
 }
 
 impl Kubeconfig {
@@ -136,6 +138,10 @@ pub(super) fn data_or_file(key: &str, data: &str, file: &str) -> io::Result<Opti
     bytes.map(Some).map_err(io::Error::other)
 }
 
-pub(super) fn is_true(word: &str) -> bool {
-    matches!(&*word.to_ascii_lowercase(), "true" | "yes" | "y" | "on")
+fn boolean<'d, D: Deserializer<'d>>(word: D) -> Result<bool, D::Error> {
+    match &*String::deserialize(word)?.to_ascii_lowercase() {
+        "true" | "yes" | "y" | "on" => Ok(true),
+        "false" | "no" | "n" | "off" | "" => Ok(false),
+        _ => Err(de::Error::custom("neither true nor false")),
+    }
 }

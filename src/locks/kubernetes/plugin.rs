@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::credentials::Config;
-use super::kubeconfig::{Exec, is_true};
+use super::kubeconfig::Exec;
 use crate::locks::Trouble;
 use crate::locks::exec::output_of;
 
@@ -78,10 +78,10 @@ impl Issued {
 fn command(exec: &Exec, config: &Config) -> Command {
     let mut about =
         json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
-    if is_true(&exec.provide_cluster_info) {
+    if exec.provide_cluster_info {
         let (cluster, mut extensions) = (&config.cluster, config.cluster.extensions.iter());
         let own = extensions.find(|named| named.name == "client.authentication.k8s.io/exec");
-        let skips = is_true(&cluster.insecure_skip_tls_verify);
+        let skips = cluster.insecure_skip_tls_verify;
         let authorities = config.authorities.as_ref().map(|pem| BASE64_STANDARD.encode(pem));
         for (key, value) in [
             ("server", json!(cluster.server)),

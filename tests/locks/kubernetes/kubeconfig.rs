@@ -238,6 +238,14 @@ fn a_wrong_kubeconfig_sends_nothing_and_shows_no_secret() {
             kubeconfig(TRUST, "token: a, token: hunter2"),
             "no valid kubeconfig",
         ),
+        (
+            cluster(&format!("{TRUST}, insecure-skip-tls-verify: ture")),
+            "no valid kubeconfig",
+        ),
+        (
+            kubeconfig(TRUST, "exec: { command: a, provideClusterInfo: 1 }"),
+            "no valid kubeconfig",
+        ),
         ("a: &a [*a]".into(), "no valid kubeconfig"),
         (
             format!("k: &a0 {}\n{}", "x".repeat(999), growing.collect::<String>()),
