@@ -36,8 +36,16 @@ fn nightly(etcd: &Etcd) -> String {
     etcd.endpoint(0).replace("http://", "etcd://") + "/nightly"
 }
 
+/// Runs the command to its end. `hold` can wait for a lock for ever, so it is killed after five minutes.
 pub fn run(mut command: Command) -> (i32, String) {
-    let output: Output = command.output().unwrap();
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let (pid, (sender, ended)) = (child.id().cast_signed(), std::sync::mpsc::channel());
+    std::thread::spawn(move || sender.send(child.wait_with_output().unwrap()));
+    let output: Output = ended.recv_timeout(Duration::from_secs(300)).unwrap_or_else(|_| {
+        send_signal(pid, libc::SIGKILL);
+        panic!("{command:?} doesn't end")
+    });
     let printed = [output.stdout, output.stderr].concat();
     (
         output.status.code().expect("a signal killed the process"),
