@@ -18,11 +18,15 @@ for_both!(
 fn session_outlasts_the_retirement_of_its_gate(db: &Database) {
     let scene = Scene::new(db);
     let old = scene.old_gate("all");
-    let alive = scene.key_below("all:alive/");
+    let lease = scene.etcd.control().lease_of(&scene.key_below("all:alive/"));
     let new = scene.new_gate();
     let lock = scene.lose_answer(&old);
     old.signal(libc::SIGSTOP);
-    scene.etcd.control().revoke_lease_of(&alive);
+    // On a busy machine, the lease has run out by now.
+    let _has_run_out = scene
+        .etcd
+        .control()
+        .must(async |mut client| Ok(client.lease_revoke(lease).await.is_err()));
     new.wait_for_log("another gate has not stopped cleanly");
     scene.to_etcd.set(Mode::Pass);
     old.signal(libc::SIGCONT);
@@ -41,6 +45,7 @@ fn session_is_published_when_etcd_is_back(db: &Database) {
 fn holder_that_waits_already_looks_before_its_raise_ends(db: &Database) {
     let scene = Scene::new(db);
     let (old, new) = (scene.old_gate("all"), scene.new_gate());
+    scene.etcd.control().prevent_retirement(PREFIX);
     let lock = scene.lose_answer(&old);
     let holder = db.login(new.port).token(34).spawn();
     wait_until("the new holder", || waiting(&new) == 1);

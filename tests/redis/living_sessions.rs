@@ -32,6 +32,7 @@ fn session_that_was_lost_while_etcd_was_away_is_ended_before_the_new_holder_pass
     let mut old = holder(&one, 33);
     assert_eq!(old.ask("CLIENT SETNAME old"), "+OK");
     assert_eq!(old.ask("SET orders:1 first"), "+OK");
+    etcd.control().prevent_retirement("/fencegate/default/");
     to_etcd.set(Mode::Cut);
     relay.hold_open(Way::Up, 2 * PATIENCE, 1);
     assert_eq!(old.ask("SET orders:1 late"), "END");

@@ -173,6 +173,8 @@ impl Etcd {
             .args(["--heartbeat-interval", "50", "--election-timeout", "500"])
             .args(&self.setup.flags)
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
+            // Many members share the cores, and these settings save processor time.
+            .envs([("GOMAXPROCS", "1"), ("GOGC", "400")])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
@@ -413,6 +415,17 @@ impl Control {
     pub fn revoke_lease_of(&self, key: &str) {
         let lease = self.lease_of(key);
         self.must(async |mut client| client.lease_revoke(lease).await);
+    }
+
+    /// Takes the keys `all:alive/` off their leases. Otherwise a gate that is cut off is retired within 5 s.
+    #[track_caller]
+    pub fn prevent_retirement(&self, prefix: &str) {
+        let all = || Some(GetOptions::new().with_prefix());
+        let alive = self.must(async |mut client| client.get(format!("{prefix}all:alive/"), all()).await);
+        assert!(alive.count() > 0, "no gate is active below {prefix}");
+        for gate in alive.kvs() {
+            self.must(async |mut client| client.put(gate.key(), gate.value(), None).await);
+        }
     }
 
     /// Writes many keys with one value.
