@@ -87,7 +87,7 @@ def _is_ready():
 
 def daemon(name, options):
     with (SCRATCH / f"{name}.log").open("ab") as log:
-        subprocess.Popen([program(name), *options.split()], cwd=SCRATCH, env={}, stdout=log, stderr=log)
+        subprocess.Popen([program(name), *options.split()], cwd=SCRATCH, env={"GOGC": "400"}, stdout=log, stderr=log)
 
 
 def _connect():

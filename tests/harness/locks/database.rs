@@ -229,7 +229,8 @@ impl Database {
             server
                 .arg("-D")
                 .arg(&data)
-                .args(["-k", "", "-h", "127.0.0.1", "-p", &port.to_string()]);
+                .args(["-k", "", "-h", "127.0.0.1", "-p", &port.to_string()])
+                .args(super::SMALL_POSTGRES);
             server
         };
         let (kind, service) = (Kind::Postgres, Service::start(folder, port, begin));

@@ -39,6 +39,8 @@ pub struct Service {
 
 /// The password of the database users.
 pub const PASSWORD: &str = "s3cret";
+/// With the default type, a killed server would leave files in `/dev/shm`.
+const SMALL_POSTGRES: [&str; 2] = ["--shared_buffers=16MB", "--dynamic_shared_memory_type=mmap"];
 
 impl Service {
     /// PostgreSQL with a user `me` that owns a database `app`.
@@ -61,6 +63,7 @@ impl Service {
                 .arg(&data)
                 .args(["-k", "", "-h", "127.0.0.1", "-p"])
                 .arg(port.to_string())
+                .args(SMALL_POSTGRES)
                 .args(options);
             server
         };
