@@ -43,9 +43,7 @@ fn expired_logins_and_a_restart_end_nothing() {
     let keys = tempfile::tempdir().unwrap();
     for setup in [
         Setup::members(1).jwt(&keys, "2s"),
-        Setup::members(1)
-            .flag("--auth-token-ttl=1")
-            .flag("--bcrypt-cost=4"),
+        Setup::members(1).flag("--auth-token-ttl=1"),
     ] {
         let mut etcd = setup.start();
         etcd.require_login();
@@ -101,7 +99,7 @@ fn an_idle_etcd_stays_up() {
 
 #[test]
 fn refusals_and_risks_are_told_with_their_cure() {
-    let mut etcd = Setup::members(1).flag("--bcrypt-cost=4").start();
+    let mut etcd = Setup::members(1).start();
     let url = etcd.endpoint(0).replace("http", "etcd");
     let job = format!("{url}/job");
     assert_eq!(

@@ -171,10 +171,11 @@ impl Etcd {
             ])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--heartbeat-interval", "50", "--election-timeout", "500"])
+            // With the default cost, a login can take seconds on a busy machine.
+            .arg("--bcrypt-cost=4")
             .args(&self.setup.flags)
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
-            // Many members share the cores, and these settings save processor time.
-            .envs([("GOMAXPROCS", "1"), ("GOGC", "400")])
+            .env("GOGC", "400")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);

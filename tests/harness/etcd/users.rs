@@ -25,7 +25,6 @@ impl Setup {
         self.flag(&format!(
             "--auth-token=jwt,pub-key={keys}/pub,priv-key={keys}/key,sign-method=ES256,ttl={ttl}"
         ))
-        .flag("--bcrypt-cost=4")
     }
 }
 
