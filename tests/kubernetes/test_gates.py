@@ -145,7 +145,7 @@ def secrets_tls_and_a_low_port_work_as_the_pod_s_user(namespace):
 def a_gate_logs_in_to_etcd_over_tls_with_a_secret(namespace):
     namespace.secret("etcd", {"ca.crt": certificates(namespace.name)["ca.crt"], "password": "for-the-gate"})
     files, url, plain = SCRATCH / "certificates" / namespace.name, f"https://{HOST}:2479", "http://127.0.0.1:2481"
-    options = f"--data-dir=second-etcd --listen-client-urls={url},{plain} --advertise-client-urls={url}"
+    options = f"--data-dir=second-etcd --bcrypt-cost=4 --listen-client-urls={url},{plain} --advertise-client-urls={url}"
     options += f" --listen-peer-urls=http://127.0.0.1:2480 --cert-file={files}/tls.crt --key-file={files}/tls.key"
     daemon("etcd", options)
     etcdctl = ["etcdctl", f"--endpoints={plain}", "--command-timeout=60s"]
