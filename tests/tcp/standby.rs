@@ -266,6 +266,9 @@ fn an_owner_cut_off_from_etcd_ends_its_pipelines_and_waiting_commands_before_ano
     let (server, pair) = Pair::redis();
     let mut waiting = Client::holder(&pair.first, 5);
     waiting.send("BLPOP orders:2 0");
+    wait_until("the blocked command", || {
+        server.client().ask("INFO clients").contains("blocked_clients:1")
+    });
     let mut busy = Client::holder(&pair.first, 5);
     assert_eq!(busy.ask("RPUSH orders:1 5"), ":1");
     pair.etcd_connection.set(Mode::Hold);
