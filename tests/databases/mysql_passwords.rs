@@ -68,7 +68,8 @@ fn mysql2_logs_in_and_changes_its_user_under_hold() {
         return skip("mysql2 is missing: `.ci/setup` installs it");
     }
     let code = "const {V, USER, MYSQL_PWD: password} = process.env; \
-                require('mysql2/promise').createConnection({uri: V, user: USER, password}).then(async (c) => { \
+                require('mysql2/promise').createConnection({uri: V, user: USER, password, connectTimeout: 120000}) \
+                .then(async (c) => { \
                 await c.changeUser({user: USER + 'b', password}); \
                 console.log((await c.query('SELECT current_user() u'))[0][0].u); await c.end(); })";
     at_each_gate(|db, gate, has_tls| {

@@ -175,6 +175,10 @@ fn mariadb_client_is_fenced_with_tls_on_any_side() {
 pub fn with_tls(mut setup: Setup, certificate: Option<&str>, to_server: bool) -> Setup {
     setup.listener.extend(certificate.map(|name| PKI.listener(name)));
     setup.upstream.extend(to_server.then(|| PKI.upstream()));
+    // Before a server with TLS, a login may wait while the gate makes an RSA key. That takes a random time, and many
+    // seconds without optimisation.
+    let limits = "limits: { login_timeout: 2m }";
+    setup.listener.extend(to_server.then(|| limits.into()));
     setup
 }
 

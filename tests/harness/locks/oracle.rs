@@ -27,6 +27,8 @@ impl Service {
             server.args(["--no-defaults", "--bind-address=127.0.0.1", "--mysqlx=OFF"]);
             server.args(["--innodb-redo-log-capacity=16M", "--innodb-doublewrite=OFF"]);
             server.args(["--innodb-flush-method=nosync", "--skip-name-resolve"]);
+            // A login may wait for the RSA key of a gate that is not optimised.
+            server.arg("--connect-timeout=120");
             server.args([
                 format!("--datadir={path}/data"),
                 format!("--socket={path}/socket"),
