@@ -1,5 +1,6 @@
 //! Small types that all other modules use: tokens, reasons, clocks, buffers. Nothing here does I/O.
 
+pub(crate) mod addresses;
 pub mod atomic;
 pub mod buf;
 pub mod cert;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::across::check_across;
@@ -61,7 +61,18 @@ pub struct Listener {
     pub upstream: Upstream,
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
+    /// Set when all listeners are read.
+    all_binds: OnceLock<Arc<[SocketAddr]>>,
     places: Places,
+}
+
+impl Listener {
+    /// The addresses of all listeners of its configuration, and that of the admin API.
+    pub(crate) fn all_binds(&self) -> &[SocketAddr] {
+        self.all_binds
+            .get()
+            .map_or(std::slice::from_ref(&self.bind), |all| all)
+    }
 }
 
 /// A backend.
@@ -192,6 +203,7 @@ impl ListenerKeys {
             tls,
             upstream,
             sentinels: sentinels.filter(|_| url.names_several()),
+            all_binds: OnceLock::new(),
             places: self.places.clone(),
         }))
     }
@@ -287,6 +299,14 @@ pub(super) fn read<S>(
     }
     check_names(reader, &listeners);
     check_addresses(reader, &listeners, admin);
+    let binds: Arc<[SocketAddr]> = listeners
+        .iter()
+        .map(|one| one.listener.bind)
+        .chain(admin)
+        .collect();
+    for one in &listeners {
+        one.listener.all_binds.get_or_init(|| Arc::clone(&binds));
+    }
     let origins: Vec<_> = listeners.iter().flat_map(|one| &one.fences).collect();
     check_across(reader, &origins);
     Some(listeners)

@@ -6,6 +6,7 @@
 pub mod aws_chunked;
 pub mod conversation;
 pub mod delete_objects;
+pub(crate) mod destination;
 pub mod http1;
 pub mod mysql;
 pub mod postgres;

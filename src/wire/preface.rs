@@ -1,12 +1,13 @@
 //! The line that a client can put in front of a plain connection: `FENCE resource token\n`, or `FENCE
 //! resource\n` if the client holds no token. The result is the same however the bytes are split. Behind the
-//! token may stand `LOCK name`, `TOKENS list` and `HOLDER text`.
+//! token may stand `LOCK name`, `TOKENS list` and `HOLDER text`, and at the end a destination.
 //!
 //! There is one space between the words, and none around them. So a resource whose name has a space or a
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
 //! are no preface.
 
 pub use super::Malformed;
+use super::destination::Destination;
 use crate::base::Labels;
 
 /// What the line begins with.
@@ -37,18 +38,29 @@ pub enum Begins<'a> {
 /// # Errors
 /// [`Malformed`] for bytes that begin as a preface and can't become one.
 pub fn parse(bytes: &[u8], max: usize) -> Result<Begins<'_>, Malformed> {
-    parse_with_labels(bytes, max).map(|(begins, _)| begins)
+    match parse_with_rest(bytes, max)? {
+        // The caller would ignore it.
+        (_, rest) if rest.destination.is_some() => Err(WRONG),
+        (begins, _) => Ok(begins),
+    }
+}
+
+/// What a line says behind its token.
+#[derive(Default)]
+pub(crate) struct Rest {
+    pub(crate) labels: Labels,
+    pub(crate) destination: Option<Destination>,
 }
 
 /// [`parse`], and what the line says behind its token.
-pub(crate) fn parse_with_labels(bytes: &[u8], max: usize) -> Result<(Begins<'_>, Labels), Malformed> {
+pub(crate) fn parse_with_rest(bytes: &[u8], max: usize) -> Result<(Begins<'_>, Rest), Malformed> {
     if bytes.iter().zip(WORD).any(|(came, wanted)| came != wanted) {
-        return Ok((Begins::Otherwise, Labels::default()));
+        return Ok((Begins::Otherwise, Rest::default()));
     }
     let window = &bytes[..bytes.len().min(max)];
     let Some(end) = memchr::memchr(b'\n', window) else {
         return match bytes.len() < max {
-            true => Ok((Begins::Unclear, Labels::default())),
+            true => Ok((Begins::Unclear, Rest::default())),
             false => Err(Malformed("the preface is longer than max_header_bytes")),
         };
     };
@@ -56,17 +68,21 @@ pub(crate) fn parse_with_labels(bytes: &[u8], max: usize) -> Result<(Begins<'_>,
     let words = words.strip_suffix(b"\r").unwrap_or(words);
     let words = std::str::from_utf8(words).map_err(|_| Malformed("the preface is not UTF-8"))?;
     let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_control);
-    let mut words = words.split(' ');
+    let (before, destination) = Destination::split_off(words).unzip();
+    let mut words = before.unwrap_or(words).split(' ');
     if !words.clone().all(is_word) {
         return Err(WRONG);
     }
     let (resource, token) = (words.next().ok_or(WRONG)?, words.next());
     let labels = Labels::read(words.map(str::as_bytes)).ok_or(WRONG)?;
-    Ok((Begins::With(Preface { resource, token }, end + 1), labels))
+    Ok((
+        Begins::With(Preface { resource, token }, end + 1),
+        Rest { labels, destination },
+    ))
 }
 
 const WRONG: Malformed = Malformed(
-    "the preface is not FENCE, a resource and a token with one space between them; only LOCK, TOKENS and HOLDER may follow, each once with its value",
+    "the preface is not FENCE, a resource and a token with one space between them; only LOCK, TOKENS and HOLDER may follow, each once with its value, and then TO with IP:PORT",
 );
 
 #[cfg(test)]

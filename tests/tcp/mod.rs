@@ -1,6 +1,7 @@
 //! Tests of the TCP gate, which fences whole connections, and of a protocol that is added outside of the
 //! crate.
 
+mod destinations;
 mod lock_names;
 mod own_protocol;
 mod paused_store;

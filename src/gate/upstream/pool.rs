@@ -5,6 +5,7 @@
 //! because each connection is an open file.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use super::route::{Registration, Route};
 use super::silence::SilenceWatch;
 use super::{AGE_MAX, Conn};
 use crate::base::Buf;
-use crate::config::{Listener, Upstream};
+use crate::config::{Listener, Target, Upstream};
 use crate::marks::keeper::Flight;
 use crate::net::Stream;
 use crate::observe::Pace;
@@ -293,6 +294,19 @@ impl Pool {
     pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Pool {
         let route = route.cloned();
         Pool { route, ..self }
+    }
+
+    /// For connections to this address, which count towards the same limit.
+    pub(crate) fn at(&self, address: SocketAddr) -> Pool {
+        let (mut upstream, host, port) = (self.upstream.clone(), address.ip().to_string(), address.port());
+        upstream.url.target = Target::Tcp { host, port };
+        Pool {
+            listener: Arc::clone(&self.listener),
+            upstream,
+            route: None,
+            slots: Arc::clone(&self.slots),
+            idle: Arc::default(),
+        }
     }
 
     /// For a protocol that begins without TLS, and then calls [`Conn::start_tls`].

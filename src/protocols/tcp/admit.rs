@@ -3,20 +3,24 @@
 
 use std::sync::Arc;
 
+use tokio::time::timeout;
+
 use super::admitted::Admitted;
 use super::opening::Opening;
 use super::session::Session;
 use super::{ProxyProtocol, Settings, Subject};
 use crate::base::{Buf, Reason};
 use crate::decide::rules::Sender;
+use crate::decide::rules::verdict::Verdict;
 use crate::gate::OpenSession;
 use crate::gate::admission::{self, Entrance, Refusal, asks_of};
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::{Cut, Flight, Keeper, Lost};
-use crate::net::{Alarm, Stream};
+use crate::net::{Alarm, Stream, linger};
 use crate::observe::events::Actor;
 use crate::observe::paced;
 use crate::observe::statement::Stated;
+use crate::wire::destination::{Answer, Destination};
 use crate::wire::proxy;
 
 impl Subject<'_> {
@@ -24,12 +28,21 @@ impl Subject<'_> {
     pub async fn serve(mut self, opening: Opening) {
         let keeper = self.gate.current_keeper.get();
         let open = self.judge(&opening);
-        let entered = self.enter(&keeper, &opening).await;
+        let asked = opening.destination();
+        let entered = self.enter(&keeper, &opening, asked).await;
         let (client, addresses, inbox) = opening.begin();
-        let (flight, conn) = match entered {
+        let (flight, conn, answer) = match entered {
             Ok(entered) => entered,
+            Err(refusal) if asked.is_some() => {
+                drop(open);
+                return self.refuse_with_reason(client, &refusal).await;
+            }
             Err(refusal) => return self.gate.refuse(Some(client), self.who, &self.stated, &refusal),
         };
+        let mut reply = Buf::default();
+        if asked.is_some() {
+            reply.end().extend_from_slice(answer.line().as_bytes());
+        }
         let outbox = match self.gate.settings.keys.upstream.proxy_protocol {
             ProxyProtocol::None => inbox,
             ProxyProtocol::V2 => {
@@ -39,9 +52,19 @@ impl Subject<'_> {
                 outbox
             }
         };
-        Session::new((&self, &open), client, conn, flight, outbox)
+        Session::new((&self, &open), client, conn, flight, (outbox, reply))
             .run()
             .await;
+    }
+
+    async fn refuse_with_reason(&self, mut client: Stream, refusal: &Refusal) {
+        self.gate.refuse(None, self.who, &self.stated, refusal);
+        let line = Answer::Refused(format!("{}: {}", refusal.reason.as_str(), refusal.detail)).line();
+        let tell = async {
+            let _client_has_left = client.write_all(line.as_bytes()).await;
+            linger::close(client, &mut Alarm::default()).await;
+        };
+        let _late = timeout(self.gate.settings.keys.limits.header_timeout, tell).await;
     }
 
     /// Extracts the claims of the session, and makes it known to later reloads.
@@ -66,8 +89,14 @@ impl Subject<'_> {
         &self,
         keeper: &'k Arc<Keeper>,
         opening: &Opening,
-    ) -> Result<(Flight<'k>, Conn), Refusal> {
+        asked: Option<Destination>,
+    ) -> Result<(Flight<'k>, Conn, Answer), Refusal> {
         let (gate, rule) = (self.gate, &self.gate.settings.rule);
+        let node = match self.scratch.claims.verdict() {
+            // A client that the rule refuses doesn't learn which nodes there are.
+            Verdict::Refuse(_) => None,
+            _ => gate.node(asked).await?,
+        };
         let entrance = Entrance {
             decisions: gate.counters(),
             wait_limit: &gate.wait_limit,
@@ -97,8 +126,20 @@ impl Subject<'_> {
         let raised = entered.raised.then_some(rule.drain_timeout);
         let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
         let keeper = gate.current_keeper.get();
-        let conn = admission::connect(self.pool, &flight, raised, &self.scratch, &keeper).await?;
-        Ok((flight, conn))
+        let to_node = node.map(|node| self.pool.at(node));
+        let conn = admission::connect(
+            to_node.as_ref().unwrap_or(self.pool),
+            &flight,
+            raised,
+            &self.scratch,
+            &keeper,
+        )
+        .await?;
+        Ok((
+            flight,
+            conn,
+            node.map_or(Answer::Elsewhere, |_| Answer::Connected),
+        ))
     }
 
     // ---- the end of a session under way

@@ -3,10 +3,13 @@
 //!
 //! [`serve`] reads what the client sends first (`opening.rs`), compares the tokens, waits and connects
 //! (`admit.rs`), and then relays the bytes (`session.rs`). The gate can't answer in a protocol that it
-//! doesn't know: a refused client is reset, and the log says why.
+//! doesn't know: a refused client is reset, and the log says why. Only a client that asks for a node
+//! (`destination.rs`) gets an answer.
 
 mod admit;
 mod admitted;
+mod backend;
+mod destination;
 mod explain;
 mod opening;
 mod session;
@@ -17,13 +20,14 @@ use std::sync::Arc;
 
 use tokio::net::TcpStream;
 
+pub use self::backend::ProxyProtocol;
 use self::opening::{Failed, Opening};
-pub use self::settings::{Limits, ProxyProtocol, Settings, TcpKeys};
+pub use self::settings::{Limits, Settings, TcpKeys};
 use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader};
 use crate::decide::rules::{Scratch, TcpRule};
 use crate::gate::admission::{self, Refusal};
-use crate::gate::upstream::Pool;
+use crate::gate::upstream::{Amiss, Pool};
 use crate::gate::{self, Asked, CurrentGate, Origin, Protocol};
 use crate::net::Stream;
 use crate::observe::statement::Stated;
@@ -61,6 +65,10 @@ impl Protocol for Tcp {
 
     fn core(gate: &Gate) -> Pool {
         gate.pool()
+    }
+
+    async fn probe(gate: &Gate) -> Result<(), Amiss> {
+        gate.probe_backend().await
     }
 
     /// A session ends under the gate that it began with.

@@ -11,6 +11,7 @@ use crate::decide::rules;
 use crate::gate::admission::Refusal;
 use crate::gate::{Origin, read_proxy_header};
 use crate::net::Stream;
+use crate::wire::destination::Destination;
 use crate::wire::preface::{self, Begins};
 use crate::wire::proxy::{Addresses, Header};
 
@@ -105,11 +106,17 @@ impl Opening {
         let header = Header::parse(&self.header, self.max).ok().flatten();
         let tlvs: SmallVec<[(u8, &[u8]); 8]> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
         let line = &self.inbox.filled()[..self.preface];
-        let (preface, labels) = match preface::parse_with_labels(line, self.max) {
-            Ok((Begins::With(line, _), labels)) => (Some((line.resource, line.token)), labels),
+        let (preface, labels) = match preface::parse_with_rest(line, self.max) {
+            Ok((Begins::With(line, _), rest)) => (Some((line.resource, line.token)), rest.labels),
             Ok((Begins::Unclear | Begins::Otherwise, _)) | Err(_) => (None, Labels::default()),
         };
         look(&rules::Opening { tlvs: &tlvs, preface }, labels)
+    }
+
+    /// The node that the preface asks for.
+    pub(super) fn destination(&self) -> Option<Destination> {
+        let line = &self.inbox.filled()[..self.preface];
+        preface::parse_with_rest(line, self.max).ok()?.1.destination
     }
 
     /// The client, its address and the one that it has connected to, and the bytes of its session that have
@@ -138,7 +145,10 @@ async fn read_preface(
     inbox: &mut Buf,
 ) -> Result<usize, Option<&'static str>> {
     loop {
-        match preface::parse(inbox.filled(), max).map_err(|malformed| Some(malformed.0))? {
+        match preface::parse_with_rest(inbox.filled(), max)
+            .map_err(|malformed| Some(malformed.0))?
+            .0
+        {
             Begins::With(_, len) => return Ok(len),
             Begins::Otherwise => return Ok(0),
             Begins::Unclear => {}

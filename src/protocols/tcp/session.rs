@@ -100,13 +100,13 @@ impl Stop {
 const BUSY_MAX: u32 = 16;
 
 impl<'a, 'k> Session<'a, 'k> {
-    /// A session that begins now. The bytes in `outbox` go to the backend first.
+    /// A session that begins now. The bytes in `outbox` go to the backend first, and those in `reply` to the client.
     pub fn new(
         (subject, open): (&'a Subject<'a>, &'a OpenSession<Settings>),
         mut client: Stream,
         conn: Conn,
         flight: Flight<'k>,
-        outbox: Buf,
+        (outbox, reply): (Buf, Buf),
     ) -> Self {
         // If this process is killed, the client must not take that for an end in order.
         client.reset_on_drop();
@@ -118,7 +118,7 @@ impl<'a, 'k> Session<'a, 'k> {
             conn,
             flight: Some(flight),
             outbox: outbox.into(),
-            reply: RelayBuf::default(),
+            reply: reply.into(),
             up: Up::Open,
             down: Down::Open,
             watch: None,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use super::backend::{BackendKeys, ProxyProtocol};
 use crate::config::{
-    Choice, Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional,
-    Placed, Places, Positive, ReadRule, Reader, TcpUrl, TermKeys, Tlv, True, UpstreamKeys, accept_proxy,
-    build_rules, fences_of,
+    Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional, Placed,
+    Places, Positive, ReadRule, Reader, TermKeys, Tlv, True, accept_proxy, build_rules, fences_of,
 };
 use crate::decide::rules::{Action, Former, TcpFence, TcpResource, TcpRule, TcpToken};
-use crate::{scalars, section, words};
+use crate::{scalars, section};
 
 /// The checked keys of a listener of raw TCP.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ section! {
     pub struct TcpKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The backend.
-        upstream: TcpUpstreamKeys,
+        upstream: BackendKeys,
         /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, as the rule needs
         /// it.
         accept_proxy: Optional<Flag> => "true",
@@ -34,20 +34,6 @@ section! {
         limits: Limits = "{}",
         /// The one rule that all sessions fall under.
         rules: List<RuleKeys> => "[{ name: db, resource: db/main, token: { proxy_tlv: 0xE1 } }]",
-    }
-}
-
-section! {
-    /// The backend.
-    pub struct TcpUpstreamKeys = "an upstream" {
-        /// The backend's address: tcp://HOST:PORT or unix:/PATH.
-        url: TcpUrl => "tcp://127.0.0.1:7000",
-        /// How long what a session sent may still take effect once its connection is lost. A session that is
-        /// cut waits as long for the backend to close its side.
-        settle_after: Positive = "60s",
-        /// v2 tells the backend the client's address in a PROXY header.
-        proxy_protocol: Choice<ProxyProtocol> = "none",
-        ..shared: UpstreamKeys,
     }
 }
 
@@ -107,19 +93,6 @@ section! {
         preface: Optional<True> => "true",
         ..form: FormatKeys,
     }
-}
-
-/// Whether a backend is told the client's address.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ProxyProtocol {
-    /// It is not.
-    None,
-    /// In a PROXY header of version 2, without TLVs.
-    V2,
-}
-
-words! {
-    ProxyProtocol: "none" => ProxyProtocol::None, "v2" => ProxyProtocol::V2;
 }
 
 scalars! {
@@ -264,6 +237,7 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
         fences.truncate(keys.rules[0].fences.len());
     }
     let rule = rules.into_iter().next()?;
+    backend.check_rule(reader, &rule, &keys.rules[0].terms.places);
     let accept_proxy = accept_proxy(reader, &keys.places, keys.accept_proxy, rule.reads_tlvs());
     Some(Configured {
         listener,

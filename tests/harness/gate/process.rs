@@ -132,7 +132,7 @@ impl Setup {
         };
         format!(
             "version: 1\nstore: {}\nadmin: {{ bind: \"127.0.0.1:{}\"{} }}\n\
-             {}listeners:\n  - name: store\n    bind: \"{}:{}\"\n    upstream:\n      url: \"{}\"\n      settle_after: {}\n\
+             {}listeners:\n  - name: store\n    bind: \"{}:{}\"\n    upstream:\n{}      settle_after: {}\n\
              {}{}    rules:{}",
             self.store,
             gate.admin,
@@ -145,9 +145,12 @@ impl Setup {
                 },
             self.host,
             gate.listens,
-            self.url
-                .replace("{host}", &self.host)
-                .replace("{port}", &gate.backend.to_string()),
+            match &*self.url {
+                "" => String::new(),
+                url => format!("      url: \"{url}\"\n")
+                    .replace("{host}", &self.host)
+                    .replace("{port}", &gate.backend.to_string()),
+            },
             self.settle_after,
             indented(&self.upstream, "      "),
             indented(&self.listener, "    "),

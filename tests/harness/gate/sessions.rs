@@ -26,6 +26,18 @@ pub const BY_PREFACE: &str = r#"
         token: { preface: true }
 "#;
 
+/// All sessions have one resource.
+pub const FIXED: &str = r#"
+      - name: fixed
+        resource: cluster
+        token: { preface: true }
+"#;
+
+/// The setup of a gate with these `destinations`.
+pub fn cluster(nodes: &str) -> Setup {
+    tcp(FIXED).url("").upstream(&format!("destinations: [{nodes}]"))
+}
+
 /// The setup of a gate for raw TCP.
 pub fn tcp(rules: &str) -> Setup {
     Setup::rules(rules)

@@ -1,0 +1,142 @@
+//! A set of TCP addresses with one port, as `hold --catch` and `upstream.destinations` take it.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use ipnet::IpNet;
+
+/// `HOST:PORT`, `CIDR:PORT` or `*:PORT`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Addresses {
+    pub(crate) hosts: Hosts,
+    pub(crate) port: u16,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Hosts {
+    Ip(IpAddr),
+    /// In lower case.
+    Name(String),
+    /// It has more than one address.
+    Network(IpNet),
+    Any,
+}
+
+impl Addresses {
+    /// `None` if the text has another form.
+    pub(crate) fn read(text: &str) -> Option<Addresses> {
+        let (hosts, port) = text.trim().rsplit_once(':')?;
+        // Without brackets, the last group of an IPv6 address would be taken for its port.
+        if hosts.contains(':') && !hosts.contains([']', '/']) {
+            return None;
+        }
+        Some(Addresses {
+            hosts: Hosts::read(hosts)?,
+            port: port.parse().ok().filter(|port| *port != 0)?,
+        })
+    }
+
+    /// Whether it has this [`canonical`] address. A name has none, because nothing is resolved here.
+    pub(crate) fn contains(&self, address: SocketAddr) -> bool {
+        self.port == address.port()
+            && match &self.hosts {
+                Hosts::Ip(ip) => *ip == address.ip(),
+                Hosts::Name(_) => false,
+                Hosts::Network(network) => network.contains(&address.ip()),
+                Hosts::Any => true,
+            }
+    }
+
+    pub(crate) fn name(&self) -> Option<&str> {
+        match &self.hosts {
+            Hosts::Name(name) => Some(name),
+            Hosts::Ip(_) | Hosts::Network(_) | Hosts::Any => None,
+        }
+    }
+
+    /// Whether it is `HOST:PORT`.
+    pub(crate) fn is_one_host(&self) -> bool {
+        matches!(self.hosts, Hosts::Ip(_) | Hosts::Name(_))
+    }
+}
+
+impl Hosts {
+    fn read(text: &str) -> Option<Hosts> {
+        let bare = match text.strip_prefix('[') {
+            Some(rest) => rest.split_once(']').map(|(ip, len)| format!("{ip}{len}"))?,
+            None => text.to_owned(),
+        };
+        if let Ok(network) = bare.parse().or_else(|_| bare.parse::<IpAddr>().map(IpNet::from)) {
+            return Hosts::of(network);
+        }
+        // A resolver would read `10.1` as an address.
+        let is_name = text.contains(|sign: char| sign.is_ascii_alphabetic())
+            && text
+                .chars()
+                .all(|sign| sign.is_ascii_alphanumeric() || "-._".contains(sign));
+        match text {
+            "*" => Some(Hosts::Any),
+            _ => is_name.then(|| Hosts::Name(text.to_ascii_lowercase())),
+        }
+    }
+
+    fn of(network: IpNet) -> Option<Hosts> {
+        let free_bits = network.max_prefix_len() - network.prefix_len();
+        let ip = network.network().to_canonical();
+        Some(match free_bits {
+            0 => Hosts::Ip(canonical((ip, 0).into()).ip()),
+            _ => Hosts::Network(IpNet::new(ip, IpNet::from(ip).prefix_len() - free_bits).ok()?),
+        })
+    }
+}
+
+impl fmt::Display for Addresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let port = self.port;
+        match &self.hosts {
+            Hosts::Ip(ip) => SocketAddr::new(*ip, port).fmt(f),
+            Hosts::Name(name) => write!(f, "{name}:{port}"),
+            Hosts::Network(network) => write!(f, "{network}:{port}"),
+            Hosts::Any => write!(f, "*:{port}"),
+        }
+    }
+}
+
+/// The address that a connection to this one reaches: IPv4 is not inside IPv6, and `0.0.0.0` is loopback.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip().to_canonical() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    SocketAddr::new(ip, address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Addresses;
+
+    #[test]
+    fn spellings_of_the_same_addresses_are_equal() {
+        for (text, clean) in [
+            (" Kafka-1.Test:9092", "kafka-1.test:9092"),
+            ("0.0.0.0:1", "127.0.0.1:1"),
+            ("[::]:1", "[::1]:1"),
+            ("[::ffff:10.0.0.1]:1", "10.0.0.1:1"),
+            ("10.0.0.1/32:1", "10.0.0.1:1"),
+            ("10.0.0.1/24:1", "10.0.0.0/24:1"),
+            ("[fd00::]/64:1", "fd00::/64:1"),
+            ("[fd00::/64]:1", "fd00::/64:1"),
+            ("::ffff:0:0/96:1", "0.0.0.0/0:1"),
+            ("*:1", "*:1"),
+        ] {
+            assert_eq!(Addresses::read(text).unwrap().to_string(), clean);
+            assert_eq!(Addresses::read(text), Addresses::read(clean));
+        }
+        for wrong in
+            "a a: :1 a:0 a:65536 a:* *.a:1 fd00::1:2 10.1:1 10.0.0.0/33:1 tcp://a:1 u@a:1 [a]:1".split(' ')
+        {
+            assert_eq!(Addresses::read(wrong), None, "{wrong}");
+        }
+    }
+}

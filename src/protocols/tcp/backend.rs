@@ -1,0 +1,166 @@
+//! The keys of `upstream`: one backend, or the nodes of a cluster.
+
+use std::time::Duration;
+
+use super::destination::is_local;
+use crate::base::addresses::{Addresses, Hosts};
+use crate::config::{
+    Choice, Form, List, Optional, Places, Positive, Reader, Target, TcpUrl, UpstreamKeys, Url,
+};
+use crate::decide::rules::{Missing, TcpResource, TcpRule};
+use crate::{scalars, section, words};
+
+section! {
+    /// The backend.
+    pub struct BackendKeys = "an upstream" => TcpUpstreamKeys {
+        /// The backend's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
+        url: Optional<TcpUrl> => "tcp://127.0.0.1:7000",
+        /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. Each session goes to the node that
+        /// its job under hold --catch has asked for.
+        destinations: Optional<List<Nodes>> => "['10.0.5.0/24:9092']",
+        /// How long what a session sent may still take effect once its connection is lost. A session that is
+        /// cut waits as long for the backend to close its side.
+        settle_after: Positive = "60s",
+        /// v2 tells the backend the client's address in a PROXY header.
+        proxy_protocol: Choice<ProxyProtocol> = "none",
+        ..shared: UpstreamKeys,
+    }
+}
+
+/// The checked keys of the backend.
+#[derive(Clone, Debug)]
+pub struct TcpUpstreamKeys {
+    /// Where the keys stand.
+    pub places: Places,
+    /// The backend's address. With destinations, it names all of them, and nothing can connect to it.
+    pub url: Url,
+    /// How long what a session sent may still take effect once its connection is lost.
+    pub settle_after: Duration,
+    /// Whether the backend is told the client's address.
+    pub proxy_protocol: ProxyProtocol,
+    /// More keys of the same map.
+    pub shared: UpstreamKeys,
+    /// Empty if there is one backend.
+    pub(super) destinations: Vec<Addresses>,
+}
+
+/// Whether a backend is told the client's address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProxyProtocol {
+    /// It is not.
+    None,
+    /// In a PROXY header of version 2, without TLVs.
+    V2,
+}
+
+words! {
+    ProxyProtocol: "none" => ProxyProtocol::None, "v2" => ProxyProtocol::V2;
+}
+
+scalars! {
+    /// An entry of `destinations`.
+    Nodes(Addresses): "HOST:PORT or CIDR:PORT", "addresses", Form::Text, nodes;
+}
+
+fn nodes(text: &str) -> Result<Addresses, String> {
+    let nodes = Addresses::read(text.strip_prefix("tcp://").unwrap_or(text))
+        .ok_or("this is not HOST:PORT or CIDR:PORT, as kafka-1:9092 or 10.0.5.0/24:9092")?;
+    match nodes.hosts {
+        Hosts::Ip(_) | Hosts::Name(_) => Ok(nodes),
+        Hosts::Network(network) if network.prefix_len() > 0 => Ok(nodes),
+        Hosts::Network(_) | Hosts::Any => Err(format!(
+            "{nodes} would let clients reach every host through the gate; name the nodes, or their network"
+        )),
+    }
+}
+
+impl BackendKeys {
+    fn check(self, reader: &mut Reader) -> Option<TcpUpstreamKeys> {
+        Some(TcpUpstreamKeys {
+            url: self.url(reader)?,
+            places: self.places,
+            settle_after: self.settle_after,
+            proxy_protocol: self.proxy_protocol,
+            shared: self.shared,
+            destinations: self.destinations.unwrap_or_default(),
+        })
+    }
+
+    fn url(&self, reader: &mut Reader) -> Option<Url> {
+        let places = &self.places;
+        let Some(destinations) = &self.destinations else {
+            if self.url.is_none() {
+                let cure = "write it as url: tcp://HOST:PORT, or list the nodes of a cluster in destinations";
+                reader.problem(
+                    places.at,
+                    format!("{} lacks the key \"url\"; {cure}", places.name()),
+                );
+            }
+            return self.url.clone();
+        };
+        if let Some(key) = places.first_of(&["url", "tls"]) {
+            let message = "can't be used together with destinations, where the job chooses the node and its TLS; keep one of them";
+            reader.problem_at_key(places, key, message);
+            return None;
+        }
+        // The order means nothing, and a reload compares URLs.
+        let mut all: Vec<String> = destinations.iter().map(Addresses::to_string).collect();
+        all.sort_unstable();
+        let (scheme, host) = ("tcp", all.join(","));
+        let target = Target::Tcp { host, port: 0 };
+        Some(Url { scheme, target })
+    }
+}
+
+impl TcpUpstreamKeys {
+    /// Checks that one raise ends the older sessions to all nodes. `places` are those of the rule.
+    pub(super) fn check_rule(&self, reader: &mut Reader, rule: &TcpRule, places: &Places) {
+        if self.destinations.is_empty() {
+            return;
+        }
+        let is_fixed = rule
+            .fences
+            .iter()
+            .all(|fence| matches!(fence.resource, TcpResource::Fixed(_)));
+        for (holds, key, wanted) in [
+            (
+                is_fixed,
+                "resource",
+                "one fixed name, because the sessions to all nodes share it",
+            ),
+            (
+                rule.reads_preface(),
+                "token",
+                "{ preface: true }, because the first line names the node",
+            ),
+            (
+                rule.missing == Missing::Deny,
+                "missing",
+                "deny, or clients without a token could reach the nodes",
+            ),
+        ] {
+            if !holds {
+                reader.problem_at_key(
+                    places,
+                    key,
+                    &format!("must, with upstream.destinations, be {wanted}"),
+                );
+            }
+        }
+        let (at, path) = (self.places.key("destinations"), self.places.path("destinations"));
+        if rule.allow.is_none() {
+            let message = format!(
+                "{path}: every client that reaches the gate can reach these nodes; give the rule the key allow"
+            );
+            reader.warn(at, message);
+        }
+        for nodes in &self.destinations {
+            if matches!(nodes.hosts, Hosts::Network(network) if is_local(network.network())) {
+                let message = format!(
+                    "{path}: {nodes} has no effect; list each loopback or link-local address as IP:PORT"
+                );
+                reader.warn(at, message);
+            }
+        }
+    }
+}

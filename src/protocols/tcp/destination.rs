@@ -1,0 +1,132 @@
+//! Decides where a session may go. It runs before the token is compared, so a refused address raises nothing.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use super::Gate;
+use crate::base::Reason;
+use crate::base::addresses::{Addresses, canonical};
+use crate::config::{Target, Upstream, Url};
+use crate::gate::admission::Refusal;
+use crate::gate::upstream::{Amiss, probe};
+use crate::wire::destination::Destination;
+
+impl Gate {
+    /// The node that a session has asked for. `None` if it goes to `upstream.url`.
+    pub(super) async fn node(&self, asked: Option<Destination>) -> Result<Option<SocketAddr>, Refusal> {
+        let is_cluster = !self.destinations().is_empty();
+        let Some(Destination { address, is_only }) = asked else {
+            let detail =
+                "the session names no node, but the listener has upstream.destinations; use hold --catch";
+            return if is_cluster {
+                Err(Refusal::new(Reason::BadRequest, detail))
+            } else {
+                Ok(None)
+            };
+        };
+        let objection = match is_cluster {
+            _ if !is_cluster && self.is_backend(address).await => return Ok(Some(address)),
+            false if is_only => return Ok(None),
+            false => {
+                "is not the listener's upstream.url; for several nodes, the listener needs upstream.destinations"
+            }
+            true if self.is_own(address) => "is an address of the gate itself",
+            true if self.lists(address).await => return Ok(Some(address)),
+            true if is_local(address.ip()) => {
+                "is not in upstream.destinations, where a loopback or link-local address must stand as IP:PORT"
+            }
+            true => "is not in upstream.destinations, and no name there resolves to it",
+        };
+        Err(Refusal::new(Reason::NotAllowed, format!("{address} {objection}")))
+    }
+
+    /// Tests the one backend, or each node that is listed as `HOST:PORT`.
+    pub(super) async fn probe_backend(&self) -> Result<(), Amiss> {
+        let upstream: &Upstream = &self.listener.upstream;
+        if self.destinations().is_empty() {
+            return probe(upstream).await;
+        }
+        let nodes = self.destinations().iter().map(Addresses::to_string);
+        for url in nodes.filter_map(|node| Url::of_address(&node)) {
+            probe(&upstream.at(&url)).await.map_err(|amiss| Amiss {
+                problem: format!("{url}: {}", amiss.problem).into(),
+                advice: "; start this node, or correct upstream.destinations",
+            })?;
+        }
+        Ok(())
+    }
+
+    fn destinations(&self) -> &[Addresses] {
+        &self.settings.keys.upstream.destinations
+    }
+
+    async fn is_backend(&self, address: SocketAddr) -> bool {
+        match &self.listener.upstream.url.target {
+            Target::Tcp { host, port } => *port == address.port() && self.resolves_to(host, address).await,
+            Target::Unix { .. } => false,
+        }
+    }
+
+    async fn lists(&self, address: SocketAddr) -> bool {
+        // Whoever controls a name, or has a host in a listed network, must not reach the gate's own machine.
+        let is_exact =
+            |nodes: &Addresses| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");
+        let mut lookups = FuturesUnordered::new();
+        for nodes in self.destinations() {
+            if nodes.port != address.port() || is_local(address.ip()) && !is_exact(nodes) {
+                continue;
+            }
+            match nodes.name() {
+                Some(name) => lookups.push(self.resolves_to(name, address)),
+                None if nodes.contains(address) => return true,
+                None => {}
+            }
+        }
+        while let Some(is_found) = lookups.next().await {
+            if is_found {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn resolves_to(&self, name: &str, address: SocketAddr) -> bool {
+        let lookup = lookup_host((name, address.port()));
+        match timeout(self.listener.upstream.connect_timeout, lookup).await {
+            Ok(Ok(mut found)) => found.any(|found| canonical(found) == address),
+            Ok(Err(_)) | Err(_) => false,
+        }
+    }
+
+    /// Whether a listener of this gate, or its admin API, would take a connection to this address.
+    fn is_own(&self, address: SocketAddr) -> bool {
+        let mut binds = self
+            .listener
+            .all_binds()
+            .iter()
+            .filter(|bind| bind.port() == address.port());
+        binds.any(|bind| match bind.ip().is_unspecified() {
+            true => may_be_this_machine(address),
+            false => canonical(*bind) == address,
+        })
+    }
+}
+
+/// Whether the address is for loopback or link-local.
+pub(super) fn is_local(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local(),
+    }
+}
+
+/// Only a socket of this machine can be bound to its addresses, and be routed from there. Nothing is sent.
+fn may_be_this_machine(address: SocketAddr) -> bool {
+    let routed = UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address));
+    let code = routed.err().and_then(|error| error.raw_os_error());
+    !matches!(code, Some(libc::EADDRNOTAVAIL | libc::ENETUNREACH))
+}

@@ -1,0 +1,73 @@
+//! The end of a preface that asks for one node of a cluster, and the gate's answer to such a preface.
+//!
+//! The line ends with `TO IP:PORT`, or with `ONLY IP:PORT` if the client has no other address for this listener. A
+//! gate that doesn't know these words refuses the line. Before the backend's bytes, the gate sends one line.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use crate::base::addresses::canonical;
+
+/// The address that a job has connected to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Destination {
+    pub(crate) address: SocketAddr,
+    /// A listener with one backend may take the session, whatever address that backend has.
+    pub(crate) is_only: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Answer {
+    /// The session has begun, at the address that was asked for.
+    Connected,
+    /// It has begun at the listener's one backend, which has another address.
+    Elsewhere,
+    /// `REASON: DETAIL`
+    Refused(String),
+}
+
+impl Destination {
+    /// Splits the words of a preface into a destination, and the words before it.
+    pub(super) fn split_off(words: &str) -> Option<(&str, Destination)> {
+        let (words, address) = words.rsplit_once(' ')?;
+        let (words, keyword) = words.rsplit_once(' ')?;
+        let is_only = keyword.eq_ignore_ascii_case("only");
+        let address = canonical(address.parse().ok()?);
+        (is_only || keyword.eq_ignore_ascii_case("to")).then_some((words, Destination { address, is_only }))
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", if self.is_only { "ONLY" } else { "TO" }, self.address)
+    }
+}
+
+impl Answer {
+    /// The longest line, with its end.
+    pub(crate) const BYTES_MAX: usize = 1024;
+    pub(crate) const START: &str = "FENCE ";
+
+    pub(crate) fn read(line: &[u8]) -> Option<Answer> {
+        match str::from_utf8(line)
+            .ok()?
+            .strip_prefix(Answer::START)?
+            .strip_suffix('\n')?
+        {
+            "OK" => Some(Answer::Connected),
+            "ELSEWHERE" => Some(Answer::Elsewhere),
+            words => Some(Answer::Refused(words.strip_prefix("REFUSED ")?.to_owned())),
+        }
+    }
+
+    pub(crate) fn line(&self) -> String {
+        let mut line = Answer::START.to_owned();
+        match self {
+            Answer::Connected => line += "OK",
+            Answer::Elsewhere => line += "ELSEWHERE",
+            Answer::Refused(why) => line += &format!("REFUSED {why}").replace(char::is_control, " "),
+        }
+        line.truncate(line.floor_char_boundary(Answer::BYTES_MAX - 1));
+        line + "\n"
+    }
+}

@@ -1,0 +1,135 @@
+//! One listener for the nodes of a cluster.
+
+use std::io::{Read, Write};
+
+use crate::harness::gate::sessions::{
+    BY_PREFACE, Backend, End, FIXED, Manners, cluster, is_reset, open, reads, tcp,
+};
+use crate::harness::gate::{Gate, fences};
+
+#[track_caller]
+fn is_refused(gate: &Gate, words: &str, why: &str) {
+    let mut answer = String::new();
+    open(gate, format!("FENCE - {words}\nwrite").as_bytes())
+        .read_to_string(&mut answer)
+        .unwrap();
+    assert!(
+        answer.starts_with("FENCE REFUSED ") && answer.contains(why),
+        "{answer}"
+    );
+}
+
+#[test]
+fn a_newer_holder_at_one_node_waits_for_the_older_session_at_another() {
+    let one = Backend::start(Manners {
+        clings: true,
+        ..Manners::default()
+    });
+    let other = Backend::start(Manners {
+        greets: b"hello",
+        ..Manners::default()
+    });
+    let gate = cluster(&format!("127.0.0.1:{}, localhost:{}", one.port, other.port))
+        .settle_after("60s")
+        .start(0);
+    let mut old = open(
+        &gate,
+        format!("FENCE - 1 TO [::ffff:0.0.0.0]:{}\nold", one.port).as_bytes(),
+    );
+    reads(&mut old, b"FENCE OK\n");
+    one.wait_for(0, b"old");
+    let mut new = open(
+        &gate,
+        format!("FENCE - 2 HOLDER me TO 127.0.0.1:{}\r\nnew", other.port).as_bytes(),
+    );
+    is_reset(&mut old);
+    one.wait_for_end(0, End::Eof);
+    assert!(other.came().is_empty());
+    one.release();
+    reads(&mut new, b"FENCE OK\nhello");
+    other.wait_for(0, b"new");
+    is_refused(&gate, &format!("1 TO 127.0.0.1:{}", one.port), "stale-token");
+    is_refused(&gate, &format!("TO 127.0.0.1:{}", one.port), "malformed-token");
+}
+
+#[test]
+fn an_address_that_is_not_listed_is_refused_and_raises_nothing() {
+    let [in_network, unlisted] = [(); 2].map(|()| Backend::start(Manners::default()));
+    let mut gate = cluster(&format!("127.0.0.0/8:{}", in_network.port)).start(0);
+    for words in [
+        format!("TO 127.0.0.1:{}", in_network.port),
+        format!("ONLY 127.0.0.1:{}", unlisted.port),
+    ] {
+        is_refused(&gate, &format!("9 {words}"), "not in upstream.destinations");
+    }
+    is_reset(&mut open(&gate, b"FENCE - 9\nwrite"));
+    gate.wait_for_log("names no node");
+    gate.setup = cluster(&format!("127.0.0.1:{}", gate.admin));
+    gate.reload();
+    is_refused(&gate, &format!("9 TO 0.0.0.0:{}", gate.admin), "the gate itself");
+    assert!(fences(&gate).is_empty() && in_network.came().is_empty() && unlisted.came().is_empty());
+}
+
+#[test]
+fn a_listener_with_one_backend_does_not_ignore_the_address() {
+    let [backend, other] = [(); 2].map(|()| Backend::start(Manners::default()));
+    let gate = tcp(BY_PREFACE).start(backend.port);
+    is_refused(
+        &gate,
+        &format!("9 TO 127.0.0.1:{}", other.port),
+        "needs upstream.destinations",
+    );
+    for (at, (word, port, answer)) in [("TO", backend.port, "OK"), ("ONLY", other.port, "ELSEWHERE")]
+        .iter()
+        .enumerate()
+    {
+        let mut client = open(&gate, format!("FENCE - 1 {word} 127.0.0.1:{port}\n").as_bytes());
+        reads(&mut client, format!("FENCE {answer}\n").as_bytes());
+        client.write_all(b"write").unwrap();
+        backend.wait_for(at, b"write");
+    }
+    assert!(other.came().is_empty());
+}
+
+#[test]
+fn check_refuses_an_open_relay_and_a_rule_that_would_not_fence_all_nodes() {
+    let by_tlv = FIXED.replace("preface: true", "proxy_tlv: 0xE1");
+    let passing = format!("{FIXED}        missing: pass\n");
+    for (upstream, rule, is_valid, text) in [
+        ("destinations: ['10.0.0.0/24:1']", FIXED, true, "the key allow"),
+        ("destinations: ['127.0.0.0/8:1']", FIXED, true, "has no effect"),
+        ("destinations: ['0.0.0.0/0:1']", FIXED, false, "every host"),
+        ("destinations: ['::ffff:0:0/96:1']", FIXED, false, "every host"),
+        ("destinations: ['*:1']", FIXED, false, "every host"),
+        ("destinations: [node]", FIXED, false, "HOST:PORT or CIDR:PORT"),
+        ("destinations: []", FIXED, false, "empty"),
+        ("destinations: ['127.0.0.1:7000']", FIXED, false, "own address"),
+        (
+            "destinations: ['a:1'], url: 'tcp://a:1'",
+            FIXED,
+            false,
+            "keep one of them",
+        ),
+        ("destinations: ['a:1'], tls: {}", FIXED, false, "keep one of them"),
+        ("destinations: ['a:1']", BY_PREFACE, false, "one fixed name"),
+        ("destinations: ['a:1']", &by_tlv, false, "preface: true"),
+        ("destinations: ['a:1']", &passing, false, "be deny"),
+        ("settle_after: 1s", FIXED, false, "lacks the key \"url\""),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("gate.yaml");
+        let head = "version: 1\nlisteners:\n  - name: a\n    protocol: tcp\n    bind: 127.0.0.1:7000\n";
+        std::fs::write(
+            &file,
+            format!("{head}    upstream: {{ {upstream} }}\n    rules:{rule}"),
+        )
+        .unwrap();
+        let mut check = std::process::Command::new(crate::harness::gate::program());
+        let output = check.args(["check", "--config"]).arg(file).output().unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.success() == is_valid && printed.contains(text),
+            "{upstream}: {printed}"
+        );
+    }
+}
