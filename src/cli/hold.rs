@@ -75,6 +75,11 @@ pub(super) struct Arguments {
     /// the token. The URL is http://, https://, redis://, rediss://, postgres://, mysql:// or tcp://HOST:PORT/RESOURCE.
     #[arg(long, value_name = "NAME=URL")]
     via: Vec<String>,
+    /// Lead each TCP connection of the command to these addresses to the gate at URL, and add the token. An
+    /// ADDRESS is HOST:PORT, or with tcp:// also CIDR:PORT or *:PORT. With tcp://, the command's bytes and its
+    /// TLS pass unchanged.
+    #[arg(long, value_name = "ADDRESS[,ADDRESS...]=URL")]
+    catch: Vec<String>,
     /// The header field from which the gate's rules read the token. Another name than the default also
     /// replaces PostgreSQL's option fencegate.token and MySQL's connection attribute fencing_token.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_HEADER)]
@@ -171,6 +176,7 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
         ttl: arguments.ttl,
         grace: arguments.grace,
         via: arguments.via,
+        catch: arguments.catch,
         header: arguments.header,
         claim: arguments.claim,
         command: arguments.command,

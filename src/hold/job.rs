@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Command, ExitStatus};
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use rustix::process::{self as system, Pid, WaitOptions};
@@ -58,7 +58,11 @@ pub(super) enum Rest {
 
 impl Job {
     /// Starts the command with these variables and those of this process. A variable without a value is removed.
-    pub(super) fn start(command: &[OsString], variables: Vec<(String, Option<String>)>) -> Result<Job, Stop> {
+    pub(super) fn start(
+        command: &[OsString],
+        variables: Vec<(String, Option<String>)>,
+        spawn: impl FnOnce(Command) -> io::Result<Child>,
+    ) -> Result<Job, Stop> {
         let children = signal(SignalKind::child())
             .map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
         // A process whose parent has ended becomes a child of this process, which can still find it then.
@@ -78,7 +82,7 @@ impl Job {
         }
         // SAFETY: the function makes only system calls that are allowed between fork and exec.
         unsafe { process.pre_exec(move || prepare_command(own_id)) };
-        let child = process.spawn().map_err(|error| {
+        let child = spawn(process).map_err(|error| {
             let exit_code = match error.kind() {
                 ErrorKind::NotFound => 127,
                 _ => 126,
@@ -156,6 +160,12 @@ impl Job {
         for process in processes::descendants() {
             send(process.id, libc::SIGCONT);
         }
+    }
+
+    /// A process that has left the job's sessions, and still runs.
+    pub(super) fn daemon(&self) -> Option<i32> {
+        let mut all = processes::descendants().into_iter();
+        Some(all.find(|process| !self.sessions.contains(&process.session))?.id)
     }
 
     /// Whether the job has got TERM, or a similar signal.

@@ -6,6 +6,7 @@
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
 //! command. With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
 
+mod catch;
 mod choice;
 mod claim;
 mod following;
@@ -14,6 +15,7 @@ mod job;
 mod keeping;
 mod presented;
 mod processes;
+mod proxies;
 mod running;
 mod say;
 mod signals;
@@ -29,6 +31,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use self::catch::{Catch, Catcher};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
@@ -60,6 +63,7 @@ pub(crate) struct Options {
     pub(crate) ttl: Duration,
     pub(crate) grace: Option<Duration>,
     pub(crate) via: Vec<String>,
+    pub(crate) catch: Vec<String>,
     pub(crate) header: String,
     pub(crate) claim: Vec<String>,
     pub(crate) command: Vec<OsString>,
@@ -91,6 +95,8 @@ struct Plan<'a> {
     options: &'a Options,
     lease: Lease,
     vias: Vec<Via>,
+    catches: Vec<Catch>,
+    catcher: Option<Catcher>,
     claims: Vec<Claim>,
 }
 
@@ -218,12 +224,19 @@ impl Plan<'_> {
         if let Some(twice) = vias.iter().find(|via| !names.insert(&via.variable)) {
             return Err(format!("--via {} is given twice", twice.variable));
         }
+        let catches = options.catch.iter().map(|catch| Catch::read(catch));
+        let catches = catches.collect::<Result<Vec<_>, _>>()?;
+        proxies::warn(&catches);
         Ok(Plan {
             options,
             // An election has no lease of `hold` that the grace has to fit.
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
+            catcher: (!catches.is_empty())
+                .then(|| Catcher::new(&catches))
+                .transpose()?,
+            catches,
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The time in which `hold` has all its locks: it opens the ports, makes the claims and runs the command.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::say::say;
 use super::signals::{Signal, Signals};
 use super::term::Term;
 use super::via::Ports;
-use super::{LOST, Plan, Stop};
+use super::{LOST, Plan, Stop, proxies};
 use crate::base::clock::boot_now;
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
@@ -56,7 +57,11 @@ pub(super) async fn run_under_locks(
 }
 
 pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Stop> {
-    Ports::open(&plan.vias, term, &plan.options.header)
+    let catches = plan
+        .catches
+        .iter()
+        .map(|catch| (catch.label(), catch.gate.clone()));
+    Ports::open(&plan.vias, catches.collect(), term, &plan.options.header)
         .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
 }
 
@@ -87,9 +92,17 @@ pub(super) async fn run_command(
             signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
         }
     }
-    let of_ports = ports.variables().into_iter().map(|(name, url)| (name, Some(url)));
+    let of_ports = ports
+        .variables()
+        .into_iter()
+        .chain(proxies::exemptions(&plan.vias));
+    let of_ports = of_ports.map(|(name, url)| (name, Some(url)));
     let variables = of_ports.chain(term.variables()).collect();
-    let job = running.insert(Job::start(&plan.options.command, variables)?);
+    let spawn = |mut command: Command| match &plan.catcher {
+        Some(catcher) => catcher.spawn(command, ports.caught()),
+        None => command.spawn(),
+    };
+    let job = running.insert(Job::start(&plan.options.command, variables, spawn)?);
     let rest = match plan.options.identity {
         Some(_) => Rest::FailsToo,
         None => Rest::KeepsLock,
@@ -100,6 +113,11 @@ pub(super) async fn run_command(
             signal = signals.next() => pass_on(signal, job).await,
         }
     };
+    if let Some(daemon) = plan.catcher.as_ref().and_then(|_| job.daemon()) {
+        say!(
+            "warning: the command leaves process {daemon} behind; under --catch, it can open no connection after hold's end"
+        );
+    }
     tokio::select! {
         () = ports.finish() => Ok(code),
         signal = signals.ending() => Err(Stop {

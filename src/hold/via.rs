@@ -4,6 +4,7 @@
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers
 //! for refusals, which `refusals.rs` collects.
 
+mod caught;
 mod http;
 mod login;
 mod mysql;
@@ -16,7 +17,9 @@ mod redis;
 mod refusals;
 mod relay;
 mod tcp;
+mod tcp_node;
 
+use std::collections::HashMap;
 use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -31,6 +34,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+pub(super) use self::caught::{Caught, CaughtPorts};
 use self::nodes::NodePorts;
 use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
@@ -51,6 +55,8 @@ pub(super) struct Via {
 /// The open ports.
 pub(super) struct Ports {
     ports: Vec<Arc<Port>>,
+    /// One for each `--catch`: see [`CaughtPorts`].
+    patterns: Vec<Arc<Port>>,
     /// A task for each port, which accepts connections.
     accepting: JoinSet<()>,
     nodes: Arc<NodePorts>,
@@ -62,6 +68,7 @@ pub(super) struct Ports {
 
 struct Port {
     number: u16,
+    /// The variable of `--via`, or the label of `--catch`.
     variable: String,
     gate: GateUrl,
     term: Arc<Term>,
@@ -73,8 +80,19 @@ struct Port {
     refusals: Arc<Refusals>,
     signed: http::Signed,
     nodes: Arc<NodePorts>,
-    /// Its gate's address has come in a reply, and not from the user.
-    is_from_reply: bool,
+    purpose: Purpose,
+    /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
+    own_clients: Mutex<HashMap<SocketAddr, u64>>,
+}
+
+/// What a port was opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// A URL from the user.
+    Given,
+    /// An address that has come in a reply.
+    FromReply,
+    Caught(Caught),
 }
 
 impl Via {
@@ -109,10 +127,17 @@ impl Via {
 }
 
 impl Ports {
-    pub(super) fn open(vias: &[Via], term: &Arc<Term>, header: &str) -> io::Result<Ports> {
+    /// `catches` has the label and the gate of each `--catch`.
+    pub(super) fn open(
+        vias: &[Via],
+        catches: Vec<(String, GateUrl)>,
+        term: &Arc<Term>,
+        header: &str,
+    ) -> io::Result<Ports> {
         let (connections, finishing) = (Arc::default(), watch::Sender::new(false));
         let mut ports = Ports {
             ports: Vec::new(),
+            patterns: Vec::new(),
             accepting: JoinSet::new(),
             nodes: Arc::new(NodePorts::new(&connections, finishing.subscribe())),
             connections,
@@ -123,21 +148,33 @@ impl Ports {
             let gates = via.gate.for_each_port().into_iter();
             gates.map(|gate| (&via.variable, gate))
         });
-        for (variable, gate) in gates {
-            let listener = listen()?;
-            let port = Arc::new(Port {
-                number: listener.local_addr()?.port(),
-                variable: variable.clone(),
+        let new = |number: u16, variable: &str, label: &str, gate: GateUrl| {
+            Arc::new(Port {
+                number,
+                variable: variable.to_owned(),
                 gate,
                 term: Arc::clone(term),
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
                 is_used: AtomicBool::new(false),
-                refusals: Arc::new(Refusals::of(variable, term)),
+                refusals: Arc::new(Refusals::of(label, term)),
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
-                is_from_reply: false,
-            });
+                purpose: Purpose::Given,
+                own_clients: Mutex::default(),
+            })
+        };
+        for (label, gate) in catches {
+            ports.patterns.push(new(0, &label, &label, gate));
+        }
+        for (variable, gate) in gates {
+            let listener = listen()?;
+            let port = new(
+                listener.local_addr()?.port(),
+                variable,
+                &format!("${variable}"),
+                gate,
+            );
             ports.nodes.add(&port);
             ports.ports.push(Arc::clone(&port));
             let connections = Arc::clone(&ports.connections);
@@ -147,6 +184,10 @@ impl Ports {
                 .spawn(accept(listener, port, connections, finishing));
         }
         Ok(ports)
+    }
+
+    pub(super) fn caught(&self) -> CaughtPorts {
+        CaughtPorts::new(self.patterns.clone())
     }
 
     /// The variables for the command: the URL of each local port, and the gates behind the ports for a `hold`
@@ -175,11 +216,26 @@ impl Ports {
                 );
             }
         }
+        for Port {
+            variable, is_used, ..
+        } in self.patterns.iter().map(|port| &**port)
+        {
+            if !is_used.load(Ordering::Relaxed) {
+                say!(
+                    "warning: {variable} has caught no connection; the command's writes to other addresses are not protected"
+                );
+            }
+        }
     }
 
     /// Which write was refused for its token, why, and how many more. `None` if there was no such write.
     pub(super) fn refusal(&self) -> Option<String> {
-        refusals::summary(self.ports.iter().map(|port| &*port.refusals))
+        refusals::summary(
+            self.ports
+                .iter()
+                .chain(&self.patterns)
+                .map(|port| &*port.refusals),
+        )
     }
 
     /// The ports of each variable. A variable has several if its client chooses among several hosts.
@@ -248,6 +304,7 @@ async fn accept(
                 () = port.serve(client, peer) => {}
                 () = left_by_daemon(peer, port.number, finishing) => {}
             }
+            port.own_clients.lock().remove(&peer);
         });
         while connections.try_join_next().is_some() {}
     }
@@ -269,18 +326,35 @@ impl Port {
         let _best_effort = client.set_nodelay(true);
         let mut client = Stream::tcp(client);
         client.reset_on_drop();
-        let client = Endpoint::new(client);
-        if let Err(denied) = self.guard.admit(peer, self.number) {
+        let mut client = Endpoint::new(client);
+        let is_own = self.own_clients.lock().contains_key(&peer);
+        if !is_own && let Err(denied) = self.guard.admit(peer, self.number) {
             return self.deny(client, &denied).await;
         }
         self.is_used.store(true, Ordering::Relaxed);
+        let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
+        if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
+            return self.warn_of_tls("a client begins with TLS");
+        }
         match self.gate.protocol {
             Protocol::Http => http::serve(client, self).await,
             Protocol::Redis => redis::serve(client, self).await,
             Protocol::Postgres => postgres::serve(client, self).await,
             Protocol::Mysql => mysql::serve(client, self).await,
-            Protocol::Tcp => tcp::serve(client, self).await,
+            Protocol::Tcp => match self.purpose {
+                Purpose::Caught(caught) => tcp_node::serve(client, self, caught).await,
+                Purpose::Given | Purpose::FromReply => tcp::serve(client, self).await,
+            },
         }
+    }
+
+    /// Whether its clients know the store by its own addresses, so that none is translated.
+    fn is_caught(&self) -> bool {
+        matches!(self.purpose, Purpose::Caught(_))
+    }
+
+    fn warn_of_tls(&self, seen: &str) {
+        self.refusals.warn_once(seen, &format!(": {NO_TLS}"));
     }
 
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
@@ -319,5 +393,9 @@ impl Port {
     }
 }
 
+/// The first byte of a client's TLS.
+const TLS_HANDSHAKE: u8 = 0x16;
+const NO_TLS: &str = "the local port has no TLS; turn TLS off in the client, or let its TLS pass with \
+    --catch HOST:PORT=tcp://GATE:PORT/RESOURCE";
 /// Some gates don't end a connection after its client has.
 const FINISH_MAX: Duration = Duration::from_secs(30);

@@ -1,6 +1,7 @@
 //! `fencegate hold` with real lock services.
 
 mod at_least;
+mod catch;
 mod clusters;
 mod consul;
 mod databases;

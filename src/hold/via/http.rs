@@ -34,7 +34,7 @@ struct Http {
 #[derive(Default)]
 struct Note {
     is_head: bool,
-    /// The client uses the local port as a proxy, and knows the store by the gate's name.
+    /// The client doesn't know the store by the local port: it uses that as a proxy, or was caught.
     is_proxied: bool,
     /// The request has a signature for the local port, so its `Host` has stayed.
     signature: Option<signed::Kind>,
@@ -123,7 +123,7 @@ impl Http {
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let mut note = Note {
             is_head: head.method() == "HEAD",
-            is_proxied: !is_for_port && head.is_absolute(),
+            is_proxied: !is_for_port && (head.is_absolute() || port.is_caught()),
             signature: port.signed.kind(head).filter(|_| is_for_port),
             ..Note::default()
         };

@@ -132,7 +132,11 @@ impl Handshake {
         }
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
         self.has_tls = place.uses_tls(greeting.offers_tls())?;
-        let mut login = self.greet(client, &greeting).await?;
+        let mut login = self.greet(client, &greeting).await.inspect_err(|why| {
+            if matches!(why, NotOpened::ClientLeft) {
+                port.warn_of_tls("a client has left before its login, perhaps because it insists on TLS");
+            }
+        })?;
         self.has_token = port.term.settle().await?.is_some();
         add_token(&mut login, port);
         if self.has_tls {
@@ -185,7 +189,7 @@ impl Handshake {
         self.send_client(client, &greeting.to_payload(false)).await?;
         let payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
-            return Err(Malformed("the local port has no TLS; turn TLS off in the client").into());
+            return Err(Malformed(super::NO_TLS).into());
         }
         Ok(LoginPacket::parse(&payload, greeting)?)
     }

@@ -2,6 +2,7 @@
 //! listener, and is like the port through which the reply has come.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -9,9 +10,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Port, accept, http, listen};
+use super::{Port, Purpose, accept, http, listen};
+use crate::hold::gate::GateUrl;
 
-/// The ports that were opened for replies.
+/// The ports that were opened while the command runs.
 pub(super) struct NodePorts {
     /// The number of each port, by its variable and the address of its listener.
     numbers: Mutex<HashMap<(String, String, u16), u16>>,
@@ -42,6 +44,10 @@ impl NodePorts {
             .insert((port.variable.clone(), host, number), port.number);
     }
 
+    pub(super) fn have_ended(&self) -> bool {
+        self.accepting.lock().is_none()
+    }
+
     /// Opens no more ports, and gives the tasks of the open ones.
     pub(super) fn end(&self) -> JoinSet<()> {
         self.accepting.lock().take().unwrap_or_default()
@@ -64,10 +70,21 @@ impl Port {
             return Err(format!("hold opens at most {PORTS_MAX} ports"));
         }
         let gate = self.gate.beside(&key.1, port)?;
+        let opened = self.open_copy(gate, Purpose::FromReply);
+        let number = opened.map_err(|error| error.to_string())?.number;
+        numbers.insert(key, number);
+        Ok(number)
+    }
+
+    /// Opens a port that shares its refusals with this one.
+    pub(super) fn open_copy(&self, gate: GateUrl, purpose: Purpose) -> io::Result<Arc<Port>> {
+        let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();
-        let accepting = accepting.as_mut().ok_or("the command has ended")?;
-        let listener = listen().map_err(|error| error.to_string())?;
-        let number = listener.local_addr().map_err(|error| error.to_string())?.port();
+        let accepting = accepting
+            .as_mut()
+            .ok_or_else(|| io::Error::other("the command has ended"))?;
+        let listener = listen()?;
+        let number = listener.local_addr()?.port();
         let port = Arc::new(Port {
             number,
             variable: self.variable.clone(),
@@ -79,15 +96,15 @@ impl Port {
             refusals: Arc::clone(&self.refusals),
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),
-            is_from_reply: true,
+            purpose,
+            own_clients: Mutex::default(),
         });
         accepting.spawn(accept(
             listener,
-            port,
+            Arc::clone(&port),
             Arc::clone(&nodes.connections),
             nodes.finishing.clone(),
         ));
-        numbers.insert(key, number);
-        Ok(number)
+        Ok(port)
     }
 }

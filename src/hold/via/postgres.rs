@@ -175,7 +175,13 @@ async fn open(client: &mut Endpoint, port: &Port) -> Result<(Endpoint, bool), No
         let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
         let packet = client.take(len).await.map_err(client_left)?;
         match FirstPacket::parse(&packet)? {
-            FirstPacket::Ssl | FirstPacket::Gss => client.send(b"N").await.map_err(client_left)?,
+            FirstPacket::Gss => client.send(b"N").await.map_err(client_left)?,
+            FirstPacket::Ssl => {
+                client.send(b"N").await.map_err(client_left)?;
+                if client.peek(1).await.is_err() {
+                    port.warn_of_tls("a client has asked for TLS, and has left");
+                }
+            }
             FirstPacket::Cancel => {
                 // Only the gate with this session knows the key. Each one closes the connection.
                 for place in others {

@@ -10,10 +10,10 @@ mod replies;
 
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
-use super::Port;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Endpoint, connect};
 use super::relay::{Dialect, Session, relay};
+use super::{Port, Purpose, TLS_HANDSHAKE};
 use crate::wire::resp::{Read, Requests};
 
 struct Redis;
@@ -21,7 +21,7 @@ struct Redis;
 pub(super) async fn serve(client: Endpoint, port: &Port) {
     let opened = async {
         let mut gate = connect(port).await?;
-        if port.is_from_reply {
+        if port.purpose == Purpose::FromReply {
             cluster::check_gate(&mut gate).await?;
         }
         Ok(gate)
@@ -62,6 +62,11 @@ impl Dialect for Redis {
             commands.present(presented, &mut out);
         }
         client.settle(term);
+        client.send(&std::mem::take(&mut out)).await?;
+        if client.fill(1).await? && client.received[0] == TLS_HANDSHAKE {
+            session.port.warn_of_tls("a client begins with TLS");
+            return Err(Broken::ByHold);
+        }
         loop {
             let mut at = 0;
             let is_readable = loop {

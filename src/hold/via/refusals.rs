@@ -22,7 +22,8 @@ pub(super) struct Request<N> {
 
 /// The refusals at one local port.
 pub(super) struct Refusals {
-    variable: String,
+    /// `$NAME`, or `--catch ADDRESS`.
+    label: String,
     term: Arc<Term>,
     state: Mutex<State>,
 }
@@ -34,6 +35,9 @@ struct State {
     count: usize,
     /// The writes that got a reset as their answer, and were not repeated with success.
     reset: HashMap<String, Instant>,
+    /// The first caught session that could not begin, unless another one could.
+    unopened: Option<(Instant, String)>,
+    has_opened: bool,
     warnings: HashSet<String>,
 }
 
@@ -50,9 +54,9 @@ impl<N> Request<N> {
 }
 
 impl Refusals {
-    pub(super) fn of(variable: &str, term: &Arc<Term>) -> Refusals {
+    pub(super) fn of(label: &str, term: &Arc<Term>) -> Refusals {
         Refusals {
-            variable: variable.to_owned(),
+            label: label.to_owned(),
             term: Arc::clone(term),
             state: Mutex::default(),
         }
@@ -70,9 +74,9 @@ impl Refusals {
         );
         if let Some(what) = write.filter(|_| is_for_token(&why)) {
             self.count(format!(
-                "the gate refused {} at ${}: {why}",
+                "the gate refused {} at {}: {why}",
                 printable(what),
-                self.variable
+                self.label
             ));
         }
     }
@@ -80,9 +84,9 @@ impl Refusals {
     /// `hold` itself has dropped a write, because it could not tell whose it was.
     pub(super) fn note_unchecked(&self, what: &str) {
         self.count(format!(
-            "{} at ${} was not forwarded: its client left before hold could check it; let it wait for the answer",
+            "{} at {} was not forwarded: its client left before hold could check it; let it wait for the answer",
             printable(what),
-            self.variable
+            self.label
         ));
     }
 
@@ -93,6 +97,22 @@ impl Refusals {
         if reset.len() < KEPT_MAX || reset.contains_key(&write.what) {
             reset.insert(write.what, Instant::now());
         }
+    }
+
+    /// A caught session could not begin, for another reason than its token. The clients of a cluster also try nodes
+    /// that are down, so this counts only if no session at all begins.
+    pub(super) fn note_unopened(&self, what: &str, why: &str) {
+        let message = format!("{what} has failed: {}", printable(why));
+        self.warn_once(&message, "");
+        let mut state = self.state.lock();
+        if !state.has_opened {
+            state.unopened.get_or_insert((Instant::now(), message));
+        }
+    }
+
+    pub(super) fn note_opened(&self) {
+        let mut state = self.state.lock();
+        (state.has_opened, state.unopened) = (true, None);
     }
 
     pub(super) fn note_answer<N>(&self, request: &Request<N>) {
@@ -106,7 +126,7 @@ impl Refusals {
     pub(super) fn warn_once(&self, start: &str, rest: &str) {
         let warnings = &mut self.state.lock().warnings;
         if warnings.len() < WARNINGS_MAX && warnings.insert(start.to_owned()) {
-            say!("${}: {start}{rest}", self.variable);
+            say!("{}: {start}{rest}", self.label);
         }
     }
 
@@ -120,14 +140,15 @@ impl Refusals {
 /// The first refused write at these ports, and how many more there are. A refusal says more than a reset.
 pub(super) fn summary<'r>(ports: impl Iterator<Item = &'r Refusals>) -> Option<String> {
     let (mut refused, mut reset, mut count) = (Vec::new(), Vec::new(), 0);
-    for Refusals { variable, state, .. } in ports {
+    for Refusals { label, state, .. } in ports {
         let state = state.lock();
-        count += state.count + state.reset.len();
+        count += state.count + state.reset.len() + usize::from(state.unopened.is_some());
+        reset.extend(state.unopened.clone());
         refused.extend(state.first.clone());
         reset.extend(state.reset.iter().map(|(what, at)| {
             let what = printable(what);
             let message = format!(
-                "the gate reset the connection of {what} at ${variable}, as it does for a stale token or a failed backend; its log has the reason"
+                "the gate reset the connection of {what} at {label}, as it does for a stale token or a failed backend; its log has the reason"
             );
             (*at, message)
         }));

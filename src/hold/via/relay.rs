@@ -18,6 +18,11 @@ pub(super) trait Dialect: Sync {
     /// What the reader of an answer has to know about its request.
     type Note: Send;
 
+    /// The gate has reset the connection. If this returns true, the client's connection is reset too.
+    fn passes_reset(&self) -> bool {
+        false
+    }
+
     /// Forwards the client's requests, with the token.
     fn requests(
         &self,
@@ -62,6 +67,9 @@ pub(super) async fn relay<D: Dialect>(
         () = forward_requests(dialect, &session, &mut requests) => return,
         _ended = dialect.answers(&mut answers, &session) => {}
         () = abandoned => return,
+    }
+    if gate.is_reset() && dialect.passes_reset() {
+        return;
     }
     session.note_end(&gate);
     let (client, gate) = OneWay::unpair(requests, answers);

@@ -23,14 +23,14 @@ fn hold(token: u64, url: &str, script: &str) -> Command {
 }
 
 /// The exit code, and all that was printed.
-fn run(command: &mut Command) -> (i32, String) {
+pub(super) fn run(command: &mut Command) -> (i32, String) {
     let output = command.output().unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat());
     (output.status.code().unwrap(), printed.unwrap())
 }
 
 #[track_caller]
-fn assert_ends((code, printed): (i32, String), wanted: i32, text: &str) {
+pub(super) fn assert_ends((code, printed): (i32, String), wanted: i32, text: &str) {
     assert!(code == wanted && printed.contains(text), "{code}: {printed}");
     assert!(!printed.contains("hunter2"), "{printed}");
 }

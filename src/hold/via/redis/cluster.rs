@@ -41,6 +41,9 @@ impl Addresses {
 }
 
 fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
+    if port.is_caught() {
+        return out.extend_from_slice(value);
+    }
     let mut failure = String::new();
     let rewritten = rewrite(listing, value, &mut |node| match port
         .for_listener(node.hosts.first().map(String::as_str), node.ports[0])

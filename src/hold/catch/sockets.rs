@@ -1,0 +1,177 @@
+//! Gives `hold` a copy of a socket of the job. A new socket in its place would lose its options, and its entry in
+//! an epoll set.
+//!
+//! `pidfd_getfd` makes such a copy, but containers usually lack that call. There `hold` makes the job's TCP sockets
+//! itself, and keeps its copy until the socket connects, listens or is closed.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd, RawFd};
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, Instant};
+
+use rustix::process::{self, Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitOptions};
+use socket2::Socket;
+
+use super::calls::{Call, Reply, read_memory};
+
+pub(super) struct Sockets {
+    are_made_here: bool,
+    /// By their inodes.
+    made: HashMap<u64, Made>,
+    swept_at: Instant,
+}
+
+struct Made {
+    socket: Socket,
+    /// The job's descriptor in `/proc`.
+    path: String,
+}
+
+impl Sockets {
+    /// Tries with a child process what this system allows.
+    pub(super) fn new() -> io::Result<Sockets> {
+        let (reader, writer) = rustix::pipe::pipe()?;
+        // SAFETY: the child makes only system calls. It ends with this process at the latest.
+        let child = match unsafe { libc::fork() } {
+            ..0 => return Err(io::Error::last_os_error()),
+            0 => {
+                drop(writer);
+                while rustix::io::read(&reader, &mut [0_u8]).is_err() {}
+                // SAFETY: no memory is involved.
+                unsafe { libc::_exit(0) }
+            }
+            child => child,
+        };
+        let read = read_memory(child, (&raw const reader).addr(), &mut [0]);
+        let copied = copy(child, std::os::fd::AsRawFd::as_raw_fd(&reader));
+        let _has_ended = process::kill_process(pid(child)?, Signal::KILL);
+        let _is_reaped = process::waitpid(Some(pid(child)?), WaitOptions::empty());
+        read.map_err(|error| {
+            io::Error::other(format!(
+                "hold may not read addresses from the job's memory: {error}. It needs process_vm_readv, and a kernel.yama.ptrace_scope of 0 or 1"
+            ))
+        })?;
+        if fs::read_link("/proc/self").ok() != Some(std::process::id().to_string().into()) {
+            return Err(io::Error::other(
+                "/proc is missing, or belongs to another PID namespace",
+            ));
+        }
+        Ok(Sockets {
+            are_made_here: copied.is_err(),
+            made: HashMap::new(),
+            swept_at: Instant::now(),
+        })
+    }
+
+    pub(super) fn are_made_here(&self) -> bool {
+        self.are_made_here
+    }
+
+    /// Serves a call of `socket` for IPv4 or IPv6.
+    pub(super) fn make(&mut self, call: &Call<'_>) -> io::Result<Reply> {
+        let [family, kind, protocol] = [0, 1, 2].map(|at| call.argument(at));
+        let is_stream = kind & !(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK) == libc::SOCK_STREAM;
+        if !is_stream || !shares_network(call).unwrap_or(false) {
+            return Ok(Reply::Continue);
+        }
+        let socket = Socket::new(family.into(), kind.into(), Some(protocol.into()))?;
+        let (inode, process) = (rustix::fs::fstat(&socket)?.st_ino, process_of(call.thread())?);
+        let number = call.add_descriptor(socket.as_fd(), kind & libc::SOCK_CLOEXEC != 0)?;
+        let path = path(process, number);
+        self.made.insert(inode, Made { socket, path });
+        if self.made.len().is_multiple_of(SWEEP_AFTER_SOCKETS) {
+            self.sweep();
+        }
+        Ok(Reply::Return(number))
+    }
+
+    /// A copy of the socket of this call.
+    pub(super) fn take(&mut self, call: &Call<'_>) -> io::Result<Socket> {
+        if !self.are_made_here {
+            return Ok(copy(process_of(call.thread())?, call.argument(0))?.into());
+        }
+        self.release(call).ok_or_else(|| {
+            io::Error::other(
+                "its socket was inherited or has been used before, and the system allows no pidfd_getfd",
+            )
+        })
+    }
+
+    /// Gives up the copy of this call's socket. It would keep a connection open after the job has closed it.
+    pub(super) fn release(&mut self, call: &Call<'_>) -> Option<Socket> {
+        if self.made.is_empty() {
+            return None;
+        }
+        Some(self.made.remove(&inode(call).ok()?)?.socket)
+    }
+
+    /// Closes the sockets that the job has closed. Until then, they keep the ports that they are bound to.
+    pub(super) fn sweep(&mut self) {
+        self.made
+            .retain(|inode, made| fs::metadata(&made.path).is_ok_and(|file| file.ino() == *inode));
+        self.swept_at = Instant::now();
+    }
+
+    /// Sweeps if it is time, and says when to call again.
+    pub(super) fn sweep_if_due(&mut self) -> Option<Duration> {
+        if self.swept_at.elapsed() >= SWEEP_AFTER {
+            self.sweep();
+        }
+        (!self.made.is_empty()).then_some(SWEEP_AFTER)
+    }
+}
+
+/// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
+pub(super) fn is_for_datagrams(call: &Call<'_>) -> io::Result<bool> {
+    let mut name = [0_u8; 32];
+    rustix::fs::getxattr(
+        path(call.thread(), call.argument(0)),
+        "system.sockprotoname",
+        &mut name,
+    )?;
+    Ok(["UDP", "RAW", "PING"]
+        .iter()
+        .any(|kind| name.starts_with(kind.as_bytes())))
+}
+
+/// Whether the call's thread can reach the local ports.
+pub(super) fn shares_network(call: &Call<'_>) -> io::Result<bool> {
+    Ok(fs::read_link(format!("/proc/{}/ns/net", call.thread()))? == fs::read_link("/proc/self/ns/net")?)
+}
+
+/// The inode of the call's socket.
+pub(super) fn inode(call: &Call<'_>) -> io::Result<u64> {
+    Ok(fs::metadata(path(call.thread(), call.argument(0)))?.ino())
+}
+
+fn path(thread: i32, descriptor: RawFd) -> String {
+    format!("/proc/{thread}/fd/{descriptor}")
+}
+
+fn copy(process: i32, descriptor: RawFd) -> io::Result<OwnedFd> {
+    let process = process::pidfd_open(pid(process)?, PidfdFlags::empty())?;
+    Ok(process::pidfd_getfd(
+        process,
+        descriptor,
+        PidfdGetfdFlags::empty(),
+    )?)
+}
+
+fn process_of(thread: i32) -> io::Result<i32> {
+    // The thread's name is in this file, and need not be UTF-8.
+    let status = fs::read(format!("/proc/{thread}/status"))?;
+    let status = String::from_utf8_lossy(&status);
+    let id = status
+        .lines()
+        .find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok());
+    id.ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+fn pid(id: i32) -> io::Result<Pid> {
+    Pid::from_raw(id).ok_or_else(|| io::ErrorKind::NotFound.into())
+}
+
+const SWEEP_AFTER: Duration = Duration::from_millis(100);
+const SWEEP_AFTER_SOCKETS: usize = 128;

@@ -1,0 +1,142 @@
+//! Decides each call that the filter has stopped. A `connect` whose address can't be read fails.
+
+use std::collections::HashSet;
+use std::io;
+use std::net::SocketAddr;
+
+use super::calls::{Call, Calls, Reply};
+use super::sockets::{self, Sockets};
+use super::table::Table;
+use crate::base::addresses::canonical;
+use crate::hold::say::say;
+use crate::hold::via::{Caught, CaughtPorts};
+
+pub(super) struct Supervisor {
+    table: Table,
+    sockets: Sockets,
+    ports: CaughtPorts,
+    warnings: HashSet<String>,
+}
+
+impl Supervisor {
+    pub(super) fn new(table: Table, sockets: Sockets, ports: CaughtPorts) -> Supervisor {
+        let warnings = HashSet::new();
+        Supervisor {
+            table,
+            sockets,
+            ports,
+            warnings,
+        }
+    }
+
+    pub(super) fn serve(mut self, calls: &Calls) {
+        while let Ok(call) = calls.next(self.sockets.sweep_if_due()) {
+            if let Some(call) = call {
+                let reply = self.decide(&call);
+                call.reply(reply);
+            }
+        }
+    }
+
+    fn decide(&mut self, call: &Call<'_>) -> Reply {
+        match call.number() {
+            Some(libc::SYS_connect) => {
+                return self
+                    .connect(call)
+                    .unwrap_or_else(|error| self.refuse(call, error));
+            }
+            Some(libc::SYS_socket) => return self.sockets.make(call).unwrap_or_else(Reply::from),
+            Some(libc::SYS_bind) => self.sockets.sweep(),
+            Some(libc::SYS_listen) => drop(self.sockets.release(call)),
+            Some(_) | None => {
+                return self.refuse(call, io::Error::other("it is a 32-bit program; use --via for it"));
+            }
+        }
+        Reply::Continue
+    }
+
+    fn connect(&mut self, call: &Call<'_>) -> io::Result<Reply> {
+        if let Some(address) = call.address()?.map(canonical)
+            && self.table.has_port(address.port())
+            && !sockets::is_for_datagrams(call)?
+        {
+            if let Some(caught) = self.table.find(address) {
+                return self.redirect(call, caught);
+            }
+            self.warn_of_near_miss(address);
+        }
+        self.sockets.release(call);
+        Ok(Reply::Continue)
+    }
+
+    fn redirect(&mut self, call: &Call<'_>, caught: Caught) -> io::Result<Reply> {
+        if !sockets::shares_network(call)? {
+            return Err(io::Error::other(
+                "it is in another network namespace; start hold in that one",
+            ));
+        }
+        let socket = match self.sockets.take(call) {
+            Ok(socket) => socket,
+            // Some clients call `connect` a second time to learn the result of the first.
+            Err(_) if self.ports.is_connected(sockets::inode(call)?) => {
+                return Ok(Reply::Fail(libc::EISCONN));
+            }
+            Err(error) => return Err(error),
+        };
+        if !call.is_waiting() {
+            return Ok(Reply::Fail(libc::EINTR));
+        }
+        // This thread must not wait for a port whose queue is full.
+        let is_blocking = !socket.nonblocking()?;
+        socket.set_nonblocking(true)?;
+        let connected = self.ports.connect(&socket, caught);
+        socket.set_nonblocking(!is_blocking)?;
+        match connected.as_ref().map_err(io::Error::raw_os_error) {
+            // For a socket that has begun to connect, the kernel ignores the address, and waits for the result.
+            Err(Some(libc::EINPROGRESS | libc::EALREADY)) if is_blocking => Ok(Reply::Continue),
+            Err(Some(code @ (libc::EINPROGRESS | libc::EALREADY | libc::EISCONN | libc::ECONNREFUSED))) => {
+                Ok(Reply::Fail(code))
+            }
+            _ => connected.map(|()| Reply::Return(0)),
+        }
+    }
+
+    fn refuse(&mut self, call: &Call<'_>, error: io::Error) -> Reply {
+        let cure = match error.raw_os_error() {
+            Some(libc::EPERM | libc::EACCES) => {
+                ". If it has changed its user, start hold as that user, or give hold CAP_SYS_PTRACE"
+            }
+            _ => "",
+        };
+        if call.is_waiting() {
+            let name = std::fs::read_to_string(format!("/proc/{}/comm", call.thread())).unwrap_or_default();
+            self.warn(format!(
+                "--catch can't serve a connection of {:?}, and lets it fail: {error}{cure}",
+                name.trim_end()
+            ));
+        }
+        error.into()
+    }
+
+    fn warn_of_near_miss(&mut self, address: SocketAddr) {
+        self.warn(format!(
+            "the command connects to {address}, which has a port of --catch but is not caught; if that is the store, these writes are not protected"
+        ));
+    }
+
+    fn warn(&mut self, text: String) {
+        if self.warnings.len() < WARNINGS_MAX && self.warnings.insert(text.clone()) {
+            let is_last = self.warnings.len() == WARNINGS_MAX;
+            say!(
+                "warning: {text}{}",
+                if is_last {
+                    ". No more such warnings follow"
+                } else {
+                    ""
+                }
+            );
+        }
+    }
+}
+
+const WARNINGS_MAX: usize = 1000;

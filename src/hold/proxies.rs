@@ -1,0 +1,73 @@
+//! The proxies in the job's environment. A request that goes to one reaches neither a local port nor a caught address.
+
+use super::catch::Catch;
+use super::say::say;
+use super::via::Via;
+use crate::base::addresses::{Addresses, Hosts};
+use crate::locks::variable;
+
+/// The variables that keep requests for the local ports away from a proxy. Clients read one of the two, or both.
+pub(super) fn exemptions(vias: &[Via]) -> Vec<(String, String)> {
+    // With `--via http_proxy=URL`, the local port is the proxy, and must get the requests for a gate on this machine.
+    let is_proxy = |via: &Via| via.variable.to_ascii_lowercase().ends_with("_proxy");
+    if vias.is_empty() || vias.iter().any(is_proxy) || proxy().is_none() {
+        return Vec::new();
+    }
+    let extended = |name: &str| match exempt_by(name).trim() {
+        "" => "127.0.0.1".to_owned(),
+        // This has its meaning only if it stands alone.
+        "*" => "*".to_owned(),
+        list => format!("{list},127.0.0.1"),
+    };
+    EXEMPTIONS.map(|name| (name.to_owned(), extended(name))).into()
+}
+
+/// Warns of each `--catch` whose traffic a proxy could take.
+pub(super) fn warn(catches: &[Catch]) {
+    let for_java = |name: &&str| variable(name).is_some_and(|options| options.contains("roxyHost="));
+    for catch in catches {
+        let (name, list) = match (proxy(), JAVA_OPTIONS.into_iter().find(for_java)) {
+            (Some(name), _) if !catch.addresses.iter().all(is_exempt) => (name, "no_proxy"),
+            (_, Some(name)) => (name, "nonProxyHosts"),
+            _ => continue,
+        };
+        say!(
+            "warning: ${name} names a proxy, and {} doesn't protect what the command sends through it; the store's hosts belong into {list}",
+            catch.label()
+        );
+    }
+}
+
+/// The first variable that names a proxy.
+fn proxy() -> Option<&'static str> {
+    PROXIES.split(' ').find(|name| variable(name).is_some())
+}
+
+/// The list that a client gets which looks at this variable first.
+fn exempt_by(name: &str) -> String {
+    variable(name)
+        .or_else(|| EXEMPTIONS.into_iter().find_map(variable))
+        .unwrap_or_default()
+}
+
+/// Only entries count that all usual clients understand: no networks, and no ports.
+fn is_exempt(addresses: &Addresses) -> bool {
+    let covers = |entry: &str| match &addresses.hosts {
+        Hosts::Ip(ip) => entry.parse() == Ok(*ip),
+        Hosts::Name(name) => name == entry || name.ends_with(&format!(".{}", entry.trim_start_matches('.'))),
+        Hosts::Network(_) | Hosts::Any => false,
+    };
+    let lists = EXEMPTIONS.map(|name| exempt_by(name).to_ascii_lowercase());
+    lists
+        .iter()
+        .all(|list| list == "*" || list.split(',').map(str::trim).any(covers))
+}
+
+const PROXIES: &str = "http_proxy https_proxy all_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY grpc_proxy";
+const EXEMPTIONS: [&str; 2] = ["no_proxy", "NO_PROXY"];
+const JAVA_OPTIONS: [&str; 4] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+    "JAVA_OPTS",
+];
