@@ -34,21 +34,21 @@ Way = tuple[Host, Host]
 
 class Network:
     def __init__(self) -> None:
-        self._hosts: list[Host] = []
+        self.hosts: list[Host] = []
         self._cuts: Counter[Way] = Counter()
         self._changing = asyncio.Lock()
 
     def add(self, name: str) -> Host:
-        self._hosts.append(Host(name, f"{SUBNET}.{len(self._hosts) + 11}"))
-        return self._hosts[-1]
+        self.hosts.append(Host(name, f"{SUBNET}.{len(self.hosts) + 11}"))
+        return self.hosts[-1]
 
     async def build(self) -> None:
         steps = ["link set lo up", "link add name hub up type bridge", f"address add {SUBNET}.1/24 dev hub"]
-        for host in self._hosts:
+        for host in self.hosts:
             steps.append(f"netns add {host.name}")
             steps.append(f"link add name to-{host.name} up master hub type veth peer name eth0 netns {host.name}")
         await call(["ip", "-batch", "-"], "\n".join(steps))
-        await asyncio.gather(*map(self._connect, self._hosts))
+        await asyncio.gather(*map(self._connect, self.hosts))
 
     @asynccontextmanager
     async def cut(self, ways: list[Way]) -> AsyncIterator[None]:

@@ -1,4 +1,4 @@
-"""The outer namespaces of a run. They have no way to the machine's network.
+"""The outer namespaces of a run, also of tests/clusters. They have no way to the machine's network.
 
 The run is their first process. So when it ends, in whatever way, the kernel ends all others and frees their files.
 """
@@ -49,7 +49,7 @@ def run(command: list[str]) -> int:
 def furnish() -> None:
     """The first step inside."""
     if os.getpid() != 1:
-        raise SystemExit("chaos: this is not the sandbox. Start the run with .ci/chaos")
+        raise SystemExit("this is not the sandbox. Start the run with its script in .ci")
     subprocess.run(["mount", "-t", "tmpfs", "chaos", SCRATCH], check=True)
     DATA.mkdir()
     LOGS.mkdir()

@@ -1,7 +1,8 @@
-//! Unmodified S3 and WebDAV clients use real stores through the gate.
+//! Unmodified clients use real stores through the gate.
 
 mod aws_cli;
 mod bypass;
+mod clusters;
 mod dav;
 mod dav_race;
 mod documentation;
