@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use crate::harness::gate::sessions::{
-    BY_PREFACE, Backend, End, FIXED, Manners, cluster, is_reset, open, reads, tcp,
+    BY_PREFACE, Backend, End, FIXED, Manners, cluster, is_reset, open, reads, tcp, wait_for_metric,
 };
 use crate::harness::gate::{Gate, fences};
 
@@ -131,5 +131,28 @@ fn check_refuses_an_open_relay_and_a_rule_that_would_not_fence_all_nodes() {
             output.status.success() == is_valid && printed.contains(text),
             "{upstream}: {printed}"
         );
+    }
+}
+
+#[test]
+fn with_after_close_in_doubt_a_closed_session_lets_no_newer_holder_in() {
+    for (after_close, doubts) in [("settled", 0.0), ("in_doubt", 1.0)] {
+        let node = Backend::start(Manners::default());
+        let setup = cluster(&format!("127.0.0.1:{}", node.port)).settle_after("10m");
+        let gate = setup.upstream(&format!("after_close: {after_close}")).start(0);
+        for number in 0..2 {
+            let mut old = open(
+                &gate,
+                format!("FENCE - 1 TO 127.0.0.1:{}\nold", node.port).as_bytes(),
+            );
+            node.wait_for(number, b"old");
+            old.shutdown(std::net::Shutdown::Write).unwrap();
+            old.read_to_end(&mut Vec::new()).unwrap();
+        }
+        wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 2.0 * doubts);
+        match after_close {
+            "settled" => gate.raise("cluster", 2),
+            _ => assert_ne!(gate.try_raise("cluster", 2, "500ms").status, 200),
+        }
     }
 }

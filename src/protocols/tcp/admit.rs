@@ -9,7 +9,7 @@ use super::admitted::Admitted;
 use super::opening::Opening;
 use super::session::Session;
 use super::{ProxyProtocol, Settings, Subject};
-use crate::base::{Buf, Reason};
+use crate::base::Buf;
 use crate::decide::rules::Sender;
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::OpenSession;
@@ -153,9 +153,9 @@ impl Subject<'_> {
 
     /// The session's flight ends without an answer. If the session has sent anything, that is in doubt from
     /// now on.
-    pub fn lose(&self, flight: Flight<'_>, reason: Reason) {
+    pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
         flight.lose_known(&Lost {
-            reason: reason.as_str(),
+            reason,
             listener: &self.gate.listener.name,
             rule: Some(&self.gate.settings.rule.name),
             resource: &|index| {

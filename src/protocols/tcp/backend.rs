@@ -21,6 +21,9 @@ section! {
         /// How long what a session sent may still take effect once its connection is lost. A session that is
         /// cut waits as long for the backend to close its side.
         settle_after: Positive = "60s",
+        /// What a session is when the backend has closed it. in_doubt is for a backend that closes while it still works
+        /// on a request: a new holder then waits for settle_after.
+        after_close: Choice<AfterClose> = "settled",
         /// v2 tells the backend the client's address in a PROXY header.
         proxy_protocol: Choice<ProxyProtocol> = "none",
         ..shared: UpstreamKeys,
@@ -42,6 +45,16 @@ pub struct TcpUpstreamKeys {
     pub shared: UpstreamKeys,
     /// Empty if there is one backend.
     pub(super) destinations: Vec<Addresses>,
+    pub(super) after_close: AfterClose,
+}
+
+/// What the backend proves when it closes a session after the end of its input.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AfterClose {
+    /// Nothing of the session takes effect any more.
+    Settled,
+    /// It proves nothing.
+    InDoubt,
 }
 
 /// Whether a backend is told the client's address.
@@ -55,6 +68,7 @@ pub enum ProxyProtocol {
 
 words! {
     ProxyProtocol: "none" => ProxyProtocol::None, "v2" => ProxyProtocol::V2;
+    AfterClose: "settled" => AfterClose::Settled, "in_doubt" => AfterClose::InDoubt;
 }
 
 scalars! {
@@ -82,6 +96,7 @@ impl BackendKeys {
             settle_after: self.settle_after,
             proxy_protocol: self.proxy_protocol,
             shared: self.shared,
+            after_close: self.after_close,
             destinations: self.destinations.unwrap_or_default(),
         })
     }

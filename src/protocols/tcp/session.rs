@@ -15,6 +15,7 @@ use std::pin::pin;
 use std::time::Instant;
 
 use self::relay_buf::RelayBuf;
+use super::backend::AfterClose;
 use super::{Settings, Subject};
 use crate::base::{Buf, Reason};
 use crate::gate::upstream::{Conn, Sent};
@@ -366,11 +367,14 @@ impl<'a, 'k> Session<'a, 'k> {
         };
         self.watch = None;
         match self.flight.take() {
-            Some(flight) if settles => flight.settle(),
+            Some(flight) if settles => match self.subject.gate.settings.keys.upstream.after_close {
+                AfterClose::Settled => flight.settle(),
+                AfterClose::InDoubt => self.subject.lose(flight, "after-close"),
+            },
             // It may have closed its side before it had read everything.
             Some(flight) => {
                 self.conn.allow_no_pause();
-                self.subject.lose(flight, Reason::UpstreamFailed);
+                self.subject.lose(flight, Reason::UpstreamFailed.as_str());
             }
             None => {}
         }
@@ -412,7 +416,7 @@ impl<'a, 'k> Session<'a, 'k> {
             Stop::Broken(reason, _) => *reason,
         };
         if let Some(flight) = self.flight.take() {
-            self.subject.lose(flight, reason);
+            self.subject.lose(flight, reason.as_str());
         }
         match stop {
             Stop::Cut(cut) => self.subject.refuse_cut(client, cut),
