@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, Error};
 
 use crate::config::some_duration;
@@ -64,7 +65,7 @@ pub(super) struct Arguments {
     /// machines start at about the same time then runs only once.
     #[arg(long, value_name = "DURATION", conflicts_with = "barrier", value_parser = some_duration)]
     at_least: Option<Duration>,
-    /// How long the lock lasts after its holder has failed.
+    /// How long the lock lasts after its holder has failed. For a slow exec: command, the default grows up to 60s.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = some_duration)]
     ttl: Duration,
     /// After a lost lock or term, how long the command may take to end before it is killed; a third of the ttl
@@ -94,7 +95,10 @@ pub(super) struct Arguments {
 }
 
 /// The URLs, each with the names that follow it. Only the matches know the order of different options.
-struct Locks(Vec<Wanted>);
+struct Locks {
+    all: Vec<Wanted>,
+    has_default_ttl: bool,
+}
 
 impl Locks {
     fn read(matches: &ArgMatches) -> Result<Locks, String> {
@@ -138,7 +142,10 @@ impl Locks {
                 }
             }
         }
-        Ok(Locks(locks))
+        Ok(Locks {
+            all: locks,
+            has_default_ttl: matches.value_source("ttl") == Some(ValueSource::DefaultValue),
+        })
     }
 }
 
@@ -166,7 +173,7 @@ impl clap::Args for Locks {
 /// Runs a command under a lock.
 pub(super) fn run(arguments: Arguments) -> ExitCode {
     hold::run(&Options {
-        locks: arguments.locks.0,
+        locks: arguments.locks.all,
         no_lock_name: arguments.no_lock_name,
         identity: arguments.identity,
         parties: arguments.parties.map(usize::from),
@@ -174,6 +181,10 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
         wait: arguments.wait,
         at_least: arguments.at_least,
         ttl: arguments.ttl,
+        command_ttl_max: match arguments.locks.has_default_ttl {
+            true => Duration::from_secs(60),
+            false => arguments.ttl,
+        },
         grace: arguments.grace,
         via: arguments.via,
         catch: arguments.catch,

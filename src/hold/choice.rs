@@ -82,6 +82,13 @@ pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), Stri
     Ok((all, warnings))
 }
 
+impl Chosen {
+    /// Whether it is an `exec:`.
+    pub(super) fn is_command(&self) -> bool {
+        self.rank.is_none()
+    }
+}
+
 impl Wanted {
     fn name_for_gate(&self, options: &Options, own: Option<String>) -> Result<Option<String>, String> {
         let fits = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
@@ -97,7 +104,13 @@ impl Wanted {
     }
 
     fn open(&self, options: &Options, warnings: &mut Vec<String>) -> Result<Chosen, String> {
-        let opened = locks::open_named(&self.url, self.name.as_deref(), options.parties, options.ttl)?;
+        let opened = locks::open_named(
+            &self.url,
+            self.name.as_deref(),
+            options.parties,
+            options.ttl,
+            options.command_ttl_max,
+        )?;
         warnings.extend(opened.warnings);
         let name = self.name_for_gate(options, opened.name)?;
         let shown = match (&name, options.locks.len()) {

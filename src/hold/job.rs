@@ -20,6 +20,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Stop;
+use super::kill_on_exit::KillOnExit;
 use super::processes::{self, Process};
 use super::say::say;
 use super::signals::{self, Signal, exit_code_of};
@@ -46,6 +47,7 @@ pub(super) struct Job {
     terminal: Option<Termios>,
     /// Receives a signal when a child process has ended.
     children: unix::Signal,
+    _kill_on_exit: KillOnExit,
 }
 
 /// The processes that outlive the command.
@@ -81,7 +83,14 @@ impl Job {
             process.process_group(0);
         }
         // SAFETY: the function makes only system calls that are allowed between fork and exec.
-        unsafe { process.pre_exec(move || prepare_command(own_id)) };
+        unsafe {
+            process.pre_exec(|| {
+                signals::reset();
+                Ok(())
+            })
+        };
+        let kill_on_exit = KillOnExit::add_to(&mut process)
+            .map_err(|error| Stop::failed(format!("no pipe can be opened: {error}")))?;
         let child = spawn(process).map_err(|error| {
             let exit_code = match error.kind() {
                 ErrorKind::NotFound => 127,
@@ -105,6 +114,7 @@ impl Job {
             has_told_of_rest: false,
             terminal,
             children,
+            _kill_on_exit: kill_on_exit,
         })
     }
 
@@ -335,17 +345,6 @@ fn is_led(process: &Process, running: &[Process]) -> bool {
 
 fn own_children() -> Vec<u32> {
     processes::children(std::process::id())
-}
-
-/// Runs in the new process, before the command replaces this program.
-fn prepare_command(parent: Pid) -> io::Result<()> {
-    signals::reset();
-    let _the_signal_is_valid = system::set_parent_process_death_signal(Some(system::Signal::KILL));
-    // If the parent had ended before the call above, nothing would kill the command.
-    match system::getppid() == Some(parent) {
-        true => Ok(()),
-        false => Err(ErrorKind::NotConnected.into()),
-    }
 }
 
 /// Whether this process is in the foreground of the terminal that it reads from.

@@ -93,7 +93,7 @@ impl<'a> Renewals<'a> {
 
 async fn renew(lock: &mut dyn Lock, shared: &Cell<Lease>) -> Trouble {
     let mut lease = shared.get();
-    let late = Trouble::Away("it could not be renewed in time".into());
+    let late = Trouble::Away(lease.lateness().into());
     let mut trouble = None;
     loop {
         if lock.is_cut() {
@@ -103,9 +103,9 @@ async fn renew(lock: &mut dyn Lock, shared: &Cell<Lease>) -> Trouble {
             // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
             // over.
             Next::Wait(wait) => sleep(wait.min(LOOK_AGAIN)).await,
-            Next::Renew => match timeout(lease.end_at().since(boot_now()), lock.keep()).await {
+            Next::Renew => match timeout(lease.patience(boot_now()), lock.keep()).await {
                 Ok(Ok(asked_at)) => {
-                    lease.renewed(asked_at);
+                    lease.answered(asked_at, boot_now());
                     shared.set(lease);
                     trouble = None;
                 }

@@ -13,6 +13,7 @@ mod following;
 mod gate;
 mod job;
 mod keeping;
+mod kill_on_exit;
 mod presented;
 mod processes;
 mod proxies;
@@ -42,6 +43,7 @@ use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
 use self::via::Via;
+use crate::base::clock::boot_now;
 use crate::base::url::Redactor;
 use crate::decide::rules::is_field_name;
 use crate::locks::{self, Lease};
@@ -61,6 +63,8 @@ pub(crate) struct Options {
     pub(crate) wait: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
     pub(crate) ttl: Duration,
+    /// What the ttl of an `exec:` grows to if its command is slow.
+    pub(crate) command_ttl_max: Duration,
     pub(crate) grace: Option<Duration>,
     pub(crate) via: Vec<String>,
     pub(crate) catch: Vec<String>,
@@ -196,7 +200,10 @@ async fn attempt(
         if chosen.lock.restarts_slowly() {
             lease.renew_early();
         }
-        lease.renewed(taken.asked_at);
+        if chosen.is_command() {
+            lease.for_command(plan.options.command_ttl_max);
+        }
+        lease.answered(taken.asked_at, boot_now());
         renewals.add(chosen, lease);
     }
     Attempt::Ran(run_under_locks(renewals, &held, plan, signals).await)

@@ -1,11 +1,12 @@
 //! Local ports that forward to a gate and add the token, as the gate takes it for each protocol. Only
-//! processes of the same user can use them.
+//! processes of the job or of the same user can use them.
 //!
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers
 //! for refusals, which `refusals.rs` collects.
 
 mod caught;
 mod http;
+mod lib_pq;
 mod login;
 mod mysql;
 mod nodes;
@@ -113,7 +114,11 @@ impl Via {
                 "--via {name}: hold sets this variable itself; choose another name"
             ));
         }
-        let gate = GateUrl::read(url).map_err(|error| format!("--via {name}: {error}"))?;
+        let cure = match url.contains("://") {
+            true => "",
+            false => ". A job that takes its address in another form can keep it, with --catch HOST:PORT=URL",
+        };
+        let gate = GateUrl::read(url).map_err(|error| format!("--via {name}: {error}{cure}"))?;
         if gate.protocol == Protocol::Tcp && gate.resource().is_empty() {
             return Err(format!(
                 "--via {name} lacks the resource, as tcp://gate:7000/orders"
@@ -212,7 +217,7 @@ impl Ports {
             if !ports.iter().any(|port| port.is_used.load(Ordering::Relaxed)) {
                 let name = &ports[0].variable;
                 say!(
-                    "warning: the command has sent nothing to ${name}; its writes to other addresses are not protected"
+                    "warning: the command has sent nothing to ${name}; its writes to other addresses are not protected, unless --catch names them"
                 );
             }
         }

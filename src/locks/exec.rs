@@ -103,17 +103,25 @@ pub(super) struct Leadership {
     /// The name from `--name`.
     name: Option<String>,
     ttl: Duration,
+    /// What the ttl grows to if the command is slow.
+    ttl_max: Duration,
     number: Option<Number>,
 }
 
 impl Leadership {
-    pub(super) fn new(command: &str, name: Option<&str>, ttl: Duration) -> Result<Leadership, String> {
+    pub(super) fn new(
+        command: &str,
+        name: Option<&str>,
+        ttl: Duration,
+        ttl_max: Duration,
+    ) -> Result<Leadership, String> {
         match command.trim() {
             "" => Err("exec: lacks its command, as exec:./term.sh".into()),
             command => Ok(Leadership {
                 command: command.to_owned(),
                 name: name.map(str::to_owned),
                 ttl,
+                ttl_max,
                 number: None,
             }),
         }
@@ -125,10 +133,14 @@ impl Leadership {
         command
             .args(["-c", &self.command])
             .envs(lock.or(self.name.as_deref()).map(|lock| ("FENCEGATE_LOCK", lock)));
-        let (patience, asking) = (self.ttl / 4, output_of(command, OUTPUT_BYTES_MAX));
+        let (patience, asking) = (self.ttl_max / 3, output_of(command, OUTPUT_BYTES_MAX));
         let (status, text) = timeout(patience, asking)
             .await
-            .map_err(|_late| Trouble::Away(format!("the command did not end within {patience:?}")))?
+            .map_err(|_late| {
+                Trouble::Away(format!(
+                    "the command did not end within {patience:.1?}, a third of the ttl"
+                ))
+            })?
             .map_err(|error| Trouble::Away(format!("/bin/sh can't be run: {error}")))?;
         match status.code() {
             Some(0) => {}

@@ -17,6 +17,16 @@ pub struct Lease {
     /// The time from one renewal to the next.
     pause: Duration,
     asked_at: Moment,
+    /// Only the lease of a command has it.
+    command: Option<CommandTtl>,
+}
+
+/// No service counts the ttl of `exec:`. It only limits how long the work goes on without an answer. So unless the user
+/// has chosen it, it grows with the time that the command needs.
+#[derive(Clone, Copy, Debug)]
+struct CommandTtl {
+    least: Duration,
+    most: Duration,
 }
 
 /// What the holder of a lease does next.
@@ -45,6 +55,7 @@ impl Lease {
             grace: grace.unwrap_or(ttl / 3),
             pause: ttl / 3,
             asked_at: Moment(0),
+            command: None,
         };
         // The client renews after a third of the ttl. This leaves time to try a failed renewal again.
         let most = ttl / 2 - lease.margin();
@@ -60,6 +71,38 @@ impl Lease {
     /// Renews after an eighth of the ttl, but not more often than each second. The lease then outlasts a longer outage.
     pub(crate) fn renew_early(&mut self) {
         self.pause = self.pause.min((self.ttl / 8).max(Duration::from_secs(1)));
+    }
+
+    /// Makes it the lease of a command, whose ttl can grow to `most`.
+    pub(crate) fn for_command(&mut self, most: Duration) {
+        let least = self.ttl;
+        self.command = Some(CommandTtl { least, most });
+    }
+
+    /// As [`Lease::renewed`], for an answer that has come `now`.
+    pub(crate) fn answered(&mut self, asked_at: Moment, now: Moment) {
+        if let Some(CommandTtl { least, most }) = self.command {
+            let wanted = least + Duration::from_secs(6 * now.since(asked_at).as_secs());
+            self.ttl = self.ttl.max(wanted.min(most));
+            self.pause = self.ttl / 4;
+        }
+        self.renewed(asked_at);
+    }
+
+    /// How long a renewal may take that begins now.
+    pub(crate) fn patience(&self, now: Moment) -> Duration {
+        let left = self.end_at().since(now);
+        self.command.map_or(left, |_| left.min(self.ttl / 3))
+    }
+
+    /// What to say if no renewal was answered in time.
+    pub(crate) fn lateness(&self) -> &'static str {
+        match self.command {
+            Some(_) => {
+                "it could not be renewed in time; if the command is only slow, give --ttl six times what it needs"
+            }
+            None => "it could not be renewed in time",
+        }
     }
 
     /// Notes that a renewal was answered, which the client had sent at this moment.
@@ -127,6 +170,21 @@ mod tests {
             let mut lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
             lease.renew_early();
             assert_eq!(lease.next(Moment(0)), Next::Wait(Duration::from_millis(pause)));
+        }
+    }
+
+    #[test]
+    fn only_a_slow_command_gets_a_longer_ttl_and_only_up_to_the_limit() {
+        for (most, took, kill_at) in [
+            (60, 900, 14_250),
+            (60, 4_600, 37_050),
+            (60, 99_000, 57_000),
+            (15, 4_600, 14_250),
+        ] {
+            let mut lease = Lease::new(Duration::from_secs(15), None).unwrap();
+            lease.for_command(Duration::from_secs(most));
+            lease.answered(Moment(0), Moment(took * MS));
+            assert_eq!(lease.kill_at(), Moment(kill_at * MS));
         }
     }
 

@@ -260,7 +260,7 @@ const SERVICES: [&Service; 7] = [
 /// # Errors
 /// What is wrong with the URL, and what would be right.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, None, ttl).map(|opened| (opened.lock, opened.warnings))
+    open_named(url, None, None, ttl, ttl).map(|opened| (opened.lock, opened.warnings))
 }
 
 /// A barrier: `parties` clients start together and end together. All get the same number. The rest is as for
@@ -273,7 +273,7 @@ pub fn open_barrier(
     parties: usize,
     ttl: Duration,
 ) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, Some(parties), ttl).map(|opened| (opened.lock, opened.warnings))
+    open_named(url, None, Some(parties), ttl, ttl).map(|opened| (opened.lock, opened.warnings))
 }
 
 /// A lock or a barrier that is not taken yet.
@@ -292,11 +292,12 @@ pub(crate) fn open_named(
     name: Option<&str>,
     parties: Option<usize>,
     ttl: Duration,
+    command_ttl_max: Duration,
 ) -> Result<Opened, String> {
     let mut warnings = Vec::new();
     if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
         return Ok(Opened {
-            lock: Box::new(exec::Leadership::new(command, name, ttl)?),
+            lock: Box::new(exec::Leadership::new(command, name, ttl, command_ttl_max)?),
             warnings,
             name: name.map(str::to_owned),
             rank: None,
@@ -406,7 +407,8 @@ impl ServiceUrl {
     /// A file that the client needs can't be used.
     pub fn observer(&self) -> Result<Box<dyn Observer>, String> {
         if let Some(command) = self.text.strip_prefix("exec:") {
-            return Ok(Box::new(exec::Leadership::new(command, None, OBSERVER_TTL)?));
+            let leadership = exec::Leadership::new(command, None, OBSERVER_TTL, OBSERVER_TTL)?;
+            return Ok(Box::new(leadership));
         }
         let service = service_of(&self.text)?;
         (service.observe)(&self.read(service, &mut Vec::new())?)

@@ -87,3 +87,17 @@ fn the_command_gets_the_name_of_the_lock() {
     ));
     assert_eq!(ran, (0, "5\n".to_owned()));
 }
+
+#[test]
+fn a_slow_command_keeps_its_job_with_the_default_ttl() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = "until [ $(wc -l < asked) -ge 2 ]; do sleep 0.5; done";
+    let mut command = hold("exec:sleep 5.5; echo >> asked; echo 7", &["--try"], script);
+    command.current_dir(folder.path());
+    assert_eq!(run(command), (0, String::new()));
+    let (code, printed) = run(hold("exec:sleep 30; echo 7", &["--try", "--ttl", "15s"], "true"));
+    assert!(
+        code == 125 && printed.contains("5.0s, a third of the ttl"),
+        "{printed}"
+    );
+}

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, Read};
 use std::net::{SocketAddr, SocketAddrV4};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ pub(super) enum Denied {
     Unchecked(String),
     #[error("the client had closed it before it was checked")]
     Closed,
-    #[error("the client is a process of another user")]
+    #[error("the client is a process of another user, and not of the job")]
     OtherUser,
     #[error("process {0} has the number of another lock")]
     OtherLock(i32),
@@ -59,7 +60,7 @@ impl Guard {
         }
     }
 
-    /// Checks that the client at `peer`, which has connected to the local `port`, is a process of this user.
+    /// Checks that the client at `peer`, which has connected to the local `port`, is a process of this user or of the job.
     ///
     /// A process that an earlier `hold` left behind may still write to its old port, which can belong to this
     /// `hold` now. Such a process has another number in its environment, and is refused.
@@ -70,7 +71,11 @@ impl Guard {
         let socket = find(peer, port).map_err(|error| Denied::Unchecked(error.to_string()))?;
         let socket = socket.ok_or(Denied::Closed)?;
         if socket.user != rustix::process::geteuid().as_raw() {
-            return Err(Denied::OtherUser);
+            return match descendants().iter().any(|process| may_have(process.id, socket)) {
+                true => Ok(()),
+                false if is_open(peer, port) => Err(Denied::OtherUser),
+                false => Err(Denied::Closed),
+            };
         }
         match self.find_other_job(socket.inode) {
             Some(id) => Err(Denied::OtherLock(id)),
@@ -92,14 +97,22 @@ impl Guard {
                 .collect();
             known.found_at = Some(Instant::now());
         }
-        let name = format!("socket:[{inode}]");
-        known.ids.iter().copied().find(|&id| has_open(id, &name))
+        known.ids.iter().copied().find(|&id| has_open(id, inode))
     }
 }
 
 /// Whether the client still has its end of the connection open.
 pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
     find(peer, port).is_ok_and(|socket| socket.is_some())
+}
+
+/// The file of the client's program, if the client is a process of the job.
+pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
+    let inode = find(peer, port).ok()??.inode;
+    let client = descendants()
+        .into_iter()
+        .rfind(|process| has_open(process.id, inode))?;
+    fs::File::open(format!("/proc/{}/exe", client.id)).ok()
 }
 
 /// Finds the client's socket, unless the client has closed it.
@@ -149,9 +162,20 @@ fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
     }
 }
 
-fn has_open(pid: i32, name: &str) -> bool {
+/// Root in a container may not look at the files of another user's process. Then only the users are compared.
+fn may_have(pid: i32, socket: Socket) -> bool {
+    match fs::read_link(format!("/proc/{pid}/exe")) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == socket.user)
+        }
+        Ok(_) | Err(_) => has_open(pid, socket.inode),
+    }
+}
+
+fn has_open(pid: i32, inode: u64) -> bool {
+    let name = format!("socket:[{inode}]");
     entries(&format!("/proc/{pid}/fd"))
-        .any(|file| fs::read_link(file.path()).is_ok_and(|target| target == Path::new(name)))
+        .any(|file| fs::read_link(file.path()).is_ok_and(|target| target == Path::new(&name)))
 }
 
 /// The lock's number, or the list of several locks, that a process got in its environment.

@@ -1,5 +1,5 @@
 //! PostgreSQL: puts the token into the options of the startup packet, and finds the gate's errors among the
-//! answers. The local side has no TLS. A session that is older than the command's term gets the token by a `SET`.
+//! answers. A session that is older than the command's term gets the token by a `SET`.
 
 use std::io;
 use std::sync::atomic::AtomicU8;
@@ -12,7 +12,7 @@ use super::one_way::{Broken, OneWay};
 use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
 use super::refusals::{Request, database_refusal, statement};
 use super::relay::{Dialect, Session, relay};
-use super::{Port, login};
+use super::{Port, lib_pq, login};
 use crate::clients::tls::Mode;
 use crate::hold::gate::Place;
 use crate::hold::presented::Presented;
@@ -28,7 +28,10 @@ struct Postgres {
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
 type Own = Option<oneshot::Sender<bool>>;
 
-pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+pub(super) async fn serve(client: Endpoint, port: &Port) {
+    let Ok(mut client) = lib_pq::offer_tls(client, port).await else {
+        return;
+    };
     match open(&mut client, port).await {
         Ok((gate, has_token)) => {
             let (session, status) = (Session::new(port), AtomicU8::new(b'I'));

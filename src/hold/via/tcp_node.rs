@@ -14,6 +14,7 @@ use super::opening::{Endpoint, NotOpened, connect};
 use super::refusals::is_for_token;
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
+use crate::base::Reason;
 use crate::hold::presented::Presented;
 use crate::wire::destination::{Answer, Destination};
 
@@ -29,6 +30,10 @@ pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
         Err(silence) => return port.refusals.note_unopened(&what, &silence.to_string()),
     };
     let gate = match open(port, presented, caught).await {
+        // Where the resource is fixed, the gate takes a single word for the token.
+        Ok((_, Answer::Refused(why))) if is_for_token(&why) && presented.is_none() => {
+            return port.refusals.note(Some(&what), Reason::MissingToken.as_str());
+        }
         Ok((_, Answer::Refused(why))) if is_for_token(&why) => return port.refusals.note(Some(&what), &why),
         Ok((_, Answer::Refused(why))) => return port.refusals.note_unopened(&what, &why),
         Err(error) => return port.refusals.note_unopened(&what, &port.gate.unreachable(error)),

@@ -38,6 +38,20 @@ pub fn cluster(nodes: &str) -> Setup {
     tcp(FIXED).url("").upstream(&format!("destinations: [{nodes}]"))
 }
 
+/// The setup of a gate for `postgres` or `mysql`, with one resource and the usual place for the token.
+pub fn database(protocol: &str) -> Setup {
+    let token = match protocol {
+        "postgres" => "startup_option: fencegate.token",
+        _ => "connection_attribute: fencing_token",
+    };
+    Setup::rules(&format!(
+        " [{{ name: all, resource: db, token: {{ {token} }} }}]\n"
+    ))
+    .listener(&format!("protocol: {protocol}"))
+    .url("tcp://{host}:{port}")
+    .front(Front::Http1)
+}
+
 /// The setup of a gate for raw TCP.
 pub fn tcp(rules: &str) -> Setup {
     Setup::rules(rules)

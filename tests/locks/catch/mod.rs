@@ -1,5 +1,6 @@
 //! `hold --catch`: a job keeps its addresses, and each of its connections to them goes through the gate, or fails.
 
+mod programs;
 mod protocols;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,7 +1,9 @@
 //! Caught connections in which `hold` reads the protocol.
 
 use super::{assert_ends, hold, run};
+use crate::harness::gate::sessions::database;
 use crate::harness::gate::{RULE, RawBackend, Setup};
+use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::redis;
 
 #[test]
@@ -34,4 +36,32 @@ fn redis_gets_the_token() {
     assert_eq!(server.client().ask("GET orders:1"), "2");
     let with_tls = format!("redis-cli --tls -p {} PING", server.port);
     assert_ends(run(&mut hold(2, &catch, &with_tls)), 1, "tcp://");
+}
+
+#[test]
+fn databases_get_the_token_from_clients_without_a_url() {
+    let psql = postgres_program("psql") + " 'host=localhost port=PORT user=me dbname=app TLS' -XAtc";
+    let mariadb = "mariadb --no-defaults -h 127.0.0.1 -P PORT -u me TLS app -Ne";
+    for (server, protocol, client, tls) in [
+        (Service::postgres(), "postgres", &*psql, "sslmode=require"),
+        (
+            Service::mariadb(),
+            "mysql",
+            mariadb,
+            "--ssl --ssl-verify-server-cert",
+        ),
+    ] {
+        let gate = database(protocol).start(server.port);
+        let catch = format!("localhost:{}={protocol}://127.0.0.1:{}", server.port, gate.port);
+        let job = |token, tls| {
+            let client = client
+                .replace("PORT", &server.port.to_string())
+                .replace("TLS", tls);
+            let mut job = hold(token, &catch, &format!("{client} 'SELECT 42' || true"));
+            run(job.envs([("PGPASSWORD", PASSWORD), ("MYSQL_PWD", PASSWORD)]))
+        };
+        assert_eq!(job(2, ""), (0, "42\n".into()));
+        assert_ends(job(1, ""), 76, "stale-token");
+        assert_ends(job(2, tls), 0, "tcp://");
+    }
 }

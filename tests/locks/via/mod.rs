@@ -2,6 +2,8 @@
 //! refused doesn't look successful.
 
 mod http;
+mod jobs;
+mod lib_pq;
 mod lock_names;
 mod redis;
 mod urls;
