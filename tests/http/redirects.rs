@@ -53,7 +53,9 @@ fn is_withheld(reply: &Reply, applied: &str) {
     );
     let detail = problem["detail"].as_str().unwrap();
     assert!(
-        detail.contains("redirects: pass") && !detail.contains("secret"),
+        detail.contains("hold --catch")
+            && detail.contains("`redirects: pass` is safe only")
+            && !detail.contains("secret"),
         "{detail}"
     );
 }

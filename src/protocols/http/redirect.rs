@@ -112,7 +112,8 @@ pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> Answer {
     };
     let detail = format!(
         "the backend redirects this write ({status}) past the gate, where no token is compared. {outcome}. \
-         Point upstream.url at the server that takes the write, or set `redirects: pass` on the listener"
+         Point upstream.url at the server that takes the write. For a cluster such as WebHDFS, use hold --catch and a tcp \
+         listener with upstream.destinations. `redirects: pass` is safe only if the redirect leads to this gate"
     );
     Answer {
         in_doubt,
