@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use self::terms::Terms;
 use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
+use super::term::STEPS_MAX;
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
 use crate::locks::{Candidacy, Doing, Election, Identity, Trouble};
@@ -137,14 +138,14 @@ impl LeaseElection {
                 Err(WatchError::Trouble(trouble)) => return Err(trouble),
             };
         };
-        if is_whole {
-            for (version, state) in unseen.into_iter().rev() {
-                self.terms.see(version, state);
-            }
-            self.terms.pass(now.version);
-        } else {
-            self.terms.skip_to(now.version, present);
+        if !is_whole {
+            let (version, state) = unseen.pop().unwrap_or((now.version, present));
+            self.terms.skip_to(version, state);
         }
+        for (version, state) in unseen.into_iter().rev() {
+            self.terms.see(version, state);
+        }
+        self.terms.pass(now.version);
         self.has_gap = false;
         Ok(())
     }
@@ -153,5 +154,3 @@ impl LeaseElection {
 /// How long an answer usually takes at most.
 const PACE: Duration = Duration::from_secs(1);
 const QUIET_MAX: Duration = Duration::from_secs(5);
-/// The writes of ten minutes, for a Lease with client-go's usual times.
-const STEPS_MAX: usize = 300;

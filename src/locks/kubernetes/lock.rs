@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::api::Api;
 use super::record::{NUMBER_KEY, Record};
+use super::term::rule::Habit;
 use super::waiting::{Waiting, seems_renewed};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
@@ -183,7 +184,9 @@ impl LeaseLock {
             }
             match self.api.get(&self.name).await? {
                 // An edit such as a new label, or our own write whose answer was lost.
-                Some(record) if record.is_same_term(&tenure.record) => tenure.record = record,
+                Some(record) if Habit::Usual.proves_one_term(&tenure.record, &record) => {
+                    tenure.record = record
+                }
                 Some(record) if record.uid == tenure.record.uid => match record.holder() {
                     Some(holder) if holder == self.identity => {
                         break "another process has rewritten the Lease".into();

@@ -57,11 +57,6 @@ impl Record {
         Some(&*self.spec.holder_identity).filter(|holder| !holder.is_empty())
     }
 
-    /// Whether both records belong to one term: they differ at most by renewals, and by edits such as a new label.
-    pub(super) fn is_same_term(&self, other: &Record) -> bool {
-        self.term() == other.term()
-    }
-
     /// Whether no contender has written between both records.
     pub(super) fn is_unrenewed(&self, other: &Record) -> bool {
         self.uid == other.uid && self.spec == other.spec
@@ -82,16 +77,6 @@ impl Record {
             .parse()
             .ok()
             .filter(|number| *number <= self.version && self.holder() == Some(holder))
-    }
-
-    fn term(&self) -> (&str, &str, &str, i64) {
-        let spec = &self.spec;
-        (
-            &self.uid,
-            &spec.holder_identity,
-            &spec.acquire_time,
-            spec.lease_transitions,
-        )
     }
 }
 

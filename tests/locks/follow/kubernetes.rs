@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::{Follower, IDLE, ports};
+use super::{Follower, IDLE, electors, ports};
 use crate::harness::etcd::wait_for;
 use crate::harness::gate::{Gate, RULE, Setup, Stub, ask, program, put, start_with};
 use crate::harness::locks::Kubernetes;
@@ -29,6 +29,14 @@ fn a_process_gets_the_number_of_its_first_term_and_no_other() {
             ("crash", a_crash_ends_the_rest_of_the_command),
             ("rights", three_verbs_on_one_lease_are_enough),
             ("resigns", a_command_that_resigns_at_its_stop_keeps_its_exit_code),
+            (
+                "habits: renewals",
+                electors::a_renewing_leader_keeps_its_term_until_it_releases,
+            ),
+            (
+                "habits: history",
+                electors::a_gate_finds_the_term_that_it_has_not_seen,
+            ),
             ("http", ports::http_and_tcp),
             ("redis", ports::redis),
             ("postgres", ports::postgres),
@@ -116,7 +124,8 @@ fn each_end_of_a_term_ends_the_command(cluster: &Kubernetes) {
         (Some(""), "given up"),
     ] {
         let mut b = Follower::start(&cluster.url("ends"), "B", &url, IDLE);
-        let number = elect(cluster, "ends", "B");
+        let spec = json!({ "holderIdentity": "B", "acquireTime": "2020-01-01T00:00:00.000000Z" });
+        let number = cluster.put_lease("ends", &spec);
         renew(cluster, "ends");
         cluster.patch_lease(
             "ends",
@@ -226,6 +235,7 @@ fn the_server_is_away(cluster: &Kubernetes) {
     let number = elect(cluster, "leader", "B");
     assert_eq!(leader.number(), number);
     [&blind, &renewed].iter().for_each(|follower| follower.pause());
+    let mut gap = electors::Gap::before(cluster);
     // A paused process would still find the events in its socket.
     cluster.kill();
     leader.says("keeps its number");
@@ -237,6 +247,7 @@ fn the_server_is_away(cluster: &Kubernetes) {
         elect(cluster, "blind", holder);
         renew(cluster, "renewed");
     }
+    gap.write();
     cluster.compact();
     for holder in ["B", "C", "B"] {
         elect(cluster, "twice", holder);
@@ -256,4 +267,5 @@ fn the_server_is_away(cluster: &Kubernetes) {
     }
     assert!(write(&leader).unwrap() < 300);
     assert_eq!(stub.tokens(), [number, number]);
+    gap.assert_after();
 }

@@ -1,6 +1,8 @@
 //! `hold --follow`: a service that runs its own election gets the number of its term, and no other.
 
+mod electors;
 mod etcd;
+mod fabric8;
 mod kubernetes;
 mod ports;
 mod queues;

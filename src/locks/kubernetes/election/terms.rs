@@ -1,6 +1,7 @@
 //! What the writes of a Lease mean for the process that is followed. Pure.
 
 use crate::locks::kubernetes::record::Record;
+use crate::locks::kubernetes::term::rule::{Habit, has_ended};
 use crate::locks::{Candidacy, Identity, Number};
 
 /// The history of a Lease since the process has started.
@@ -13,6 +14,7 @@ pub(super) struct Terms {
     version: u64,
     /// The Lease at that version.
     last: Option<Record>,
+    habit: Habit,
     /// The version of the first record of the process's term.
     number: Option<u64>,
     out: Option<String>,
@@ -26,6 +28,7 @@ impl Terms {
             has_met_predecessor: false,
             version: 0,
             last: None,
+            habit: Habit::Usual,
             number: None,
             out: None,
         }
@@ -66,14 +69,14 @@ impl Terms {
         let both = self.last.as_ref().zip(state.as_ref());
         if self.number.is_none() {
             // A new label leaves the identity of the process's predecessor in the Lease.
-            let is_edit = both.is_some_and(|(last, new)| last.uid == new.uid && last.spec == new.spec);
+            let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {
                     true => self.has_met_predecessor = true,
                     false => self.number = state.as_ref().map(|record| record.version),
                 }
             }
-        } else if !both.is_some_and(|(last, new)| last.is_same_term(new)) {
+        } else if both.is_none_or(|(last, new)| has_ended(last, new)) {
             let last_holder = self.last.as_ref().and_then(Record::holder);
             let how = match (&state, holder) {
                 (None, _) => "the Lease was deleted".into(),
@@ -83,21 +86,24 @@ impl Terms {
             };
             self.out.get_or_insert(format!("its term has ended: {how}"));
         }
+        self.habit = both.map_or(Habit::Usual, |(last, new)| self.habit.after(last, new));
         (self.version, self.last) = (version, state);
     }
 
     /// The Lease has this state now, and the writes in between are not known.
     pub(super) fn skip_to(&mut self, version: u64, state: Option<Record>) {
-        // Only a time of acquisition tells two terms of one identity apart.
-        let is_one_term = |(last, new): (&Record, &Record)| {
-            last.is_same_term(new) && !new.spec.acquire_time.is_empty() && new.version >= last.version
-        };
+        let both = self.last.as_ref().zip(state.as_ref());
+        let is_one_term = both.is_some_and(|(last, new)| self.habit.proves_one_term(last, new));
         if version < self.version {
             let why = "the versions of the cluster have gone back, as after a restore of its etcd";
             self.out.get_or_insert(why.into());
-        } else if self.number.is_none() && !self.last.as_ref().zip(state.as_ref()).is_some_and(is_one_term) {
-            let why = "it may have had a term that hold has missed: the Lease has changed hands, and the API server \
-                       no longer has its history";
+        } else if !is_one_term && self.number.is_none() {
+            let why = "it may have had a term that hold has missed: the Lease may have changed hands, and the API \
+                       server no longer has its history";
+            self.out.get_or_insert(why.into());
+        } else if !is_one_term && both.is_some_and(|(last, new)| !has_ended(last, new)) {
+            let why = "its term may have ended: the Lease doesn't show whether it had another holder meanwhile, and \
+                       the API server no longer has its history";
             self.out.get_or_insert(why.into());
         }
         self.see(version, state);
@@ -143,7 +149,9 @@ mod tests {
             let record = |version: u64, uid: Option<u64>, holder: &str, acquired: u64| {
                 let metadata =
                     json!({ "name": "l", "uid": uid?.to_string(), "resourceVersion": version.to_string() });
-                let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": version.to_string() });
+                // The electors count nothing, their takes, or their renewals.
+                let count = [0, acquired, version - acquired][round / 6 % 3];
+                let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": format!("after {version}"), "leaseTransitions": count });
                 Record::read(json!({ "metadata": metadata, "spec": spec })).ok()
             };
             terms.begin(1, record(1, uid, holder, acquired));

@@ -1,0 +1,78 @@
+//! Where a term of a Lease ends, for `hold --follow`, `watch` and `confirm` alike. Pure.
+//!
+//! Kubernetes doesn't say what a renewal may change, and electors differ. So a write goes on with the term unless
+//! [`has_ended`] says otherwise. If writes between two records are unknown, there may be no proof either way. Then
+//! `hold` ends its command and the gate raises nothing, so the gate never refuses a number that `hold` keeps.
+
+use chrono::{DateTime, TimeDelta};
+
+use crate::locks::kubernetes::record::Record;
+
+/// Whether the term of `earlier` is over at `later`, whatever was written between both.
+pub(in crate::locks::kubernetes) fn has_ended(earlier: &Record, later: &Record) -> bool {
+    let acquired = &earlier.spec.acquire_time;
+    // A new time means nothing if the holder writes one at each renewal.
+    let outlasts_renewals = !acquired.is_empty() && !is_near(acquired, &earlier.spec.renew_time);
+    !has_same_holder(earlier, later) || outlasts_renewals && !is_near(acquired, &later.spec.acquire_time)
+}
+
+/// What the present holder's elector was seen to do. It decides what two records prove about the writes between them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::locks::kubernetes) enum Habit {
+    /// A take changes `acquireTime` or `leaseTransitions`.
+    Usual,
+    /// A renewal has raised `leaseTransitions`, as in fabric8 5.12.
+    CountsRenewals,
+    /// The take has left `acquireTime` as it was. A second take may leave no trace at all.
+    InheritsTime,
+}
+
+impl Habit {
+    /// The habit of a new holder. `former` is a record from before its term.
+    pub(in crate::locks::kubernetes) fn of_take(former: &Record, record: &Record) -> Habit {
+        match former.uid == record.uid && former.spec.acquire_time == record.spec.acquire_time {
+            true => Habit::InheritsTime,
+            false => Habit::Usual,
+        }
+    }
+
+    /// Learns from two records that have no write between them.
+    pub(in crate::locks::kubernetes) fn after(self, last: &Record, next: &Record) -> Habit {
+        match self {
+            _ if has_ended(last, next) => Habit::of_take(last, next),
+            Habit::Usual if count_since(last, next) > Some(0) => Habit::CountsRenewals,
+            habit => habit,
+        }
+    }
+
+    /// Whether the records show that the term was not interrupted between them.
+    pub(in crate::locks::kubernetes) fn proves_one_term(self, earlier: &Record, later: &Record) -> bool {
+        match self {
+            _ if earlier.version >= later.version => {
+                earlier.version == later.version && earlier.is_unrenewed(later)
+            }
+            Habit::Usual => count_since(earlier, later) == Some(0),
+            Habit::CountsRenewals => count_since(earlier, later) >= Some(0),
+            Habit::InheritsTime => false,
+        }
+    }
+}
+
+/// The growth of `leaseTransitions`. `None` unless both records have one holder and one `acquireTime`.
+fn count_since(earlier: &Record, later: &Record) -> Option<i64> {
+    let (old, new) = (&earlier.spec, &later.spec);
+    (has_same_holder(earlier, later) && !old.acquire_time.is_empty() && old.acquire_time == new.acquire_time)
+        .then(|| new.lease_transitions.saturating_sub(old.lease_transitions))
+}
+
+fn has_same_holder(one: &Record, other: &Record) -> bool {
+    one.uid == other.uid && one.holder() == other.holder()
+}
+
+/// Electors read their clock twice for one write, and round a time that they have read from the Lease.
+fn is_near(one: &str, other: &str) -> bool {
+    match [one, other].map(DateTime::parse_from_rfc3339) {
+        [Ok(one), Ok(other)] => (one - other).abs() <= TimeDelta::seconds(1),
+        _ => one == other,
+    }
+}
