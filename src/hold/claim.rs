@@ -1,5 +1,5 @@
 //! Shuts older holders out of a resource before the command starts. A claim is a HEAD request with the field
-//! `Fencegate-Claim`. The gate answers it itself, once the older writes have settled.
+//! `Fencegate-Claim`, or a first line in plain TCP. The gate answers it itself, once the older writes have settled.
 
 use std::borrow::Cow;
 use std::io;
@@ -15,8 +15,11 @@ use super::gate::{GateUrl, Protocol};
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
+use super::via::claim_over_tcp;
 use super::{FAILED, LOST, RETRY, SILENT_MAX, Stop};
+use crate::base::Reason;
 use crate::net::ask;
+use crate::wire::destination::Answer;
 
 /// A URL whose resource is claimed.
 pub(super) struct Claim {
@@ -25,12 +28,23 @@ pub(super) struct Claim {
     gate: GateUrl,
 }
 
+enum Outcome {
+    Made,
+    Observed,
+    Unfenced,
+    /// `why` is `REASON: DETAIL`.
+    Refused {
+        why: String,
+        is_temporary: bool,
+    },
+}
+
 impl Claim {
     pub(super) fn read(url: &str) -> Result<Claim, String> {
         let gate = GateUrl::read(url).map_err(|error| format!("--claim: {error}"))?;
-        if gate.protocol != Protocol::Http {
+        if gate.protocol != Protocol::Http && (gate.protocol != Protocol::Tcp || gate.resource().is_empty()) {
             return Err(
-                "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today".into(),
+                "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE".into(),
             );
         }
         Ok(Claim {
@@ -61,16 +75,21 @@ impl Claim {
             let answer = answer.map_err(|error| {
                 Stop::failed(format!("{url} can't be claimed: no gate answers there: {error}"))
             })?;
-            let Some(reason) = field(&answer, "fencegate-reason") else {
-                return self.check_fenced(&answer);
+            let why = match answer {
+                Outcome::Made => return Ok(()),
+                Outcome::Observed => {
+                    say!("warning: the rule for {url} only observes, and refuses nothing yet");
+                    return Ok(());
+                }
+                Outcome::Unfenced => "no rule fences it, or there is no gate".into(),
+                Outcome::Refused { why, is_temporary } if is_temporary => {
+                    tell_once(format!("{url} can't be claimed yet: {why}"));
+                    sleep(RETRY).await;
+                    continue;
+                }
+                Outcome::Refused { why, .. } => why,
             };
-            let detail = field(&answer, "fencegate-detail").unwrap_or_default();
-            if answer.status() == 503 {
-                tell_once(format!("{url} can't be claimed yet: {reason}: {detail}"));
-                sleep(RETRY).await;
-                continue;
-            }
-            let (exit_code, advice) = match &*reason {
+            let (exit_code, advice) = match why.split(':').next().unwrap_or_default() {
                 "stale-token" => (
                     LOST,
                     ". Another lock guards this resource too, or its earlier numbers came from another lock service: \
@@ -82,27 +101,19 @@ impl Claim {
                 ),
                 other => (FAILED, term.cure(other)),
             };
-            let message = format!("{url} can't be claimed: {reason}: {detail}{advice}");
+            let message = format!("{url} can't be claimed: {why}{advice}");
             return Err(Stop::new(exit_code, message));
         }
     }
 
-    /// Checks that an answer without a reason is from a gate, and that a rule fences the resource.
-    fn check_fenced(&self, answer: &Response<Bytes>) -> Result<(), Stop> {
-        let url = &self.shown;
-        if answer.status() != 204 || field(answer, "fencegate-resource").is_none() {
-            return Err(Stop::failed(format!(
-                "{url} can't be claimed: no rule fences it, or there is no gate"
-            )));
+    async fn ask(&self, presented: &Presented, header: &str) -> io::Result<Outcome> {
+        match self.gate.protocol {
+            Protocol::Tcp => claim_over_tcp(&self.gate, presented).await.map(Outcome::of_tcp),
+            _ => Ok(Outcome::of_http(&self.ask_over_http(presented, header).await?)),
         }
-        // The gate sends this field if the rule is in the mode `observe`.
-        if field(answer, "fencegate-mode").is_some() {
-            say!("warning: the rule for {url} only observes, and refuses nothing yet");
-        }
-        Ok(())
     }
 
-    async fn ask(&self, presented: &Presented, header: &str) -> io::Result<Response<Bytes>> {
+    async fn ask_over_http(&self, presented: &Presented, header: &str) -> io::Result<Response<Bytes>> {
         let place = &self.gate.places[0];
         let slash = if self.gate.rest.starts_with('/') { "" } else { "/" };
         let mut request = Request::head(format!("{slash}{}", self.gate.rest))
@@ -117,6 +128,41 @@ impl Claim {
         }
         let request = request.body(Full::default()).map_err(io::Error::other)?;
         ask(place.connect().await?, request, 0).await
+    }
+}
+
+impl Outcome {
+    fn of_http(answer: &Response<Bytes>) -> Outcome {
+        let detail = field(answer, "fencegate-detail").unwrap_or_default();
+        match field(answer, "fencegate-reason") {
+            Some(reason) => Outcome::Refused {
+                why: format!("{reason}: {detail}"),
+                is_temporary: answer.status() == 503,
+            },
+            None if answer.status() != 204 || field(answer, "fencegate-resource").is_none() => {
+                Outcome::Unfenced
+            }
+            None if field(answer, "fencegate-mode").is_some() => Outcome::Observed,
+            None => Outcome::Made,
+        }
+    }
+
+    fn of_tcp(answer: Answer) -> Outcome {
+        const TEMPORARY: [Reason; 4] = [
+            Reason::Draining,
+            Reason::StoreUnavailable,
+            Reason::NotOwner,
+            Reason::Overloaded,
+        ];
+        match answer {
+            Answer::Connected => Outcome::Made,
+            Answer::Observed => Outcome::Observed,
+            Answer::Elsewhere => Outcome::Unfenced,
+            Answer::Refused(why) => Outcome::Refused {
+                is_temporary: TEMPORARY.iter().any(|reason| why.starts_with(reason.as_str())),
+                why,
+            },
+        }
     }
 }
 

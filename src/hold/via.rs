@@ -40,6 +40,7 @@ use self::nodes::NodePorts;
 use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
 use self::refusals::Refusals;
+pub(super) use self::tcp_node::claim as claim_over_tcp;
 use super::gate::{GATES, GateUrl, Protocol};
 use super::presented::VARIABLES;
 use super::say::say;

@@ -2,9 +2,10 @@
 //!
 //! The line ends with `TO IP:PORT`, or with `ONLY IP:PORT` if the client has no other address for this listener. A
 //! gate that doesn't know these words refuses the line. Before the backend's bytes, the gate sends one line.
+//! `TO -` is a claim: the gate only compares the token, and waits for older sessions.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::base::addresses::canonical;
 
@@ -18,27 +19,41 @@ pub(crate) struct Destination {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Answer {
-    /// The session has begun, at the address that was asked for.
+    /// The session has begun, at the address that was asked for. Or the claim is made.
     Connected,
     /// It has begun at the listener's one backend, which has another address.
     Elsewhere,
+    /// The rule of a claim refuses nothing.
+    Observed,
     /// `REASON: DETAIL`
     Refused(String),
 }
 
 impl Destination {
+    /// No node. This is no canonical address, so no session has it.
+    pub(crate) const CLAIM: Destination = Destination {
+        address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
+        is_only: false,
+    };
+
     /// Splits the words of a preface into a destination, and the words before it.
     pub(super) fn split_off(words: &str) -> Option<(&str, Destination)> {
         let (words, address) = words.rsplit_once(' ')?;
         let (words, keyword) = words.rsplit_once(' ')?;
         let is_only = keyword.eq_ignore_ascii_case("only");
-        let address = canonical(address.parse().ok()?);
+        let address = match address {
+            "-" if !is_only && words.contains(' ') => Destination::CLAIM.address,
+            _ => canonical(address.parse().ok()?),
+        };
         (is_only || keyword.eq_ignore_ascii_case("to")).then_some((words, Destination { address, is_only }))
     }
 }
 
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Destination::CLAIM {
+            return f.write_str("TO -");
+        }
         write!(f, "{} {}", if self.is_only { "ONLY" } else { "TO" }, self.address)
     }
 }
@@ -56,6 +71,7 @@ impl Answer {
         {
             "OK" => Some(Answer::Connected),
             "ELSEWHERE" => Some(Answer::Elsewhere),
+            "OBSERVED" => Some(Answer::Observed),
             words => Some(Answer::Refused(words.strip_prefix("REFUSED ")?.to_owned())),
         }
     }
@@ -65,6 +81,7 @@ impl Answer {
         match self {
             Answer::Connected => line += "OK",
             Answer::Elsewhere => line += "ELSEWHERE",
+            Answer::Observed => line += "OBSERVED",
             Answer::Refused(why) => line += &format!("REFUSED {why}").replace(char::is_control, " "),
         }
         line.truncate(line.floor_char_boundary(Answer::BYTES_MAX - 1));

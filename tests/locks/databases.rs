@@ -5,13 +5,14 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
 
 use crate::harness::backends::free_port;
-use crate::harness::gate::{Front, Gate, Pki, Setup, program, wait_until};
+use crate::harness::gate::sessions::{database, database_with};
+use crate::harness::gate::{Gate, Pki, program, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 
 #[test]
 fn an_unchanged_psql_writes_under_the_lock_and_a_late_one_does_not() {
     let server = Service::postgres();
-    let gate = postgres().start(server.port);
+    let gate = database("postgres").start(server.port);
     let url = url("postgres", &gate);
     let write = format!("{PSQL} '{WRITE}'");
     assert_only_the_holder_writes(&url, &write);
@@ -27,7 +28,7 @@ fn an_unchanged_psql_writes_under_the_lock_and_a_late_one_does_not() {
 #[test]
 fn psql_can_cancel_its_statement() {
     let server = Service::postgres();
-    let gate = postgres().start(server.port);
+    let gate = database("postgres").start(server.port);
     let script = format!(
         "{PSQL} 'SELECT pg_sleep(20)' &
          while kill -0 $! && ! {PSQL} 'SELECT wait_event FROM pg_stat_activity' | grep PgSleep; do :; done
@@ -43,7 +44,7 @@ fn psql_can_cancel_its_statement() {
 fn psql_reaches_a_gate_with_tls_that_offers_channel_binding() {
     let (server, pki) = (Service::postgres(), Pki::new());
     turn_tls_on(&server, &pki);
-    let gate = postgres()
+    let gate = database("postgres")
         .listener(&pki.listener("server"))
         .upstream(&pki.upstream())
         .start(server.port);
@@ -63,8 +64,10 @@ fn psql_reaches_a_gate_with_tls_that_offers_channel_binding() {
 #[test]
 fn unchanged_mysql_clients_write_under_the_lock_with_and_without_tls() {
     let (server, pki) = (Service::mariadb(), Pki::new());
-    let plain = mysql().start(server.port);
-    let secure = mysql().listener(&pki.listener("server")).start(server.port);
+    let plain = database("mysql").start(server.port);
+    let secure = database("mysql")
+        .listener(&pki.listener("server"))
+        .start(server.port);
     let tls = format!("?ssl-mode=VERIFY_IDENTITY&ssl-ca={}", pki.show("ca.pem"));
     let write = format!("{MARIADB} '{WRITE}'");
     for url in [url("mariadb", &plain), url("mysql", &secure) + &tls] {
@@ -96,7 +99,7 @@ fn unchanged_mysql_clients_write_under_the_lock_with_and_without_tls() {
 #[test]
 fn a_refusal_of_postgres_fails_a_job_that_hides_it() {
     let server = Service::postgres();
-    let gate = postgres().start(server.port);
+    let gate = database("postgres").start(server.port);
     let url = url("postgres", &gate);
     let look_alike = "DO $$ BEGIN RAISE 'fencegate: stale-token: x' USING ERRCODE = 'ZF001'; END $$";
     assert_code(
@@ -135,7 +138,7 @@ fn a_refusal_of_postgres_fails_a_job_that_hides_it() {
 #[test]
 fn a_refusal_of_mysql_fails_a_job_that_hides_it() {
     let server = Service::mariadb();
-    let gate = mysql().start(server.port);
+    let gate = database("mysql").start(server.port);
     let url = url("mysql", &gate);
     let script = format!("{MARIADB} \"$0\" --compress; true");
     let look_alike = "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'fencegate: stale-token: x'";
@@ -154,7 +157,9 @@ fn a_refusal_of_mysql_fails_a_job_that_hides_it() {
 #[test]
 fn postgres_is_reached_by_the_urls_of_applications() {
     let (server, pki) = (Service::postgres(), Pki::new());
-    let gate = postgres().listener(&pki.listener("server")).start(server.port);
+    let gate = database("postgres")
+        .listener(&pki.listener("server"))
+        .start(server.port);
     let closed = free_port();
     let (port, script) = (gate.port, format!("{PSQL} 'SHOW fencegate.token'"));
     for url in [
@@ -195,7 +200,7 @@ fn assert_code(command: &mut Command, code: i32, text: &str) {
 #[test]
 fn the_option_header_gives_the_token_another_name() {
     let server = Service::postgres();
-    let gate = setup("postgres", "startup_option: app.epoch").start(server.port);
+    let gate = database_with("postgres", "startup_option: app.epoch").start(server.port);
     let (url, script) = (url("postgres", &gate), format!("{PSQL} 'SHOW app.epoch'"));
     assert_fails(&mut hold(34, &url, &script), "missing-token");
     assert_prints(
@@ -223,23 +228,6 @@ fn assert_only_the_holder_writes(url: &str, write: &str) {
         "$DB: the gate refuses a request: stale-token",
     );
     assert_prints(&mut hold(35, url, write), "2");
-}
-
-fn postgres() -> Setup {
-    setup("postgres", "startup_option: fencegate.token")
-}
-
-fn mysql() -> Setup {
-    setup("mysql", "connection_attribute: fencing_token")
-}
-
-fn setup(protocol: &str, token: &str) -> Setup {
-    Setup::rules(&format!(
-        " [{{ name: all, resource: db, token: {{ {token} }} }}]\n"
-    ))
-    .listener(&format!("protocol: {protocol}"))
-    .url("tcp://{host}:{port}")
-    .front(Front::Http1)
 }
 
 fn url(scheme: &str, gate: &Gate) -> String {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::one_way::{Broken, OneWay};
-use super::opening::{Endpoint, NotOpened, connect};
+use super::opening::Endpoint;
 use super::refusals::is_for_token;
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
 use crate::base::Reason;
+use crate::hold::gate::GateUrl;
 use crate::hold::presented::Presented;
 use crate::wire::destination::{Answer, Destination};
 
@@ -37,7 +38,7 @@ pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
         Ok((_, Answer::Refused(why))) if is_for_token(&why) => return port.refusals.note(Some(&what), &why),
         Ok((_, Answer::Refused(why))) => return port.refusals.note_unopened(&what, &why),
         Err(error) => return port.refusals.note_unopened(&what, &port.gate.unreachable(error)),
-        Ok((gate, Answer::Connected)) => gate,
+        Ok((gate, Answer::Connected | Answer::Observed)) => gate,
         Ok((gate, Answer::Elsewhere)) => {
             let warning = "the gate leads this address to its upstream.url, which is another one";
             port.refusals.warn_once(warning, "; both must be the same store");
@@ -61,11 +62,7 @@ pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
     }
 }
 
-async fn open(
-    port: &Port,
-    presented: Option<&Presented>,
-    caught: Caught,
-) -> Result<(Endpoint, Answer), NotOpened> {
+async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io::Result<(Endpoint, Answer)> {
     let Some(address) = caught.fallback else {
         return ask(port, presented, caught.destination).await;
     };
@@ -89,31 +86,32 @@ async fn open(
     }
 }
 
+async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io::Result<(Endpoint, Answer)> {
+    let mut greeting = pin!(greet(&port.gate, presented, to));
+    if let Ok(greeted) = timeout(SILENT_MAX, &mut greeting).await {
+        return greeted;
+    }
+    let why = "; it waits for older sessions, or the URL names no gate. With --claim URL, hold waits before the command starts";
+    port.refusals.warn_once("the gate has not answered yet", why);
+    greeting.await
+}
+
+/// The gate answers when the older sessions have settled.
+pub(in crate::hold) async fn claim(url: &GateUrl, presented: &Presented) -> io::Result<Answer> {
+    Ok(greet(url, Some(presented), Destination::CLAIM).await?.1)
+}
+
 /// Sends the first line, and reads the answer.
-async fn ask(
-    port: &Port,
+async fn greet(
+    url: &GateUrl,
     presented: Option<&Presented>,
     to: Destination,
-) -> Result<(Endpoint, Answer), NotOpened> {
-    let mut gate = connect(port).await?;
+) -> io::Result<(Endpoint, Answer)> {
+    let mut gate = Endpoint::new(url.places[0].connect().await?);
     let token = presented.map(|own| format!("{} {} ", own.token(), own.labels()));
-    let line = format!(
-        "FENCE {} {}{to}\n",
-        port.gate.resource(),
-        token.unwrap_or_default()
-    );
+    let line = format!("FENCE {} {}{to}\n", url.resource(), token.unwrap_or_default());
     gate.send(line.as_bytes()).await?;
-    let answer = {
-        let mut answer = pin!(read_answer(&mut gate));
-        match timeout(SILENT_MAX, &mut answer).await {
-            Ok(answer) => answer,
-            Err(_late) => {
-                let why = "; it waits for older sessions, or the URL names no gate";
-                port.refusals.warn_once("the gate has not answered yet", why);
-                answer.await
-            }
-        }
-    };
+    let answer = read_answer(&mut gate).await;
     let wrong =
         "it has not answered as a gate of version 0.7 or newer does at a tcp listener with preface: true";
     Ok((gate, answer.ok_or_else(|| io::Error::other(wrong))?))

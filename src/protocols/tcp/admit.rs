@@ -2,6 +2,7 @@
 //! wait, the connection. If it is refused, nothing was sent, and mostly not even a connection was made.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::timeout;
 
@@ -29,7 +30,11 @@ impl Subject<'_> {
         let keeper = self.gate.current_keeper.get();
         let open = self.judge(&opening);
         let asked = opening.destination();
-        let entered = self.enter(&keeper, &opening, asked).await;
+        if asked == Some(Destination::CLAIM) {
+            drop(open);
+            return self.claim(&keeper, opening).await;
+        }
+        let entered = self.connect(&keeper, &opening, asked).await;
         let (client, addresses, inbox) = opening.begin();
         let (flight, conn, answer) = match entered {
             Ok(entered) => entered,
@@ -57,9 +62,25 @@ impl Subject<'_> {
             .await;
     }
 
-    async fn refuse_with_reason(&self, mut client: Stream, refusal: &Refusal) {
+    async fn claim(&self, keeper: &Arc<Keeper>, opening: Opening) {
+        let entered = self.enter(keeper, &opening).await;
+        let is_fenced = entered.map(|(flight, _)| flight.is_fenced_write());
+        let (client, ..) = opening.begin();
+        match is_fenced {
+            Ok(true) => self.close_with(client, &Answer::Connected).await,
+            Ok(false) => self.close_with(client, &Answer::Observed).await,
+            Err(refusal) => self.refuse_with_reason(client, &refusal).await,
+        }
+    }
+
+    async fn refuse_with_reason(&self, client: Stream, refusal: &Refusal) {
         self.gate.refuse(None, self.who, &self.stated, refusal);
-        let line = Answer::Refused(format!("{}: {}", refusal.reason.as_str(), refusal.detail)).line();
+        let why = format!("{}: {}", refusal.reason.as_str(), refusal.detail);
+        self.close_with(client, &Answer::Refused(why)).await;
+    }
+
+    async fn close_with(&self, mut client: Stream, answer: &Answer) {
+        let line = answer.line();
         let tell = async {
             let _client_has_left = client.write_all(line.as_bytes()).await;
             linger::close(client, &mut Alarm::default()).await;
@@ -85,18 +106,43 @@ impl Subject<'_> {
     }
 
     /// Lets the session through, if its tokens are good, and connects to the backend.
-    async fn enter<'k>(
+    async fn connect<'k>(
         &self,
         keeper: &'k Arc<Keeper>,
         opening: &Opening,
         asked: Option<Destination>,
     ) -> Result<(Flight<'k>, Conn, Answer), Refusal> {
-        let (gate, rule) = (self.gate, &self.gate.settings.rule);
+        let gate = self.gate;
         let node = match self.scratch.claims.verdict() {
             // A client that the rule refuses doesn't learn which nodes there are.
             Verdict::Refuse(_) => None,
             _ => gate.node(asked).await?,
         };
+        let (flight, raised) = self.enter(keeper, opening).await?;
+        let keeper = gate.current_keeper.get();
+        let to_node = node.map(|node| self.pool.at(node));
+        let conn = admission::connect(
+            to_node.as_ref().unwrap_or(self.pool),
+            &flight,
+            raised,
+            &self.scratch,
+            &keeper,
+        )
+        .await?;
+        Ok((
+            flight,
+            conn,
+            node.map_or(Answer::Elsewhere, |_| Answer::Connected),
+        ))
+    }
+
+    /// Compares the tokens, and waits for older sessions. After a raise, it also returns the rule's `drain_timeout`.
+    async fn enter<'k>(
+        &self,
+        keeper: &'k Arc<Keeper>,
+        opening: &Opening,
+    ) -> Result<(Flight<'k>, Option<Duration>), Refusal> {
+        let (gate, rule) = (self.gate, &self.gate.settings.rule);
         let entrance = Entrance {
             decisions: gate.counters(),
             wait_limit: &gate.wait_limit,
@@ -125,21 +171,7 @@ impl Subject<'_> {
         }
         let raised = entered.raised.then_some(rule.drain_timeout);
         let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
-        let keeper = gate.current_keeper.get();
-        let to_node = node.map(|node| self.pool.at(node));
-        let conn = admission::connect(
-            to_node.as_ref().unwrap_or(self.pool),
-            &flight,
-            raised,
-            &self.scratch,
-            &keeper,
-        )
-        .await?;
-        Ok((
-            flight,
-            conn,
-            node.map_or(Answer::Elsewhere, |_| Answer::Connected),
-        ))
+        Ok((flight, raised))
     }
 
     // ---- the end of a session under way

@@ -44,6 +44,10 @@ pub fn database(protocol: &str) -> Setup {
         "postgres" => "startup_option: fencegate.token",
         _ => "connection_attribute: fencing_token",
     };
+    database_with(protocol, token)
+}
+
+pub fn database_with(protocol: &str, token: &str) -> Setup {
     Setup::rules(&format!(
         " [{{ name: all, resource: db, token: {{ {token} }} }}]\n"
     ))

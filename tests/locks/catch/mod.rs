@@ -8,8 +8,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use super::via::{assert_ends, run};
-use crate::harness::gate::sessions::{Backend, Manners, cluster};
-use crate::harness::gate::{Gate, program, wait_until};
+use crate::harness::gate::sessions::{Backend, FIXED, Manners, cluster, open, tcp};
+use crate::harness::gate::{Gate, program, rule_with, wait_until};
 use crate::harness::ports::free_port;
 use crate::harness::processes::{is_stopped, send_signal};
 
@@ -255,4 +255,56 @@ fn hold_fails_before_the_job_where_it_cannot_catch() {
     ] {
         assert_ends(run(&mut hold(1, catch, "echo hunter2")), 125, text);
     }
+}
+
+#[test]
+fn a_claim_waits_for_older_sessions_before_the_job_starts() {
+    let node = Backend::start(Manners {
+        clings: true,
+        ..Manners::default()
+    });
+    let impatient = tcp(&rule_with(FIXED, "drain_timeout: 200ms"));
+    let gate = impatient.settle_after("10m").start(node.port);
+    let claim = |token: u64, gate: &Gate| {
+        let url = format!("tcp://127.0.0.1:{}/cluster", gate.port);
+        crate::locks::hold::hold(
+            &format!("exec:echo {token}"),
+            &["--claim", &url],
+            "echo began >&2",
+        )
+    };
+    let _old = open(&gate, b"FENCE - 1\nold");
+    node.wait_for(0, b"old");
+    let mut new = claim(2, &gate).stderr(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(new.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    assert!(said.next().unwrap().contains("tcp://"));
+    node.release();
+    assert_eq!(said.next().unwrap(), "began");
+    assert!(new.wait().unwrap().success());
+    assert_ends(run(&mut claim(1, &gate)), 76, "stale-token");
+    let observing = tcp(&rule_with(FIXED, "mode: observe")).start(node.port);
+    assert_ends(run(&mut claim(1, &observing)), 0, "only observes");
+    assert_eq!(
+        run(&mut claim(1, &gate_for(&[node.port]).0)),
+        (0, "began\n".into())
+    );
+    assert_eq!(node.came().len(), 1);
+}
+
+#[test]
+fn the_gate_of_the_last_release_takes_no_caught_session() {
+    let Some(older) = crate::harness::released::older_program() else {
+        return;
+    };
+    let node = echo();
+    let mut gate = tcp(FIXED).start(node.port);
+    gate.stop();
+    gate.setup.program = older;
+    gate.start();
+    let catch = format!("127.0.0.1:{}=tcp://127.0.0.1:{}/r", node.port, gate.port);
+    let script = format!("job plain {} || true", node.port);
+    assert_ends(run(&mut hold(1, &catch, &script)), 76, "version 0.7");
+    assert!(node.came().is_empty());
 }
