@@ -1,5 +1,7 @@
 //! The statements with which a session takes, renews and reads advisory locks, and counts their holders.
 
+mod queue;
+
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -152,13 +154,7 @@ impl sql::Session for Session {
     }
 
     async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
-        let answer = self.about_lock(if wait { WAIT } else { TRY }).await?;
-        if answer.get(0) {
-            return Err(Trouble::Refused(format!(
-                "this new session holds locks already: a pooler shares it with others; {NO_POOLER}"
-            )));
-        }
-        if !answer.get::<_, bool>(1) {
+        if !queue::take(self.client(), self.key, wait).await? {
             return Ok(None);
         }
         let mut asked_at = boot_now();
@@ -190,8 +186,7 @@ impl sql::Session for Session {
     }
 
     async fn leave_queue(&mut self) {
-        // Without this the server would go on waiting, take the lock, and only then notice that the client has
-        // gone.
+        // The server notices that the client has gone only after the present statement, which may be blocked.
         let cancelling = self
             .host
             .server
@@ -316,14 +311,6 @@ const RISKS: &str = "SELECT current_setting('fsync') AS fsync,
         WHERE name = 'default_transaction_read_only'
         AND source IN ('global', 'database', 'user', 'database user', 'client')) AS is_read_only_everywhere";
 
-/// Whether the session held a lock before, and whether it has this one now. One statement, so that no pooler
-/// can split it.
-const TRY: &str = "WITH before AS MATERIALIZED
-    (SELECT count(*) > 0 AS held FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())
-    SELECT held, CASE WHEN held THEN false ELSE pg_try_advisory_lock($1) END FROM before";
-const WAIT: &str = "WITH before AS MATERIALIZED
-    (SELECT count(*) > 0 AS held FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())
-    SELECT held, CASE WHEN held THEN false ELSE pg_advisory_lock($1)::text IS NOT NULL END FROM before";
 const KEEP: &str =
     "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
     AND granted AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";

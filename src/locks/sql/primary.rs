@@ -41,7 +41,7 @@ impl<M: Member> Members<M> {
     }
 
     /// Returns when a session should stop asking this server for the lock. A server that hangs or was replaced
-    /// doesn't say so. A wait in short steps would notice that too, but would lose its place in the queue.
+    /// doesn't say so.
     pub(super) async fn moved_from(&self, identity: &str, name: &str, wait: bool) -> Trouble {
         if !wait {
             sleep(2 * LOGIN_MAX).await;

@@ -2,6 +2,7 @@
 
 mod mysql;
 mod postgres;
+mod waiting;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -128,9 +129,14 @@ impl Hold {
 impl Running {
     /// The database's own client, after statements that print one number.
     fn client(database: &Database, statements: &str) -> Running {
-        let client = Running::spawn(&mut database.client("me"));
-        writeln!(client.child.stdin.as_ref().unwrap(), "{statements}").unwrap();
-        client.begun()
+        Running::spawn(&mut database.client("me")).then(statements)
+    }
+
+    /// Gives a client more statements that print one number.
+    #[track_caller]
+    fn then(self, statements: &str) -> Running {
+        writeln!(self.child.stdin.as_ref().unwrap(), "{statements}").unwrap();
+        self.begun()
     }
 
     fn spawn(command: &mut Command) -> Running {
@@ -197,7 +203,9 @@ impl Drop for Running {
 
 pub fn wait_for_waiters(database: &Database, count: usize) {
     let waiters = match database.kind {
-        Kind::Postgres => "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
+        Kind::Postgres => {
+            "SELECT count(DISTINCT pid) FROM pg_locks WHERE locktype = 'advisory' AND (NOT granted OR objsubid = 2 AND mode = 'ExclusiveLock')"
+        }
         Kind::Mysql => {
             "SELECT count(*) FROM information_schema.processlist WHERE state = 'User lock' LIMIT 1"
         }

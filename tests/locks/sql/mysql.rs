@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Hold, Running, assert_outlasts_limits, original, url};
+use super::{Hold, Running, assert_outlasts_limits, original, url, waiting};
 use crate::harness::gate::Pki;
 use crate::harness::locks::{Database, PASSWORD};
 use crate::harness::skip;
@@ -137,6 +137,7 @@ fn assert_knows_other_programs(database: &Database) {
 }
 
 fn assert_withstands_settings(database: &Database, more: &str) {
+    waiting::assert_mysql_blocks_no_migration(database);
     database.sql(&format!(
         "SET GLOBAL autocommit = 0, wait_timeout = 1, sql_select_limit = 0, sql_safe_updates = 1, \
          sql_mode = 'ANSI,TRADITIONAL,NO_BACKSLASH_ESCAPES', time_zone = '+05:00', completion_type = 'RELEASE', \

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use super::{Hold, Running, assert_outlasts_limits, assert_works_from_afar, original, url};
+use super::{Hold, Running, assert_outlasts_limits, assert_works_from_afar, original, url, waiting};
 use crate::harness::gate::{Pki, RULE, Setup, ask, start_with, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
 use crate::harness::skip;
@@ -182,13 +182,14 @@ fn assert_withstands_settings(database: &Database, more: &str) {
     );
     let end = |how: &str| {
         drop(database.sql(&format!(
-            "SELECT pg_{how}_backend(pid) FROM pg_locks WHERE NOT granted"
+            "SELECT pg_{how}_backend(pid) FROM pg_locks WHERE objsubid = 2"
         )))
     };
     assert_outlasts_limits(database, &[&|| end("cancel"), &|| end("terminate")]);
     database.sql("ALTER ROLE me RESET ALL");
     assert_outlasts_a_cancelled_renewal(database);
     assert_knows_other_programs(database);
+    waiting::assert_postgres_waits_well(database);
     database.sql("ALTER TABLE fencegate_locks SET UNLOGGED");
     original(database).assert_says("is unlogged");
     database.sql("ALTER SYSTEM SET fsync = off");

@@ -1,0 +1,134 @@
+//! Takes an advisory lock, and waits for it between statements.
+//!
+//! A statement that waits in `pg_advisory_lock` keeps a snapshot. The holder's `CREATE INDEX CONCURRENTLY` would
+//! wait for that snapshot for ever, and `VACUUM` could remove no rows. So a waiter asks again and again.
+//!
+//! Waiters keep their order with *tickets*. A ticket is an advisory lock with two keys: a hash of the lock's key,
+//! and a random number. A waiter asks for the lock only when the tickets that it found at its arrival are gone.
+//! Tickets decide only the order. The lock alone excludes other holders.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_postgres::Client;
+use tokio_postgres::types::{ToSql, Type};
+
+use crate::locks::Trouble;
+use crate::locks::postgres::errors::NO_POOLER;
+
+/// False if the lock is busy and `wait` is false.
+pub(super) async fn take(client: &Client, key: i64, wait: bool) -> Result<bool, Trouble> {
+    let ticket = i32::try_from(RandomState::new().hash_one(key) >> 33).expect("31 bits fit");
+    let values: [Value<'_>; 2] = [(&key, Type::INT8), (&wait.then_some(ticket), Type::INT4)];
+    let found = client.query_typed_one(ARRIVE, &values).await?;
+    match found.get("outcome") {
+        "taken" => Ok(true),
+        "shared" => Err(Trouble::Refused(format!(
+            "this new session holds locks already: a pooler shares it with others; {NO_POOLER}"
+        ))),
+        "queued" => {
+            let waiter = Waiter {
+                client,
+                key,
+                pid: found.get("pid"),
+                ticket: (found.get("queue"), ticket),
+                ahead: found.get("ahead"),
+            };
+            waiter.wait().await.map(|()| true)
+        }
+        _ if wait => Err(Trouble::Away(
+            "another waiter has the same place in the queue".into(),
+        )),
+        _ => Ok(false),
+    }
+}
+
+struct Waiter<'a> {
+    client: &'a Client,
+    key: i64,
+    /// The server's process that has the ticket.
+    pid: i32,
+    ticket: (i32, i32),
+    /// The second keys of the earlier tickets.
+    ahead: Vec<i32>,
+}
+
+type Value<'a> = (&'a (dyn ToSql + Sync), Type);
+
+impl Waiter<'_> {
+    async fn wait(mut self) -> Result<(), Trouble> {
+        for turn in (1..=TURNS_PER_CONTEST).cycle() {
+            sleep(PAUSE).await;
+            if turn == TURNS_PER_CONTEST && self.ahead.is_empty() {
+                self.contest().await;
+            }
+            if self.ask().await? {
+                break;
+            }
+        }
+        let ticket: [Value<'_>; 2] = [(&self.ticket.0, Type::INT4), (&self.ticket.1, Type::INT4)];
+        self.client.query_typed_one(LEAVE, &ticket).await?;
+        Ok(())
+    }
+
+    /// Whether the session has the lock now.
+    async fn ask(&mut self) -> Result<bool, Trouble> {
+        let values: [Value<'_>; 4] = [
+            (&self.key, Type::INT8),
+            (&self.ticket.0, Type::INT4),
+            (&self.ahead, Type::INT4_ARRAY),
+            (&self.pid, Type::INT4),
+        ];
+        let answer = self.client.query_typed_opt(ASK, &values).await?;
+        let answer = answer.ok_or_else(|| {
+            Trouble::Refused(format!("a different session answered the waiter; {NO_POOLER}"))
+        })?;
+        self.ahead = answer.get("ahead");
+        Ok(answer.get("is_taken"))
+    }
+
+    /// A lock that other programs share, or hand from one to the next, may never be free. Only then does the
+    /// waiter join the server's own queue. It leaves before a holder that waits for its snapshot would see a
+    /// deadlock. If it has got the lock, the next question takes it a second time.
+    async fn contest(&self) {
+        let Waiter { key, pid, .. } = self;
+        // The block catches the timeout, which would fill the server's log.
+        let block = format!(
+            "DO $$ BEGIN
+                IF pg_backend_pid() = {pid} AND EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory'
+                    AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                    AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = '{key}'
+                    AND (NOT granted OR mode = 'ShareLock'))
+                THEN
+                    PERFORM set_config('lock_timeout', least(500, (setting::bigint + 1) / 2)::text, true)
+                        FROM pg_settings WHERE name = 'deadlock_timeout';
+                    PERFORM pg_advisory_lock('{key}'::bigint);
+                END IF;
+            EXCEPTION WHEN lock_not_available THEN END $$"
+        );
+        // The role may lack the right to PL/pgSQL. The next question notices a broken connection.
+        let _best_effort = self.client.batch_execute(&block).await;
+    }
+}
+
+const PAUSE: Duration = Duration::from_millis(100);
+const TURNS_PER_CONTEST: u32 = 10;
+
+/// Takes the lock `$1` if nobody waits for it, or else the ticket `$2` unless that is null. One statement, so
+/// that no pooler can split it.
+const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'advisory'
+        AND database = (SELECT oid FROM pg_database WHERE datname = current_database())),
+    before AS MATERIALIZED (SELECT queue, EXISTS (SELECT FROM locks WHERE pid = pg_backend_pid()) AS held,
+        ARRAY (SELECT objid::int FROM locks
+            WHERE objsubid = 2 AND classid::int = queue AND mode = 'ExclusiveLock') AS ahead
+        FROM hashtext('fencegate:' || $1) AS queue)
+    SELECT queue, ahead, pg_backend_pid() AS pid, CASE WHEN held THEN 'shared'
+        WHEN CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) END THEN 'taken'
+        WHEN pg_try_advisory_lock(queue, $2) THEN 'queued' ELSE 'busy' END AS outcome FROM before";
+/// It doesn't read `pg_locks`, which stops all locking in the server for a moment. Another session gives no row:
+/// it could be the holder's, which would get the lock again.
+const ASK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
+        WHERE NOT pg_try_advisory_xact_lock_shared($2, ticket)) AS ahead WHERE pg_backend_pid() = $4)
+    SELECT ahead, CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) ELSE false END AS is_taken FROM before";
+const LEAVE: &str = "SELECT pg_advisory_unlock($1, $2)";
