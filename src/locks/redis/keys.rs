@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::link::{Command, command};
+use super::target::Layout;
 use crate::locks::random_id;
 use crate::wire::resp::Value;
 
@@ -13,6 +14,7 @@ pub(super) struct Locker {
     pub(super) lock: String,
     pub(super) ttl: Duration,
     id: String,
+    layout: Layout,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,11 +39,12 @@ pub(super) enum Reply {
 }
 
 impl Locker {
-    pub(super) fn new(lock: &str, ttl: Duration) -> Locker {
+    pub(super) fn new(lock: &str, ttl: Duration, layout: Layout) -> Locker {
         Locker {
             lock: lock.to_owned(),
             ttl,
             id: new_id(),
+            layout,
         }
     }
 
@@ -52,17 +55,37 @@ impl Locker {
 
     /// Keep and Release name only one key, so they also work while the key's slot moves to another node.
     pub(super) fn command(&self, script: Script, is_cluster: bool, is_redlock: bool) -> Command {
-        let (text, keys, argument) = match script {
-            Script::Take => (TAKE, 2, u64::from(is_redlock)),
-            Script::Keep(number) => (KEEP, 1, number),
-            Script::Spread(number) => (SPREAD, 2, number),
-            Script::Release => (RELEASE, 1, 0),
+        let (text, counters, argument) = match script {
+            Script::Take => (TAKE, self.counters(is_cluster), u64::from(is_redlock)),
+            Script::Keep(number) => (KEEP, Vec::new(), number),
+            Script::Spread(number) => (SPREAD, self.counters(is_cluster), number),
+            Script::Release => (RELEASE, Vec::new(), 0),
         };
-        let mut words = command(&["EVAL", &format!("{PRELUDE}{text}"), &keys.to_string(), &self.lock]);
-        words.extend((keys == 2).then(|| number_key(&self.lock, is_cluster)));
+        let (layout, more) = match self.layout {
+            Layout::Plain => (PLAIN, Vec::new()),
+            Layout::Redisson => (
+                REDISSON,
+                vec![FIELD.into(), redisson_name("redisson_lock__channel", &self.lock)],
+            ),
+        };
+        let keys = (1 + counters.len()).to_string();
+        let mut words = command(&["EVAL", &format!("{layout}{PRELUDE}{text}"), &keys, &self.lock]);
+        words.extend(counters);
         let ttl_ms = self.ttl.as_millis().to_string();
         words.extend([self.id.clone(), ttl_ms, argument.to_string()]);
+        words.extend(more);
         words
+    }
+
+    /// The keys with the last number. If `RFencedLock` counted by itself, its tokens would all be stale after
+    /// the first of ours. In a cluster it can't use a name whose counter lies in another slot.
+    fn counters(&self, is_cluster: bool) -> Vec<String> {
+        let mut counters = vec![number_key(&self.lock, is_cluster)];
+        let of_redisson = redisson_name("redisson_lock_token", &self.lock);
+        if self.layout == Layout::Redisson && (!is_cluster || slot(&of_redisson) == slot(&self.lock)) {
+            counters.push(of_redisson);
+        }
+        counters
     }
 }
 
@@ -77,6 +100,14 @@ impl Reply {
             "no" => Some(Reply::No),
             _ => None,
         }
+    }
+}
+
+/// The name of a key or a channel that Redisson keeps beside a lock.
+fn redisson_name(prefix: &str, lock: &str) -> String {
+    match lock.contains('{') {
+        true => format!("{prefix}:{lock}"),
+        false => format!("{prefix}:{{{lock}}}"),
     }
 }
 
@@ -127,10 +158,33 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 });
 const SLOTS: u16 = 16384;
 const VALUE_PREFIX: &str = "fencegate:";
+/// The field of a hash that has the holder's value.
+pub(super) const FIELD: &str = "fencegate";
 
-/// All scripts begin so. A key of another type, such as Redisson's hash, is another holder's lock.
-const PRELUDE: &str = "
+/// Each script begins with its layout, which reads `value` and defines `put` and `wake`.
+const PLAIN: &str = "
 local value = redis.pcall('GET', KEYS[1])
+local function put(new) redis.call('SET', KEYS[1], new, 'PX', ARGV[2]) end
+local function wake() end";
+
+/// Without `mode`, an `RReadWriteLock` would take the key for free. The first `PEXPIRE` stops a user without that
+/// right, who would leave a lock that never ends. Redisson's waiters sleep for the rest of the ttl unless they
+/// get a message; in a cluster they may listen on a shard channel.
+const REDISSON: &str = "
+local value = redis.pcall('HGET', KEYS[1], ARGV[4])
+if not value and redis.call('EXISTS', KEYS[1]) == 1 then return {'no'} end
+local function put(new)
+    redis.call('PEXPIRE', KEYS[1], ARGV[2])
+    redis.call('HSET', KEYS[1], ARGV[4], new, 'mode', 'write')
+    redis.call('PEXPIRE', KEYS[1], ARGV[2])
+end
+local function wake()
+    redis.pcall('PUBLISH', ARGV[5], 0)
+    redis.pcall('SPUBLISH', ARGV[5], 0)
+end";
+
+/// All scripts go on so. A key of another type is another holder's lock.
+const PRELUDE: &str = "
 if type(value) == 'table' then
     if string.find(value.err, 'WRONGTYPE') then return {'no'} end
     return value
@@ -147,12 +201,16 @@ if ARGV[3] == '1' then
 end
 if not value then
     local time = redis.call('TIME')
-    local last = tonumber(redis.call('GET', KEYS[2]) or 0)
-    if not (last and last < 2^53) then return redis.error_reply('BADNUMBER ' .. KEYS[2]) end
-    local number = string.format('%.0f', math.max(last + 1, time[1] * 1000000 + time[2]))
+    local number = time[1] * 1000000 + time[2]
+    for at = 2, #KEYS do
+        local last = tonumber(redis.call('GET', KEYS[at]) or 0)
+        if not (last and last < 2^53) then return redis.error_reply('BADNUMBER ' .. KEYS[at]) end
+        number = math.max(number, last + 1)
+    end
+    number = string.format('%.0f', number)
+    for at = 2, #KEYS do redis.call('SET', KEYS[at], number) end
     value = ARGV[1] .. number
-    redis.call('SET', KEYS[2], number)
-    redis.call('SET', KEYS[1], value, 'PX', ARGV[2])
+    put(value)
 end
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
 return {answer, string.sub(value, #ARGV[1] + 1)}";
@@ -164,12 +222,17 @@ return {'yes', ARGV[3]}";
 
 const SPREAD: &str = "
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
-if value ~= ARGV[1] .. ARGV[3] then redis.call('SET', KEYS[1], ARGV[1] .. ARGV[3], 'PX', ARGV[2]) end
-if tonumber(ARGV[3]) > tonumber(redis.call('GET', KEYS[2]) or 0) then redis.call('SET', KEYS[2], ARGV[3]) end
+if value ~= ARGV[1] .. ARGV[3] then put(ARGV[1] .. ARGV[3]) end
+for at = 2, #KEYS do
+    if tonumber(ARGV[3]) > tonumber(redis.call('GET', KEYS[at]) or 0) then redis.call('SET', KEYS[at], ARGV[3]) end
+end
 return {value and 'yes' or 'joined', ARGV[3]}";
 
 const RELEASE: &str = "
-if value then redis.call('DEL', KEYS[1]) end
+if value then
+    redis.call('DEL', KEYS[1])
+    wake()
+end
 return {'no'}";
 
 #[cfg(test)]

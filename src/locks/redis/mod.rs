@@ -73,22 +73,25 @@ enum Servers {
 }
 
 impl Servers {
-    fn new(url: &Url, ttl: Duration) -> Result<Servers, String> {
-        // A renewal has less than a third of the ttl, and must fit a second try into that.
-        let hedge_delay = (ttl / 20).clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX);
-        let target = Target::read(url, hedge_delay)?;
-        Ok(match target.kind {
-            Kind::Redlock => Servers::Most(Redlock::new(&target)),
-            _ => Servers::One(Box::new(Primary::new(&target, &target.hosts))),
-        })
+    fn new(target: &Target) -> Servers {
+        match target.kind {
+            Kind::Redlock => Servers::Most(Redlock::new(target)),
+            _ => Servers::One(Box::new(Primary::new(target, &target.hosts))),
+        }
     }
+}
+
+/// A renewal has less than a third of the ttl, and must fit a second try into that.
+fn hedge_delay(ttl: Duration) -> Duration {
+    (ttl / 20).clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX)
 }
 
 impl RedisLock {
     fn new(url: &Url, ttl: Duration) -> Result<RedisLock, String> {
+        let target = Target::read(url, hedge_delay(ttl))?;
         Ok(RedisLock {
-            servers: Servers::new(url, ttl)?,
-            locker: Locker::new(&url.name, ttl),
+            servers: Servers::new(&target),
+            locker: Locker::new(&url.name, ttl, target.layout),
             number: 0,
         })
     }

@@ -10,14 +10,15 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
-use super::Servers;
 use super::errors::check;
 use super::fan_out::{Unneeded, ask_each};
-use super::keys::{number_in, number_key, slot};
+use super::keys::{FIELD, number_in, number_key, slot};
 use super::link::{Info, command, text};
 use super::primary::{Outcome, Primary, Question};
 use super::redlock::Redlock;
 use super::settings::Risks;
+use super::target::Target;
+use super::{Servers, hedge_delay};
 use crate::locks::observer::{LockState, Observer, replica};
 use crate::locks::url::Url;
 use crate::locks::warnings::warn;
@@ -40,15 +41,16 @@ pub(super) struct Seen {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Key {
     Missing,
+    /// A string, or our field of a hash.
     Text(Vec<u8>),
-    /// Such as Redisson's hash.
+    /// Such as Redisson's own hash.
     OtherType,
 }
 
 impl RedisObserver {
     pub(super) fn new(url: &Url) -> Result<RedisObserver, String> {
         Ok(RedisObserver {
-            servers: Servers::new(url, OBSERVER_TTL)?,
+            servers: Servers::new(&Target::read(url, hedge_delay(OBSERVER_TTL))?),
             service: HASHER.hash_one((&url.hosts, &url.database, &url.options)),
         })
     }
@@ -132,7 +134,9 @@ async fn look_at_one(primary: &mut Primary, locks: &[String]) -> Result<Vec<Opti
         if let Some(Err(trouble)) = trouble {
             return Err(trouble.clone());
         }
-        return Ok(all.into_iter().map(Result::ok).collect());
+        let mut all: Vec<_> = all.into_iter().map(Result::ok).collect();
+        read_hashes(primary, locks, &mut all).await;
+        return Ok(all);
     }
     Err(Trouble::Away("the primary changes again and again".into()))
 }
@@ -152,6 +156,25 @@ fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
         ],
     });
     [role].into_iter().chain(keys).collect()
+}
+
+/// Finds the holders with `redisson=true`. It asks only about keys that are no strings, so other locks need
+/// neither this round trip nor the right to it. Without an answer the lock stays unclear.
+async fn read_hashes(primary: &mut Primary, locks: &[String], all: &mut [Option<Seen>]) {
+    let hashes = locks.iter().zip(all).filter_map(|(lock, seen)| {
+        let seen = seen.as_mut().filter(|seen| seen.key == Key::OtherType)?;
+        let (slot, commands) = (slot(lock), vec![command(&["HGET", lock, FIELD])]);
+        Some((Question { slot, commands }, seen))
+    });
+    let (questions, hashes): (Vec<_>, Vec<_>) = hashes.unzip();
+    for (outcome, seen) in primary.ask(&questions).await.into_iter().zip(hashes) {
+        let Ok((node, answer)) = outcome else { continue };
+        match &answer.replies[0] {
+            Value::Text(value) if number_in(value).is_some() => seen.key = Key::Text(value.clone()),
+            reply if reply.has_code("NOPERM") => warn(&format!("Redis at {} {NEEDS_HGET}", node.address)),
+            _ => {}
+        }
+    }
 }
 
 /// False if the sentinels name another primary.
@@ -262,6 +285,7 @@ const UUID_EPOCH: u64 = 12_219_292_800;
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const NEEDS_EXISTS: &str =
     "refuses EXISTS, so a lock of Redisson looks free; with ACL SETUSER, give the user +exists";
+const NEEDS_HGET: &str = "refuses HGET, so the number of a holder with redisson=true is unknown; with ACL SETUSER, give the user +hget";
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,7 @@ pub(super) struct Target {
     pub(super) hosts: Vec<String>,
     /// For the servers that keep the locks.
     pub(super) access: Arc<Access>,
+    pub(super) layout: Layout,
 }
 
 /// What the hosts of a URL are.
@@ -26,6 +27,15 @@ pub(super) enum Kind {
     Cluster,
     /// Sentinels: the name by which they know the primary, and the way to them.
     Sentinel(String, Arc<Access>),
+}
+
+/// The type of the lock's key. Holders with different layouts exclude each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// A string. Redisson fails on it.
+    Plain,
+    /// A hash. Gates up to 0.6 can't read it, and libraries that use `GET` fail on it.
+    Redisson,
 }
 
 /// How the client talks to a server.
@@ -73,9 +83,15 @@ impl Target {
                 kind_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
             }
         };
+        let layout = layout(&mut options)?;
         refuse_rest(&options, url)?;
         let access = Arc::new(access);
-        Ok(Target { kind, hosts, access })
+        Ok(Target {
+            kind,
+            hosts,
+            access,
+            layout,
+        })
     }
 }
 
@@ -186,6 +202,16 @@ fn database(path: &str, options: &mut Options) -> Result<u32, String> {
         [] => Ok(0),
         [number] => Ok(number),
         _ => Err("the URL names two databases; leave one out".into()),
+    }
+}
+
+fn layout(options: &mut Options) -> Result<Layout, String> {
+    let is_absent = options.find("redisson").is_none();
+    match options.take_one("redisson")?.as_deref().and_then(flag) {
+        Some(true) => Ok(Layout::Redisson),
+        Some(false) => Ok(Layout::Plain),
+        None if is_absent => Ok(Layout::Plain),
+        None => Err("the option redisson must be true or false".into()),
     }
 }
 
@@ -311,7 +337,7 @@ fn refuse_rest(options: &Options, url: &Url) -> Result<(), String> {
     };
     Err(format!(
         "the URL has an unknown option {shown}; leave it out if it doesn't change the lock. The options are \
-             db, username, password, ssl_ca_certs, ssl_certfile, ssl_keyfile, sentinel_username and sentinel_password"
+             db, redisson, username, password, ssl_ca_certs, ssl_certfile, ssl_keyfile, sentinel_username and sentinel_password"
     ))
 }
 

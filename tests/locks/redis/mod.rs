@@ -2,6 +2,7 @@
 
 mod logins;
 mod neighbours;
+mod redisson;
 mod several;
 mod troubles;
 

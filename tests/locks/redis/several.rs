@@ -1,5 +1,6 @@
 //! Sentinel, Cluster and Redlock. Their accidents are in `clusters/redis.rs`.
 
+use super::redisson::assert_layouts_share_a_lock;
 use super::{Job, assert_ends, assert_guards, gate, hold};
 use crate::harness::gate::wait_until;
 use crate::harness::locks::{RedisCluster, RedisMember, Sentinels};
@@ -42,6 +43,7 @@ fn sentinels_lead_hold_and_the_gate_to_the_primary() {
         assert_ends(hold(&url, "docs").arg("--try"), code, &[words]);
     }
     assert_guards(&gate, "docs", job);
+    assert_layouts_share_a_lock(&url, &gate);
 
     // The old primary still answers, and takes every lock for free.
     all.servers[0].cut_off(true);
@@ -76,6 +78,10 @@ fn any_node_of_a_cluster_leads_to_the_lock_even_while_its_slot_moves() {
             1 => assert_guards(&gate, name, job),
             _ => drop(job.finish()),
         }
+    }
+    assert_layouts_share_a_lock(&seeds, &gate);
+    for name in names {
+        Job::start(&mut hold(&format!("{seeds}/?redisson=true"), name)).finish();
     }
     let redlock = format!("redis://{}", hosts[..3].join(","));
     assert_ends(&mut hold(&redlock, "a"), 125, &["redis+cluster://"]);
@@ -116,6 +122,7 @@ fn a_redlock_server_that_came_back_empty_stands_in_for_the_next_that_fails() {
         servers.each_ref().map(RedisMember::address).join(",")
     );
     let (_stub, gate) = gate(&url, "");
+    assert_layouts_share_a_lock(&url, &gate);
     let job = Job::start(hold(&url, "docs").args(["--ttl", "4s", "--grace", "100ms"]));
     servers[0].kill();
     servers[0].revive(&[]);
