@@ -61,7 +61,8 @@ def run_all(plans: list[Plan]) -> int:
     if not (program := shutil.which(os.environ.get("FENCEGATE_BIN", ""))):
         raise SystemExit("clusters: FENCEGATE_BIN names no program. Leave it out, and .ci/clusters builds one")
     os.environ["FENCEGATE_BIN"] = os.path.abspath(program)
-    return int(any([sandbox.run([sys.executable, "-Bu", __file__, "--inside", *plan.words()]) for plan in plans]))
+    codes = [sandbox.run([sys.executable, "-Bu", __file__, "--inside", *plan.words()]) for plan in plans]
+    return 1 if any(codes) else 0
 
 
 def run_inside(plan: Plan) -> int:

@@ -5,12 +5,13 @@ import os
 import signal
 from collections.abc import Awaitable, Callable
 from enum import Enum
+from typing import Self
 
 from install import ROOT
 from job import Job
 from network import SUBNET
 from process import Daemon, Failure, call, insist
-from setting import DATA
+from setting import DATA, PATIENCE
 from stage import Stage
 from store import Client
 
@@ -55,7 +56,7 @@ class Trial:
         self._gates_started = 0
         self._direct_before = 0
 
-    async def __aenter__(self) -> "Trial":
+    async def __aenter__(self) -> Self:
         self._direct_before = await self.stage.direct_connections(self.client)
         return self
 
@@ -96,13 +97,22 @@ class Trial:
         return name
 
     async def start(
-        self, verb: str, name: str, route: Route = Route.CAUGHT, *, ttl: int = LONG_TTL, successor: bool = False, **variables: str
+        self,
+        verb: str,
+        name: str,
+        route: Route = Route.CAUGHT,
+        *,
+        ttl: int = LONG_TTL,
+        successor: bool = False,
+        claim: bool = False,
+        **variables: str,
     ) -> Job:
         """Starts the client's job. A direct job runs on the bridge, without a lock."""
         hold = []
         if route != Route.DIRECT:
             gate = f"tcp://{self.hosts.gate.address}:{GATE_PORT}/{self.store.resource}"
             way = ["--catch", f"{self.store.catch}={gate}"] if route == Route.CAUGHT else ["--via", f"ADDRESS={gate}"]
+            way += ["--claim", gate] if claim else []
             lock = ["--lock", f"etcd://{self.stage.etcd.address}:2379/{self.label}", "--ttl", f"{ttl}s", "--grace", "2s"]
             host = self.hosts.successor if successor else self.hosts.holder
             hold = host.command(os.environ["FENCEGATE_BIN"], "hold", *lock, *way, "--")
@@ -116,6 +126,18 @@ class Trial:
         """Waits for the lock, and returns the sorted records."""
         job = await self.start("read", name, route, successor=True)
         return sorted(await job.result())
+
+    async def successor_waits(self, name: str, *, claim: bool = False) -> Job:
+        """Starts a successor's read, and checks that the gate holds it back for some seconds."""
+        job = await self.start("read", name, successor=True, claim=claim)
+        sockets = self.hosts.gate.command("ss", "-Htn", f"dst {self.hosts.successor.address}")
+        async with asyncio.timeout(PATIENCE):
+            while job.process.returncode is None and not await call(sockets):
+                await asyncio.sleep(0.3)
+        await asyncio.sleep(5)
+        if job.printed() or job.process.returncode is not None:
+            raise job.failure("has not waited for the old holder's write")
+        return job
 
     async def stored(self, name: str) -> list[str]:
         return sorted(await self.store.stored(name))

@@ -14,7 +14,7 @@ from process import Daemon, Failure, call, insist
 from scenes import expect_same
 from setting import DATA
 from store import Client, Scene, Store
-from trial import Trial, expect
+from trial import Trial
 
 HERE = Path(__file__).parent
 PYTHON = ("mongodb-python", HERE / "requirements.txt")
@@ -36,9 +36,7 @@ async def running(trial: Trial) -> str:
         await trial.store.admin("waitForFailPoint", point, timesEntered=before["count"] + 1, maxTimeMS=60_000)
         job.kill()
         await trial.revoke_lease()
-        successor = await trial.start("read", name, successor=True)
-        await asyncio.sleep(10)
-        expect(not successor.printed(), "the successor has read while the old write was running")
+        successor = await trial.successor_waits(name)
     finally:
         await trial.store.admin("configureFailPoint", point, mode="off")
     expect_same(job.fed, sorted(await successor.result()), "the successor has not seen the old write")

@@ -21,7 +21,9 @@ async function work() {
 
 async function write() {
   for await (const record of createInterface({ input: process.stdin })) {
-    await orders.insertOne({ record });
+    // The driver doesn't retry if its monitor has noticed the primary's death first.
+    const store = () => orders.replaceOne({ _id: record }, { record }, { upsert: true });
+    await store().catch(store);
     console.log(record);
   }
 }
