@@ -1,23 +1,16 @@
 //! A connection to one member of etcd: TLS, the login, and the errors that all callers read alike.
 
-use etcd_client::{Certificate, Client, ConnectOptions, Error, Identity, TlsOptions};
+mod channel;
 
-/// TLS from the contents of files in PEM. Without `authority`, the machine's authorities count. The caller should
-/// check that it has some, because the library would only say "transport error".
-pub(crate) fn tls(authority: Option<Vec<u8>>, pair: Option<(Vec<u8>, Vec<u8>)>) -> TlsOptions {
-    let options = match authority {
-        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
-        None => TlsOptions::new().with_native_roots(),
-    };
-    match pair {
-        Some((certificate, key)) => options.identity(Identity::from_pem(certificate, key)),
-        None => options,
-    }
-}
+use etcd_client::{Client, Error};
 
-/// The client connects with its first request. A member without a leader refuses at once.
-pub(crate) async fn client(endpoint: &str, options: ConnectOptions) -> Result<Client, Error> {
-    Client::connect([endpoint], Some(options.with_require_leader(true))).await
+pub(crate) use self::channel::client;
+use crate::net::{Check, Checked, ClientTls, Contents, Like, Unfit};
+
+/// `name` is what the members' certificates must be for, if that is not their host.
+pub(crate) fn tls(contents: Contents, name: Option<&str>) -> Result<ClientTls, Unfit> {
+    let check = Check::new(&contents, Like::Go, Checked::OriginAndName)?;
+    ClientTls::of_contents(contents, check, name, Some("h2"))
 }
 
 /// Logs in with a user and a password. All clones of a client share the login.

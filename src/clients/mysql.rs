@@ -1,11 +1,14 @@
 //! A connection to one server of MySQL or MariaDB: TLS and the login.
 
+mod secure;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, Opts, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, Conn, Error, IoError, Opts, OptsBuilder, SslOpts};
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::task::JoinSet;
 
 use crate::net::dial_with;
@@ -36,26 +39,35 @@ pub(crate) async fn log_in(options: Opts, patience: Option<Duration>) -> Result<
 }
 
 async fn at_any_address(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
-    let (Some(patience), None) = (patience, options.socket()) else {
+    if options.socket().is_some() {
         return Conn::new(options).await;
+    }
+    let name = (
+        options.ip_or_hostname().trim_matches(['[', ']']).to_owned(),
+        options.tcp_port(),
+    );
+    let Some(patience) = patience else {
+        return over_tcp(options, name).await;
     };
     let attempt = |address: SocketAddr| {
         let options = OptsBuilder::from_opts(options.clone()).resolved_ips(Some([address.ip()]));
-        async {
-            match Conn::new(options).await {
+        async move {
+            match over_tcp(options.into(), address).await {
                 Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
                 answered => Ok(answered),
             }
         }
     };
-    let host = options.ip_or_hostname().trim_matches(['[', ']']);
-    dial_with((host, options.tcp_port()), patience, attempt).await?
+    dial_with(name, patience, attempt).await?
+}
+
+async fn over_tcp(options: Opts, address: impl ToSocketAddrs) -> Result<Conn, Error> {
+    match options.ssl_opts() {
+        Some(tls) => Box::pin(secure::log_in(TcpStream::connect(address).await?, &options, tls)).await,
+        None => Conn::new(options).await,
+    }
 }
 
 pub(crate) fn is_of_tls(error: &Error) -> bool {
-    match error {
-        Error::Io(IoError::Io(error)) => error.kind() == ErrorKind::InvalidData,
-        Error::Io(IoError::Tls(_)) | Error::Driver(DriverError::NoKeyFound) => true,
-        _ => false,
-    }
+    matches!(error, Error::Io(IoError::Io(error)) if error.kind() == ErrorKind::InvalidData)
 }

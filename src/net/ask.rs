@@ -11,7 +11,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
 
-use super::{Duplex, Stream};
+use super::{Duplex, FailureSlot, Stream};
 use crate::base::Buf;
 
 /// Sends the request and reads the answer. The caller has to limit the time.
@@ -29,27 +29,43 @@ pub async fn ask(
 /// One connection, which ends when this is dropped.
 pub(crate) struct HttpClient {
     sender: SendRequest<Full<Bytes>>,
+    failure: FailureSlot,
     /// Its errors come out of the sender too.
     _task: JoinSet<hyper::Result<()>>,
 }
 
 impl HttpClient {
-    pub(crate) async fn new(stream: Stream) -> io::Result<HttpClient> {
+    pub(crate) async fn new(mut stream: Stream) -> io::Result<HttpClient> {
+        let failure = stream.failure_slot();
         let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
         let (sender, connection) = handshake(stream).await.map_err(explained)?;
         let mut task = JoinSet::new();
         task.spawn(connection);
-        Ok(HttpClient { sender, _task: task })
+        Ok(HttpClient {
+            sender,
+            failure,
+            _task: task,
+        })
     }
 
     /// Waits until the connection takes another request.
     pub(crate) async fn ready(&mut self) -> io::Result<()> {
-        self.sender.ready().await.map_err(explained)
+        self.sender.ready().await.map_err(|error| self.cause_of(error))
     }
 
     /// Waits only for the head of the answer.
     pub(crate) async fn send(&mut self, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
-        self.sender.send_request(request).await.map_err(explained)
+        self.sender
+            .send_request(request)
+            .await
+            .map_err(|error| self.cause_of(error))
+    }
+
+    fn cause_of(&self, error: hyper::Error) -> io::Error {
+        self.failure
+            .get()
+            .cloned()
+            .map_or_else(|| explained(error), io::Error::other)
     }
 
     pub(crate) async fn ask(

@@ -72,14 +72,14 @@ impl AsyncWrite for Duplex {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     ready!(stream.poll_write_ready(cx));
                 }
-                wrote => return Poll::Ready(wrote),
+                wrote => return Poll::Ready(wrote.map_err(|error| stream.cause_of(error))),
             }
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().stream.io {
-            Io::Tls(session) => session.poll_flush(cx),
+            Io::Tls(session) => session.poll_flush(cx).map_err(|error| session.cause_of(error)),
             Io::Tcp(_) | Io::Unix(_) => Poll::Ready(Ok(())),
         }
     }

@@ -14,6 +14,7 @@ mod syscalls;
 pub(crate) mod task;
 mod tcp_info;
 mod tls;
+mod tls_failure;
 mod window;
 
 use std::future::{pending, poll_fn};
@@ -37,10 +38,11 @@ pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
+pub(crate) use self::tls::{Check, Checked, Like, as_libpq, system_authorities};
 pub use self::tls::{
     ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
 };
-pub(crate) use self::tls::{as_libpq, system_authorities};
+pub(crate) use self::tls_failure::{FailureSlot, TlsFailure};
 use self::window::Window;
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, ClientCert};
@@ -147,10 +149,26 @@ impl Stream {
             match self.try_write(bytes) {
                 Ok(len) => bytes = &bytes[len..],
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(self.cause_of(error)),
             }
         }
         Ok(())
+    }
+
+    /// Why a write has failed.
+    fn cause_of(&mut self, error: io::Error) -> io::Error {
+        match &mut self.io {
+            Io::Tls(session) => session.cause_of(error),
+            Io::Tcp(_) | Io::Unix(_) => error,
+        }
+    }
+
+    /// The place where a later failure of TLS to a server is noted.
+    pub(crate) fn failure_slot(&mut self) -> FailureSlot {
+        match &mut self.io {
+            Io::Tls(session) => session.failure_slot(),
+            Io::Tcp(_) | Io::Unix(_) => FailureSlot::default(),
+        }
     }
 
     /// Waits for the peer's next byte, and tells whether it begins a TLS handshake. The byte is not read.

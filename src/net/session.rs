@@ -12,7 +12,7 @@ use rustix::buffer::spare_capacity;
 use rustls::{CommonState, Connection};
 use tokio::net::TcpStream;
 
-use super::{Window, syscalls, would_block};
+use super::{FailureSlot, TlsFailure, Window, syscalls, would_block};
 use crate::base::Buf;
 use crate::base::buf::BUF_MAX;
 
@@ -42,6 +42,7 @@ pub struct Session {
     sealed: usize,
     /// Dropping it is an end in order, because no request is under way.
     resting: bool,
+    failure: Option<FailureSlot>,
 }
 
 thread_local! {
@@ -67,6 +68,7 @@ impl Session {
             out: Buf::default(),
             sealed: 0,
             resting: false,
+            failure: None,
         };
         session.tls.set_buffer_limit(None);
         std::future::poll_fn(|cx| session.poll_handshake(cx)).await?;
@@ -267,11 +269,38 @@ impl Session {
                 }
                 Err(error) => {
                     let _alert = self.answer();
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+                    return Err(self.failed(error));
                 }
             }
         }
         Ok(bytes.len() - rest.len())
+    }
+
+    fn failed(&self, error: rustls::Error) -> io::Error {
+        if matches!(self.tls, Connection::Server(_)) {
+            return io::Error::new(io::ErrorKind::InvalidData, error);
+        }
+        let failure = TlsFailure(error);
+        if let Some(slot) = &self.failure {
+            slot.get_or_init(|| failure.clone());
+        }
+        io::Error::new(io::ErrorKind::InvalidData, failure)
+    }
+
+    pub(super) fn failure_slot(&mut self) -> FailureSlot {
+        self.failure.get_or_insert_default().clone()
+    }
+
+    /// Why a write has failed. A server that refuses our certificate sends an alert and closes, and the write may
+    /// come before the read that would find the alert.
+    pub(super) fn cause_of(&mut self, error: io::Error) -> io::Error {
+        if matches!(self.tls, Connection::Server(_)) || !self.raw.is_empty() {
+            return error;
+        }
+        let alert = self.fill(Ask::Kernel).err();
+        alert
+            .filter(|alert| alert.kind() == io::ErrorKind::InvalidData)
+            .unwrap_or(error)
     }
 
     /// Sends TLS's own answers. If there are records of ours before them, they wait: only the caller may send

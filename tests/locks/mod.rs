@@ -2,6 +2,7 @@
 
 mod at_least;
 mod catch;
+mod certificates;
 mod clusters;
 mod consul;
 mod databases;

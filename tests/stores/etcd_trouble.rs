@@ -261,7 +261,7 @@ fn certificates_are_shown_and_checked_both_ways() {
     });
     let mut stranger = secure;
     stranger.tls = Some(Tls {
-        ca_file: Some(path("server.pem")),
+        ca_file: Some(path("client.pem")),
         ..stranger.tls.unwrap()
     });
     for settings in [without, stranger] {

@@ -13,7 +13,7 @@ use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
 use super::super::url::{Url, name_and_port};
 use super::super::{Trouble, variable};
 use crate::base::percent::encoded;
-use crate::net::{ClientFiles, ClientTls, HttpClient, Stream, dial};
+use crate::net::{ClientFiles, ClientTls, HttpClient, Like, Stream, dial};
 
 /// Agents of one datacenter.
 pub(super) struct Agents(Members<Agent>);
@@ -177,9 +177,15 @@ fn tls_for(host: &str) -> Result<Option<ClientTls>, String> {
         pair: path("CONSUL_CLIENT_CERT").zip(path("CONSUL_CLIENT_KEY")),
         alpn: None,
     };
-    let tls = ClientTls::load(files, name);
-    tls.map(Some)
-        .map_err(|error| format!("CONSUL_CACERT, CONSUL_CLIENT_CERT or CONSUL_CLIENT_KEY: {error}"))
+    let tls = ClientTls::load_like(
+        Like::Go,
+        files,
+        variable("CONSUL_TLS_SERVER_NAME").as_deref().unwrap_or(name),
+    );
+    tls.map(Some).map_err(|unfit| {
+        let text = unfit.for_options("CONSUL_CACERT", "CONSUL_CLIENT_CERT");
+        format!("CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY or CONSUL_TLS_SERVER_NAME: {text}")
+    })
 }
 
 const NEEDED_RIGHTS: &str = "set CONSUL_HTTP_TOKEN to a token whose policy has `write` for the lock's key and for \

@@ -1,12 +1,13 @@
 //! The members of etcd as a lock's client asks them: connections, logins and leases.
 
 use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader,
-    TlsOptions, Txn, TxnOp, TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
+    Client, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader, Txn, TxnOp,
+    TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -20,13 +21,15 @@ use super::risks;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::etcd;
+use crate::net::{ClientTls, Contents};
 
 pub(super) struct Cluster {
     /// Each member with its connection. Open questions share it, because a login is much work for etcd.
     members: Members<Slot>,
     /// A connection is not used again after such a silence.
     silence_max: Duration,
-    options: ConnectOptions,
+    /// Files that can't be used fail each question. They don't keep a gate from starting.
+    tls: Option<Result<ClientTls, String>>,
     /// The user and the password.
     login: Option<(String, String)>,
     /// How many connections were made.
@@ -67,10 +70,9 @@ impl Cluster {
             return Err("this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name".into());
         }
         let files = url.options(["cacert", "cert", "key"])?;
-        let options = ConnectOptions::new();
-        let (kind, options) = match &*url.scheme {
-            "etcds" => ("https", options.with_tls(certificates(files)?)),
-            "etcd" if files == [None; 3] => ("http", options),
+        let (kind, contents) = match &*url.scheme {
+            "etcds" => ("https", Some(certificates(files)?)),
+            "etcd" if files == [None; 3] => ("http", None),
             "etcd" => return Err("the options cacert, cert and key are for TLS; write etcds://".into()),
             _ => return Err("a URL of etcd begins with etcd://, or with etcds:// for TLS".into()),
         };
@@ -87,7 +89,9 @@ impl Cluster {
             } else {
                 (ttl / 8).min(PATIENCE)
             },
-            options,
+            tls: contents.map(|contents| {
+                etcd::tls(contents, None).map_err(|unfit| unfit.for_options("cacert", "cert"))
+            }),
             login,
             connections: Cell::new(0),
             last_connection: Cell::new(0),
@@ -249,7 +253,7 @@ impl Cluster {
     }
 
     /// The member's connection, or a new one, which connects with its first request.
-    async fn connection(&self, endpoint: &str, slot: &Slot) -> Result<Rc<Connection>, Error> {
+    async fn connection(&self, endpoint: &str, slot: &Slot) -> Result<Rc<Connection>, Trouble> {
         if let Some(known) = slot.borrow().clone() {
             let since = known.silent_since.get().unwrap_or_else(Instant::now);
             known.silent_since.set(Some(since));
@@ -257,7 +261,9 @@ impl Cluster {
                 return Ok(known);
             }
         }
-        let client = etcd::client(endpoint, self.options.clone()).await?;
+        let tls = self.tls.as_ref().map(Result::as_ref).transpose();
+        let tls = tls.map_err(|why| Trouble::Refused(format!("TLS to etcd can't be set up: {why}")))?;
+        let client = etcd::client(endpoint, tls, |usual| usual).await?;
         self.connections.set(self.connections.get() + 1);
         let connection = Rc::new(Connection {
             client,
@@ -292,8 +298,8 @@ fn login(url: &Url) -> Option<(String, String)> {
 }
 
 /// The files that the URL's options name, or else those that `etcdctl` uses.
-fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsOptions, String> {
-    let file = |option: Option<&str>, name: &str| {
+fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Contents, String> {
+    let file = |option: Option<&str>, name: &str, role: &'static str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
         let (path, place) = match option {
             Some(path) => (Some(path.to_owned()), format!("the option {name}")),
@@ -301,19 +307,23 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<TlsO
         };
         path.map(|path| {
             std::fs::read(crate::locks::named_file(&path))
+                .map(|bytes| (role, PathBuf::from(&path), Ok(bytes)))
                 .map_err(|error| format!("{place}: {path}: {error}"))
         })
         .transpose()
     };
-    let authority = file(authority, "cacert")?;
+    let authority = file(authority, "cacert", "ca_file")?;
     if authority.is_none() && crate::net::system_authorities().is_err() {
         warn("this machine has no CA certificates; install them, or name etcd's with the option cacert");
     }
-    let pair = file(certificate, "cert")?.zip(file(key, "key")?);
+    let pair = file(certificate, "cert", "cert_file")?.zip(file(key, "key", "key_file")?);
     if pair.is_none() && certificate.or(key).is_some() {
         return Err("the options cert and key need each other; give both".into());
     }
-    Ok(etcd::tls(authority, pair))
+    let (certificate, key) = pair.unzip();
+    Ok(Contents(
+        [authority, certificate, key].into_iter().flatten().collect(),
+    ))
 }
 
 const LOGINS_MAX: usize = 5;

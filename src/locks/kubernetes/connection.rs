@@ -15,7 +15,7 @@ use super::kubeconfig::{User, data_or_file};
 use super::plugin::Plugin;
 use super::record::is_namespace;
 use crate::locks::Trouble;
-use crate::net::{ClientTls, Contents};
+use crate::net::{Check, Checked, ClientTls, Contents, Like};
 
 /// It reads no file before its first use.
 pub(super) struct Connection {
@@ -165,10 +165,14 @@ fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Clie
         contents.0.extend(pem.map(|pem| (role, name.into(), Ok(pem))));
     }
     let name = Some(&*cluster.tls_server_name).filter(|name| !name.is_empty());
-    let tls = ClientTls::of_contents(contents, name, !cluster.insecure_skip_tls_verify).map_err(|unfit| {
-        let what = unfit.what.replace("cert_file", "client-certificate");
-        what.replace("ca_file", "certificate-authority")
-    })?;
+    let checked = if cluster.insecure_skip_tls_verify {
+        Checked::Nothing
+    } else {
+        Checked::OriginAndName
+    };
+    let tls = Check::new(&contents, Like::Go, checked)
+        .and_then(|check| ClientTls::of_contents(contents, check, name, Some("http/1.1")))
+        .map_err(|unfit| unfit.for_options("certificate-authority", "client-certificate"))?;
     Ok(Client::new(server, Some(tls)))
 }
 

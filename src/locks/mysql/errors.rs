@@ -43,8 +43,13 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
             refused(&error.message, &cure)
         }
         Error::Server(error) if error.code == 3159 => refused(&error.message, "allow TLS in the lock's URL"),
-        error if is_of_tls(error) => Trouble::Refused(format!(
-            "TLS fails: {error}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
+        Error::Io(IoError::Io(cause))
+            if is_of_tls(&error) && !cause.to_string().contains("peer certificate") =>
+        {
+            Trouble::Refused(format!("TLS fails: {cause}"))
+        }
+        Error::Io(IoError::Io(cause)) if is_of_tls(&error) => Trouble::Refused(format!(
+            "TLS fails: {cause}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
             does. With --name, ssl-mode=REQUIRED takes any certificate"
         )),
         // A server may just close the connection if it shares no cipher with the client.

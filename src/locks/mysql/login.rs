@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mysql_async::{Conn, Error, Opts, OptsBuilder};
+use mysql_async::{Conn, Opts, OptsBuilder};
 
 use super::errors;
 use super::settings::{Place, Settings};
@@ -50,13 +50,14 @@ impl Login {
         }
     }
 
-    /// The library's options. `name` is what the certificate must be for, if that is not the host.
-    pub(super) fn options(&self, with_tls: bool, name: Option<String>) -> Opts {
+    /// The library's options.
+    pub(super) fn options(&self, with_tls: bool) -> Opts {
         let checks = self.tls.mode >= Mode::VerifyCa;
         let authorities = self.tls.authorities.clone().filter(|_| checks);
         let trusts_only_file = authorities.is_some() && !self.is_original;
-        let tls = mysql::tls(authorities, self.tls.pair.clone(), name)
+        let tls = mysql::tls(authorities, self.tls.pair.clone(), None)
             .with_disable_built_in_roots(trusts_only_file)
+            .with_danger_skip_domain_validation(self.tls.mode == Mode::VerifyCa)
             .with_danger_accept_invalid_certs(!checks);
         OptsBuilder::from_opts(self.plain.clone())
             .ssl_opts(with_tls.then_some(tls))
@@ -69,23 +70,9 @@ impl Login {
     }
 
     async fn attempt(&self, with_tls: bool) -> Result<Conn, LoginError> {
-        let mut logged_in = mysql::log_in(self.options(with_tls, None), Some(PATIENCE)).await;
-        // The library can't check the authority alone. A check for a name that the certificate has is the same.
-        if self.tls.mode == Mode::VerifyCa
-            && let Some(name) = logged_in.as_ref().err().and_then(name_of_certificate)
-        {
-            logged_in = mysql::log_in(self.options(with_tls, Some(name)), Some(PATIENCE)).await;
-        }
+        let logged_in = mysql::log_in(self.options(with_tls), Some(PATIENCE)).await;
         logged_in.map_err(|error| errors::at_login(error, with_tls))
     }
-}
-
-/// One of the names that a certificate has, if it was refused for lack of the host's name.
-fn name_of_certificate(error: &Error) -> Option<String> {
-    let text = error.to_string();
-    let (_, names) = text.split_once("only valid for")?;
-    let name = names.split(['(', ')']).nth(1)?;
-    Some(name.trim_matches('"').replace('*', "any"))
 }
 
 const PACKET_MAX: usize = 16 << 20;

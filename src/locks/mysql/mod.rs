@@ -56,5 +56,5 @@ pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Opts, Stri
     url.options(settings::ORIGINAL)?;
     let settings = Settings::read(url, &variable, warnings)?;
     let login = Login::new(&settings, &settings.places[0], OBSERVER_TTL);
-    Ok(login.options(settings.tls.mode >= Mode::Require, None))
+    Ok(login.options(settings.tls.mode >= Mode::Require))
 }

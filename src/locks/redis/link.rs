@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use rustls::AlertDescription as Alert;
 use tokio::time::{Instant, timeout};
 
 use super::errors::{check, meaning};
@@ -12,7 +11,7 @@ use super::target::{Access, Login};
 use crate::clients::redis::replies::info_fields;
 use crate::clients::redis::{Connection, NoReply};
 use crate::locks::Trouble;
-use crate::net::{ClientTls, Stream, dial};
+use crate::net::{ClientTls, Stream, TlsFailure, dial};
 use crate::wire::resp::Value;
 
 pub(super) struct Link {
@@ -169,33 +168,11 @@ async fn in_time<T, E: Into<NoReply>>(
     let late = |_| Trouble::Away(format!("{address}: no answer within {STEP_TIMEOUT:?}{late_hint}"));
     let outcome = timeout(STEP_TIMEOUT, step).await.map_err(late)?;
     outcome.map_err(|error| match error.into() {
-        NoReply::Io(error) if is_about_certificate(&error) => {
+        NoReply::Io(error) if TlsFailure::is_about_certificate(&error) => {
             Trouble::Refused(format!("{address}: TLS fails: {error}; {TLS_CURE}"))
         }
         error => Trouble::Away(format!("{address}: {error}{broken_hint}")),
     })
-}
-
-/// Whether one side has refused the other's certificate, or has got none.
-fn is_about_certificate(error: &std::io::Error) -> bool {
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => true,
-        Some(rustls::Error::AlertReceived(alert)) => matches!(
-            alert,
-            Alert::BadCertificate
-                | Alert::UnsupportedCertificate
-                | Alert::CertificateRevoked
-                | Alert::CertificateExpired
-                | Alert::CertificateUnknown
-                | Alert::CertificateRequired
-                | Alert::CertificateUnobtainable
-                | Alert::BadCertificateStatusResponse
-                | Alert::BadCertificateHashValue
-                | Alert::NoCertificate
-                | Alert::UnknownCA
-        ),
-        _ => false,
-    }
 }
 
 impl Info {

@@ -7,15 +7,16 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use rustls::{Error, InconsistentKeys, RootCertStore};
 use siphasher::sip::SipHasher13;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::Unfit;
+use super::{Like, Unfit};
+use crate::net::tls_failure::USABLE_KEYS;
 
 /// What the files held at one moment, each with its key in the configuration.
 pub struct Contents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
@@ -69,25 +70,73 @@ impl Contents {
         }
     }
 
-    fn certificates(&self, key: &'static str) -> Result<Vec<CertificateDer<'static>>, Unfit> {
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.bytes(key)?).collect();
-        match found {
-            Ok(found) if found.is_empty() => Err(self.unfit(
+    fn certificates(
+        &self,
+        key: &'static str,
+        skips_damaged: bool,
+    ) -> Result<Vec<CertificateDer<'static>>, Unfit> {
+        let bytes = self.bytes(key)?;
+        if matches!(X509Certificate::from_der(bytes), Ok(([], _))) {
+            return Ok(vec![bytes.to_vec().into()]);
+        }
+        let mut found = Vec::new();
+        for block in blocks(bytes)
+            .iter()
+            .filter(|block| block.starts_with("-----BEGIN CERTIFICATE-"))
+        {
+            match CertificateDer::from_pem_slice(block.as_bytes()) {
+                Ok(certificate) => found.push(certificate),
+                Err(_) if skips_damaged => {}
+                Err(_) => {
+                    return Err(self.unfit(
+                        key,
+                        "it is not PEM: a certificate is damaged or cut off; copy it again",
+                    ));
+                }
+            }
+        }
+        if found.is_empty() {
+            return Err(self.unfit(
                 key,
                 "there is no certificate in it; it must be in PEM, with a line \"-----BEGIN CERTIFICATE-----\"",
-            )),
-            Ok(found) => Ok(found),
-            Err(error) => Err(self.unfit(key, format!("it is not PEM: {error}"))),
+            ));
         }
+        Ok(found)
+    }
+
+    /// The certificates in `ca_file`.
+    pub(super) fn trusted(&self, like: Like) -> Result<Vec<CertificateDer<'static>>, Unfit> {
+        let found = self.certificates("ca_file", like == Like::Go)?;
+        let unreadable = found
+            .iter()
+            .filter(|one| RootCertStore::empty().add((*one).clone()).is_err())
+            .count();
+        if unreadable == found.len() || (unreadable > 0 && like == Like::Curl) {
+            return Err(self.unfit("ca_file", "a certificate can't be read; copy it again"));
+        }
+        Ok(found)
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, Unfit> {
         let bytes = self.bytes("key_file")?;
-        PrivateKeyDer::from_pem_slice(bytes).map_err(|_| {
-            self.unfit(
-                "key_file",
-                "there is no private key in it; it must be in PEM, as PKCS#8, PKCS#1 or SEC1, and without a passphrase",
-            )
+        let blocks = blocks(bytes);
+        let labelled = blocks
+            .iter()
+            .find_map(|block| PrivateKeyDer::from_pem_slice(block.as_bytes()).ok());
+        // As in Go, the bytes tell the format. Some tools write the label of another one.
+        let told = PrivateKeyDer::try_from(
+            labelled
+                .as_ref()
+                .map_or(bytes, PrivateKeyDer::secret_der)
+                .to_vec(),
+        );
+        told.ok().or(labelled).ok_or_else(|| {
+            let what = if blocks.iter().any(|block| block.contains("ENCRYPTED")) {
+                "the key has a passphrase; write a copy without it: openssl pkey -in FILE -out COPY"
+            } else {
+                "there is no private key in it; it must be in PEM, as PKCS#8, PKCS#1 or SEC1, and without a passphrase"
+            };
+            self.unfit("key_file", what)
         })
     }
 
@@ -96,18 +145,50 @@ impl Contents {
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, i64), Unfit> {
-        let chain = self.certificates("cert_file")?;
-        let key = self.key()?;
-        let not_after = expiry(&chain[0]).map_err(|what| self.unfit("cert_file", what))?;
-        match CertifiedKey::from_der(chain.clone(), key.clone_key(), provider) {
-            Ok(_) => Ok((chain, key, not_after)),
-            Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err(self.unfit(
+        let (own, not_after) = self.certified(provider)?;
+        Ok((own.cert, self.key()?, not_after))
+    }
+
+    /// Only the peer judges our certificate. rustls would refuse one of version 1 while it compares the keys.
+    pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), Unfit> {
+        let chain = self.certificates("cert_file", false)?;
+        let key = provider.key_provider.load_private_key(self.key()?).map_err(|_| {
+            self.unfit(
+                "key_file",
+                format!(
+                    "the key can't be used; it must be {USABLE_KEYS}, and a curve must be given by its name"
+                ),
+            )
+        })?;
+        let (_, own) = X509Certificate::from_der(&chain[0])
+            .map_err(|error| self.unfit("cert_file", format!("the certificate can't be read: {error}")))?;
+        if key
+            .public_key()
+            .is_some_and(|public| public.as_ref() != own.public_key().raw)
+        {
+            return Err(self.unfit(
                 "key_file",
                 "the key does not belong to the certificate in cert_file",
-            )),
-            Err(error) => Err(self.unfit("key_file", format!("the key can't be used: {error}"))),
+            ));
+        }
+        let not_after = own.validity().not_after.timestamp();
+        Ok((CertifiedKey::new(chain, key), not_after))
+    }
+}
+
+/// The blocks of a file in PEM, without the byte order marks and the spaces at the ends of lines that editors add.
+fn blocks(bytes: &[u8]) -> Vec<String> {
+    let mut blocks = Vec::new();
+    for line in String::from_utf8_lossy(bytes).split(['\n', '\r']) {
+        let line = line.trim_start_matches('\u{feff}').trim_end();
+        if line.starts_with("-----BEGIN ") {
+            blocks.push(String::new());
+        }
+        if let Some(block) = blocks.last_mut() {
+            block.extend([line, "\n"]);
         }
     }
+    blocks
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -125,16 +206,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn expiry(certificate: &CertificateDer<'_>) -> Result<i64, String> {
-    let (_, parsed) = X509Certificate::from_der(certificate)
-        .map_err(|error| format!("the certificate can't be read: {error}"))?;
-    Ok(parsed.validity().not_after.timestamp())
-}
-
 /// The authorities in a file.
 pub fn authorities(contents: &Contents, key: &'static str) -> Result<RootCertStore, Unfit> {
     let mut roots = RootCertStore::empty();
-    for certificate in contents.certificates(key)? {
+    for certificate in contents.certificates(key, false)? {
         roots
             .add(certificate)
             .map_err(|error| contents.unfit(key, format!("a certificate can't be read: {error}")))?;
@@ -143,12 +218,10 @@ pub fn authorities(contents: &Contents, key: &'static str) -> Result<RootCertSto
 }
 
 /// The authorities that this machine trusts.
-pub fn system_authorities() -> Result<RootCertStore, Unfit> {
+pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, Unfit> {
     let found = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    let (added, _unreadable) = roots.add_parsable_certificates(found.certs);
-    if added > 0 {
-        return Ok(roots);
+    if !found.certs.is_empty() {
+        return Ok(found.certs);
     }
     let why = found
         .errors

@@ -2,6 +2,9 @@
 //! when they change. Open connections keep the certificate that they began with. Nothing is logged here.
 
 pub(crate) mod as_libpq;
+mod certificate;
+mod chain;
+mod check;
 mod files;
 mod from_files;
 mod names;
@@ -15,9 +18,11 @@ use std::sync::{Arc, LazyLock};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
+pub(crate) use self::check::{Check, Checked};
 pub use self::files::Contents;
 use self::files::authorities;
 pub(crate) use self::files::system_authorities;
@@ -37,6 +42,24 @@ pub struct Unfit {
     pub key: &'static str,
     /// What is wrong with it, and what would be right.
     pub what: String,
+}
+
+impl Unfit {
+    /// The text for a client whose options for `ca_file` and `cert_file` have these names.
+    pub(crate) fn for_options(&self, ca: &str, cert: &str) -> String {
+        self.what.replace("ca_file", ca).replace("cert_file", cert)
+    }
+}
+
+/// The client whose rules for certificates apply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Like {
+    /// kubectl, etcdctl and consul.
+    Go,
+    /// curl with OpenSSL. It also stands for redis-cli, which checks no name.
+    Curl,
+    /// psql and mysql.
+    Database,
 }
 
 /// The result of a look at the files.
@@ -124,8 +147,8 @@ impl Watched for ServerTls {
 }
 
 fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
-    let (chain, key, not_after) = contents.pair(&PROVIDER)?;
-    let certificate = chain.first().map(|own| own.to_vec()).unwrap_or_default();
+    let (own, not_after) = contents.certified(&PROVIDER)?;
+    let certificate = own.cert[0].to_vec();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_safe_default_protocol_versions()
         .expect("the provider knows the versions that it comes with");
@@ -139,9 +162,7 @@ fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
             builder.with_client_cert_verifier(verifier)
         }
     };
-    let mut config = builder
-        .with_single_cert(chain, key)
-        .map_err(|error| contents.unfit("cert_file", error))?;
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
     Ok((
         ServerSetup {
@@ -163,6 +184,22 @@ pub struct ClientFiles {
     pub alpn: Option<&'static str>,
 }
 
+impl ClientFiles {
+    pub(crate) fn read(&self) -> Contents {
+        let named = self
+            .clone()
+            .by_key()
+            .into_iter()
+            .filter_map(|(key, path)| Some((key, path?)));
+        Contents::read(&named.collect::<Vec<_>>())
+    }
+
+    fn by_key(self) -> [(&'static str, Option<PathBuf>); 3] {
+        let (cert, key) = self.pair.unzip();
+        [("cert_file", cert), ("key_file", key), ("ca_file", self.ca)]
+    }
+}
+
 /// TLS towards a backend.
 #[derive(Debug)]
 pub struct ClientTls {
@@ -177,40 +214,40 @@ impl ClientTls {
     /// # Errors
     /// [`Unfit`].
     pub fn load(files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
+        ClientTls::load_like(Like::Curl, files, name)
+    }
+
+    pub(crate) fn load_like(like: Like, files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
         let name = server_name(name)?;
-        let system = match files.ca {
-            Some(_) => None,
-            None => Some(system_authorities()?),
-        };
+        let check = move |contents: &Contents| Check::new(contents, like, Checked::OriginAndName);
+        let system = files
+            .ca
+            .is_none()
+            .then(|| check(&Contents(Vec::new())))
+            .transpose()?;
         let alpn = files.alpn.unwrap_or("http/1.1");
-        let (cert, key) = files.pair.unzip();
-        let files = [("cert_file", cert), ("key_file", key), ("ca_file", files.ca)];
-        let held = FromFiles::new(files, move |contents| {
-            client_config(contents, system.as_ref(), alpn)
+        let held = FromFiles::new(files.by_key(), move |contents| {
+            client_config(
+                contents,
+                system.clone().map_or_else(|| check(contents), Ok)?,
+                Some(alpn),
+            )
         })?;
         let (name, held) = (Some(name), Arc::new(held));
         Ok(ClientTls { name, held })
     }
 
     /// From contents that never change, under the keys `ca_file`, `cert_file` and `key_file`. Without a `name`, it is
-    /// for any host. Unless it `verifies`, it takes any certificate.
+    /// for any host.
     pub(crate) fn of_contents(
         contents: Contents,
+        check: Check,
         name: Option<&str>,
-        verifies: bool,
+        alpn: Option<&'static str>,
     ) -> Result<ClientTls, Unfit> {
         let name = name.map(server_name).transpose()?;
-        let system = match contents.get("ca_file") {
-            _ if !verifies => Some(RootCertStore::empty()),
-            Some(_) => None,
-            None => Some(system_authorities()?),
-        };
         let held = Arc::new(FromFiles::new([], move |_| {
-            let (mut config, not_after) = client_config(&contents, system.as_ref(), "http/1.1")?;
-            if !verifies {
-                config.dangerous().set_certificate_verifier(as_libpq::no_check());
-            }
-            Ok((config, not_after))
+            client_config(&contents, check.clone(), alpn)
         })?);
         Ok(ClientTls { name, held })
     }
@@ -275,27 +312,21 @@ fn server_name(name: &str) -> Result<ServerName<'static>, Unfit> {
     })
 }
 
-/// `system` are the authorities where no `ca_file` is set.
-fn client_config(contents: &Contents, system: Option<&RootCertStore>, alpn: &str) -> Made<ClientConfig> {
-    let roots = match system {
-        Some(system) => system.clone(),
-        None => authorities(contents, "ca_file")?,
-    };
+fn client_config(contents: &Contents, check: Check, alpn: Option<&str>) -> Made<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_safe_default_protocol_versions()
         .expect("the provider knows the versions that it comes with")
-        .with_root_certificates(roots);
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(check));
     let (mut config, not_after) = match contents.get("cert_file") {
         None => (builder.with_no_client_auth(), None),
         Some(_) => {
-            let (chain, key, not_after) = contents.pair(&PROVIDER)?;
-            let config = builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|error| contents.unfit("cert_file", error))?;
+            let (own, not_after) = contents.certified(&PROVIDER)?;
+            let config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
             (config, Some(not_after))
         }
     };
-    config.alpn_protocols = vec![alpn.into()];
+    config.alpn_protocols = alpn.into_iter().map(Into::into).collect();
     Ok((config, not_after))
 }
 

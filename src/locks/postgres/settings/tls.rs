@@ -73,7 +73,7 @@ impl Sources<'_> {
         let pair = file("sslkey", "postgresql.key")
             .map(|key| (certificate, key))
             .ok_or(no_key.to_owned());
-        match pair.and_then(|pair| as_libpq::own(&pair).map(|_| pair)) {
+        match pair.and_then(|pair| as_libpq::check_pair(&pair).map(|()| pair)) {
             Ok(pair) => Ok(Some(pair)),
             Err(why) if self.is_in_url("sslcert") => Err(why),
             Err(why) => {

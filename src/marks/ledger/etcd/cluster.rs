@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, DeleteResponse, GetOptions, GetResponse, KeyValue, LeaseGrantResponse,
-    ResponseHeader, Txn, TxnOpResponse, TxnResponse,
+    Client, DeleteResponse, GetOptions, GetResponse, KeyValue, LeaseGrantResponse, ResponseHeader, Txn,
+    TxnOpResponse, TxnResponse,
 };
 use parking_lot::Mutex;
+use tonic::transport::Endpoint;
 
 use super::failure::Failure;
 use super::history::{History, Origin};
@@ -271,15 +272,21 @@ impl Cluster {
         if let Some(client) = &*member.client.lock() {
             return Ok(client.clone());
         }
-        let mut options = ConnectOptions::new()
-            .with_keep_alive(PING_AFTER, PING_TIMEOUT)
-            .with_keep_alive_while_idle(false)
-            .with_connect_timeout(DEADLINE);
-        if member.endpoint.starts_with("https://") {
-            let tls = self.settings.tls.clone().unwrap_or_default();
-            options = options.with_tls(tls.options().map_err(Failure::Denied)?);
-        }
-        let client = etcd::client(&member.endpoint, options)
+        let tune = |endpoint: Endpoint| {
+            endpoint
+                .http2_keep_alive_interval(PING_AFTER)
+                .keep_alive_timeout(PING_TIMEOUT)
+                .keep_alive_while_idle(false)
+                .connect_timeout(DEADLINE)
+        };
+        let load = || self.settings.tls.clone().unwrap_or_default().load();
+        let tls = member
+            .endpoint
+            .starts_with("https://")
+            .then(load)
+            .transpose()
+            .map_err(Failure::Unreachable)?;
+        let client = etcd::client(&member.endpoint, tls.as_ref(), tune)
             .await
             .map_err(|error| Failure::of(&error))?;
         self.log_in(&client).await?;

@@ -3,7 +3,9 @@
 
 use etcd_client::Error;
 
-use crate::clients::etcd::{INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over};
+use crate::clients::etcd::{
+    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over, with_causes,
+};
 use crate::marks::ledger::StoreError;
 
 /// Why a request has no result. Except for [`Failure::Unreachable`] and [`Failure::Foreign`], nothing was written.
@@ -52,7 +54,12 @@ impl Failure {
     /// Reads an error of the client. If it is not known to be harmless, it becomes [`Failure::Unreachable`].
     pub(super) fn of(error: &Error) -> Failure {
         match error {
-            Error::GRpcStatus(status) => of_status(status.code() as i32, status.message()),
+            Error::GRpcStatus(status) => match of_status(status.code() as i32, status.message()) {
+                Failure::Unreachable(text) => {
+                    Failure::Unreachable(with_causes(text, std::error::Error::source(status)))
+                }
+                failure => failure,
+            },
             Error::LeaseKeepAliveError(text) if text.contains("lease not found") => Failure::LeaseGone,
             other => Failure::Unreachable(chain(other)),
         }

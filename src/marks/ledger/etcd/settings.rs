@@ -1,9 +1,6 @@
 //! How to reach etcd: the checked settings of the configuration, and the files that they name.
 
-use std::path::Path;
 use std::time::Duration;
-
-use etcd_client::TlsOptions;
 
 use super::OpenError;
 use crate::clients::etcd;
@@ -12,7 +9,7 @@ use crate::clients::etcd;
 pub use crate::config::EtcdTls as Tls;
 use crate::config::{Password, read_secret};
 use crate::marks::ledger::SettleAfter;
-use crate::net::system_authorities;
+use crate::net::{ClientFiles, ClientTls};
 
 /// The settings of an [`super::Agent`].
 #[derive(Clone, Debug)]
@@ -96,25 +93,15 @@ impl Login {
 }
 
 impl Tls {
-    pub(super) fn options(&self) -> Result<TlsOptions, String> {
-        let authority = self.ca_file.as_deref().map(read).transpose()?;
-        if authority.is_none() {
-            system_authorities().map_err(|unfit| unfit.what)?;
-        }
-        let pair = match &self.pair {
-            Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
-            None => None,
+    pub(super) fn load(&self) -> Result<ClientTls, String> {
+        let files = ClientFiles {
+            ca: self.ca_file.clone(),
+            pair: self.pair.clone(),
+            alpn: None,
         };
-        let mut options = etcd::tls(authority, pair);
-        if let Some(name) = &self.server_name {
-            options = options.domain_name(name);
-        }
-        Ok(options)
+        etcd::tls(files.read(), self.server_name.as_deref())
+            .map_err(|unfit| format!("store.tls.{}: {unfit}", unfit.key))
     }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// etcd makes leases longer that are too short for its election timeout.

@@ -1,0 +1,186 @@
+//! What a client checks of a server's certificate. It follows the service's own client: the rules of rustls are made
+//! for the public web, and refuse many certificates of private networks.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, RootCertStore, SignatureScheme};
+use x509_parser::prelude::{GeneralName, X509Certificate};
+
+use super::certificate::{check_key, check_signature, limits_names, parsed, refused};
+use super::files::{Contents, system_authorities};
+use super::{Like, PROVIDER, Unfit, chain};
+
+/// What the client checks of the server's certificate. Each level includes the one before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Checked {
+    /// The connection is safe only from those who just listen.
+    Nothing,
+    Origin,
+    OriginAndName,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Check {
+    like: Like,
+    checked: Checked,
+    /// A server may also show one of these as its own.
+    trusted: Arc<[CertificateDer<'static>]>,
+    /// The user has named the trusted certificates. They are not those of the machine.
+    is_private: bool,
+    trusts_built_in: bool,
+}
+
+impl Check {
+    /// Trusts the `ca_file` of the contents, or else the machine's authorities.
+    pub(crate) fn new(contents: &Contents, like: Like, checked: Checked) -> Result<Check, Unfit> {
+        let is_private = contents.get("ca_file").is_some();
+        let trusted = match checked {
+            Checked::Nothing => Vec::new(),
+            _ if is_private => contents.trusted(like)?,
+            _ => system_authorities()?,
+        };
+        Ok(Check {
+            like,
+            checked,
+            trusted: trusted.into(),
+            is_private,
+            trusts_built_in: false,
+        })
+    }
+
+    /// Also trusts the public authorities that are built into the program, so the machine needs none.
+    pub(crate) fn with_built_in(contents: &Contents, like: Like, checked: Checked) -> Result<Check, Unfit> {
+        let check = match Check::new(contents, like, checked) {
+            Err(_) if contents.get("ca_file").is_none() => Check::new(contents, like, Checked::Nothing)?,
+            check => check?,
+        };
+        Ok(Check {
+            checked,
+            trusts_built_in: true,
+            ..check
+        })
+    }
+
+    /// `path` begins with the server's certificate.
+    fn name(&self, path: &[X509Certificate<'_>], name: &ServerName<'_>) -> Result<(), Error> {
+        let own = &path[0];
+        let listed = own
+            .subject_alternative_name()
+            .map_err(|_| rustls::CertificateError::BadEncoding)?;
+        // libpq and MySQL look at the subject for a host name also if the certificate lists addresses.
+        let ignores_addresses = self.like == Like::Database && matches!(name, ServerName::DnsName(_));
+        let replaces_subject = |listed: &GeneralName<'_>| match listed {
+            GeneralName::DNSName(_) | GeneralName::Invalid(..) => true,
+            GeneralName::IPAddress(_) => !ignores_addresses,
+            _ => false,
+        };
+        if listed.is_some_and(|listed| listed.value.general_names.iter().any(replaces_subject)) {
+            return verify_server_name(
+                &ParsedCertificate::try_from(&CertificateDer::from(own.as_raw()))?,
+                name,
+            );
+        }
+        // Nothing has compared the subject with the limits of an authority.
+        let subject_counts = self.like != Like::Go && self.is_private && !path.iter().any(limits_names);
+        // Of several common names, libpq reads the first and curl the last.
+        let mut common = own.subject().iter_common_name();
+        let common = if self.like == Like::Curl {
+            common.last()
+        } else {
+            common.next()
+        };
+        if subject_counts
+            && common.is_some_and(|common| common.as_str().is_ok_and(|common| covers(common, name)))
+        {
+            return Ok(());
+        }
+        let name = name.to_str();
+        Err(refused(
+            own,
+            &format!("is not valid for name {name:?}; issue one with this name in its subjectAltName"),
+        ))
+    }
+}
+
+impl ServerCertVerifier for Check {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        check_key(&parsed(own)?)?;
+        if self.checked >= Checked::Origin {
+            match chain::find(own, sent, &self.trusted, self.like, now) {
+                Ok(path) if self.checked == Checked::OriginAndName => self.name(&path, name)?,
+                Ok(_) => {}
+                Err(_) if self.trusts_built_in && is_public(own, sent, now) => {
+                    verify_server_name(&own.try_into()?, name)?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        // The function of rustls for this can't read version 1.
+        let mut schemes = PROVIDER.signature_verification_algorithms.mapping.iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == signed.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        check_signature(
+            algorithms.iter().copied(),
+            &parsed(own)?,
+            message,
+            signed.signature(),
+        )
+        .ok_or(rustls::CertificateError::BadSignature)??;
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let (own, algorithms) = (parsed(own)?, &PROVIDER.signature_verification_algorithms);
+        verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        PROVIDER.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+/// A `*` stands for the first label of a host name, if at least two more follow.
+fn covers(common_name: &str, name: &ServerName<'_>) -> bool {
+    let text = name.to_str();
+    match (common_name.strip_prefix("*."), name, text.split_once('.')) {
+        (Some(domain), ServerName::DnsName(_), Some((_, rest))) => {
+            domain.contains('.') && domain.eq_ignore_ascii_case(rest)
+        }
+        _ => common_name.eq_ignore_ascii_case(&text),
+    }
+}
+
+fn is_public(own: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> bool {
+    let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
+    let algorithms = PROVIDER.signature_verification_algorithms.all;
+    ParsedCertificate::try_from(own)
+        .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, &roots, sent, now, algorithms))
+        .is_ok()
+}

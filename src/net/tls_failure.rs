@@ -1,0 +1,99 @@
+//! Why TLS to a server has failed, and what to do about it. The callers add the names of their own options.
+
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use rustls::{AlertDescription as Alert, CertificateError, Error};
+
+/// The cause in an [`io::Error`] of a connection to a server.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) struct TlsFailure(pub(crate) Error);
+
+/// With TLS 1.3, a server refuses our certificate after the handshake. By then a library has the connection, and it
+/// may only say that the connection has closed. The cause is kept here.
+pub(crate) type FailureSlot = Arc<OnceLock<TlsFailure>>;
+
+/// The cause and the cure for a certificate that one of our own checks has refused.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refusal(pub(super) String);
+
+impl TlsFailure {
+    /// Whether one side has refused the other's certificate, or has got none.
+    pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(TlsFailure(Error::InvalidCertificate(_) | Error::NoCertificatesPresented)) => true,
+            Some(TlsFailure(Error::AlertReceived(alert))) => about_our_certificate(*alert).is_some(),
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for TlsFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let error = &self.0;
+        let cure = match error {
+            Error::InvalidCertificate(CertificateError::Other(cause)) if cause.0.is::<Refusal>() => {
+                return write!(f, "invalid peer certificate: {}", cause.0);
+            }
+            Error::InvalidCertificate(cause) => Some(about_its_certificate(cause)),
+            Error::AlertReceived(Alert::HandshakeFailure | Alert::InsufficientSecurity) => {
+                return write!(
+                    f,
+                    "{error}; the server needs a client certificate, or has no supported key or cipher: use \
+                     {USABLE_KEYS}, and ECDHE with AES-GCM"
+                );
+            }
+            Error::AlertReceived(Alert::ProtocolVersion) | Error::PeerIncompatible(_) => {
+                Some("the server must offer TLS 1.2 or 1.3")
+            }
+            Error::AlertReceived(Alert::DecryptError) => Some(
+                "the server finds a wrong signature; check that its authority has issued the client certificate",
+            ),
+            Error::AlertReceived(alert) => about_our_certificate(*alert),
+            Error::InvalidMessage(_) => Some("check that the server speaks TLS at this port"),
+            _ => None,
+        };
+        write!(f, "{error}")?;
+        cure.map_or(Ok(()), |cure| write!(f, "; {cure}"))
+    }
+}
+
+fn about_its_certificate(cause: &CertificateError) -> &'static str {
+    match cause {
+        CertificateError::UnknownIssuer => {
+            "no trusted authority has issued it: name its authority's file, and let the server send its whole chain"
+        }
+        CertificateError::BadSignature => {
+            "another key has signed it: if its authority was made anew, name the new file"
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            "connect by a name that it has, or add the name to its subjectAltName"
+        }
+        _ => "issue the server a certificate without this fault",
+    }
+}
+
+fn about_our_certificate(alert: Alert) -> Option<&'static str> {
+    Some(match alert {
+        Alert::CertificateRequired | Alert::NoCertificate => {
+            "the server needs a client certificate: name one, and its key"
+        }
+        Alert::CertificateExpired => "the client certificate has expired: renew it",
+        Alert::UnknownCA => {
+            "the server doesn't trust the client certificate: use one of an authority that it trusts"
+        }
+        Alert::BadCertificate
+        | Alert::UnsupportedCertificate
+        | Alert::CertificateRevoked
+        | Alert::CertificateUnknown
+        | Alert::CertificateUnobtainable
+        | Alert::BadCertificateStatusResponse
+        | Alert::BadCertificateHashValue => {
+            "the server needs a client certificate that is valid now, allows clientAuth, and is of an authority that it trusts"
+        }
+        _ => return None,
+    })
+}
+
+pub(super) const USABLE_KEYS: &str = "RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
