@@ -5,6 +5,7 @@
 //! for refusals, which `refusals.rs` collects.
 
 mod caught;
+mod handshake;
 mod http;
 mod lib_pq;
 mod login;
@@ -25,8 +26,8 @@ use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub(super) use self::caught::{Caught, CaughtPorts};
+pub(super) use self::caught::CaughtPorts;
 use self::nodes::NodePorts;
 use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
@@ -46,7 +47,7 @@ use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
-use crate::net::Stream;
+use crate::wire::destination::Destination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
 pub(super) struct Via {
@@ -84,7 +85,7 @@ struct Port {
     nodes: Arc<NodePorts>,
     purpose: Purpose,
     /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
-    own_clients: Mutex<HashMap<SocketAddr, u64>>,
+    own_clients: Mutex<HashMap<SocketAddr, (u64, Weak<socket2::Socket>)>>,
 }
 
 /// What a port was opened for.
@@ -95,6 +96,16 @@ enum Purpose {
     /// An address that has come in a reply.
     FromReply,
     Caught(Caught),
+}
+
+/// An address that the job connects to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Caught {
+    /// The index of its `--catch`.
+    pub(super) catch: usize,
+    pub(super) destination: Destination,
+    /// The host's one address of the other IP version. The gate may know only that one.
+    pub(super) fallback: Option<SocketAddr>,
 }
 
 impl Via {
@@ -183,11 +194,7 @@ impl Ports {
             );
             ports.nodes.add(&port);
             ports.ports.push(Arc::clone(&port));
-            let connections = Arc::clone(&ports.connections);
-            let finishing = ports.finishing.subscribe();
-            ports
-                .accepting
-                .spawn(accept(listener, port, connections, finishing));
+            ports.accepting.spawn(accept(listener, port));
         }
         Ok(ports)
     }
@@ -285,12 +292,8 @@ fn listen() -> io::Result<TcpListener> {
 }
 
 /// Accepts connections until the command has ended.
-async fn accept(
-    listener: TcpListener,
-    port: Arc<Port>,
-    connections: Arc<Mutex<JoinSet<()>>>,
-    mut finishing: watch::Receiver<bool>,
-) {
+async fn accept(listener: TcpListener, port: Arc<Port>) {
+    let mut finishing = port.nodes.finishing.clone();
     loop {
         let accepted = tokio::select! {
             // The command may have connected and sent a request just before its end.
@@ -303,16 +306,8 @@ async fn accept(
             sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (port, finishing) = (Arc::clone(&port), finishing.clone());
-        let mut connections = connections.lock();
-        connections.spawn(async move {
-            tokio::select! {
-                () = port.serve(client, peer) => {}
-                () = left_by_daemon(peer, port.number, finishing) => {}
-            }
-            port.own_clients.lock().remove(&peer);
-        });
-        while connections.try_join_next().is_some() {}
+        let own = Arc::clone(&port);
+        port.spawn(peer, async move { own.serve(client, peer).await });
     }
 }
 
@@ -326,13 +321,23 @@ async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Recei
 }
 
 impl Port {
+    /// Starts the task of a connection.
+    fn spawn(self: &Arc<Port>, peer: SocketAddr, serving: impl Future<Output = ()> + Send + 'static) {
+        let (port, mut connections) = (Arc::clone(self), self.nodes.connections.lock());
+        let serving = Box::pin(serving);
+        connections.spawn(async move {
+            tokio::select! {
+                () = serving => {}
+                () = left_by_daemon(peer, port.number, port.nodes.finishing.clone()) => {}
+            }
+            port.own_clients.lock().remove(&peer);
+        });
+        while connections.try_join_next().is_some() {}
+    }
+
     /// Serves a connection until either side ends it.
     async fn serve(&self, client: TcpStream, peer: SocketAddr) {
-        // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
-        let _best_effort = client.set_nodelay(true);
-        let mut client = Stream::tcp(client);
-        client.reset_on_drop();
-        let mut client = Endpoint::new(client);
+        let mut client = Endpoint::of_client(client);
         let is_own = self.own_clients.lock().contains_key(&peer);
         if !is_own && let Err(denied) = self.guard.admit(peer, self.number) {
             return self.deny(client, &denied).await;

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use libc::c_long;
@@ -10,11 +11,13 @@ use libc::c_long;
 use super::filter;
 
 /// The filter's listener. When it is closed, all calls that the filter reports fail.
-pub(super) struct Calls(OwnedFd);
+#[derive(Clone)]
+pub(super) struct Calls(Arc<OwnedFd>);
 
 /// A call whose thread waits for a [`Reply`].
-pub(super) struct Call<'c> {
-    calls: &'c Calls,
+#[derive(Clone)]
+pub(super) struct Call {
+    calls: Calls,
     report: libc::seccomp_notif,
 }
 
@@ -24,6 +27,8 @@ pub(super) enum Reply {
     Return(i32),
     /// With this `errno`.
     Fail(i32),
+    /// A copy of the call gets the reply.
+    Later,
 }
 
 impl Calls {
@@ -37,7 +42,7 @@ impl Calls {
                 SYNC_WAKE_UP,
             )
         };
-        let calls = Calls(listener);
+        let calls = Calls(listener.into());
         // This is the newest request that is needed. A kernel that knows it finds no such call.
         let tried = calls
             .no_call()
@@ -52,7 +57,7 @@ impl Calls {
     ///
     /// # Errors
     /// No process has the filter any more.
-    pub(super) fn next(&self, patience: Option<Duration>) -> io::Result<Option<Call<'_>>> {
+    pub(super) fn next(&self, patience: Option<Duration>) -> io::Result<Option<Call>> {
         let (fd, events, revents) = (self.0.as_raw_fd(), libc::POLLIN, 0);
         let mut polled = libc::pollfd { fd, events, revents };
         // SAFETY: the pointer is to one entry.
@@ -73,10 +78,13 @@ impl Calls {
         Ok(has_come.then_some(call))
     }
 
-    fn no_call(&self) -> Call<'_> {
+    fn no_call(&self) -> Call {
         // SAFETY: it consists of numbers.
         let report = unsafe { std::mem::zeroed() };
-        Call { calls: self, report }
+        Call {
+            calls: self.clone(),
+            report,
+        }
     }
 
     /// # Safety
@@ -94,7 +102,7 @@ impl Calls {
     }
 }
 
-impl Call<'_> {
+impl Call {
     /// Which system call it is. `None` for that of a 32-bit program.
     pub(super) fn number(&self) -> Option<c_long> {
         filter::is_native(&self.report.data).then_some(self.report.data.nr.into())
@@ -160,6 +168,7 @@ impl Call<'_> {
             Reply::Continue => (0, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
             Reply::Return(value) => (value.into(), 0, 0),
             Reply::Fail(code) => (0, -code, 0),
+            Reply::Later => return,
         };
         let id = self.report.id;
         let mut reply = libc::seccomp_notif_resp {

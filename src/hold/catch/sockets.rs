@@ -70,7 +70,7 @@ impl Sockets {
     }
 
     /// Serves a call of `socket` for IPv4 or IPv6.
-    pub(super) fn make(&mut self, call: &Call<'_>) -> io::Result<Reply> {
+    pub(super) fn make(&mut self, call: &Call) -> io::Result<Reply> {
         let [family, kind, protocol] = [0, 1, 2].map(|at| call.argument(at));
         let is_stream = kind & !(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK) == libc::SOCK_STREAM;
         if !is_stream || !shares_network(call).unwrap_or(false) {
@@ -88,7 +88,7 @@ impl Sockets {
     }
 
     /// A copy of the socket of this call.
-    pub(super) fn take(&mut self, call: &Call<'_>) -> io::Result<Socket> {
+    pub(super) fn take(&mut self, call: &Call) -> io::Result<Socket> {
         if !self.are_made_here {
             return Ok(copy(process_of(call.thread())?, call.argument(0))?.into());
         }
@@ -100,7 +100,7 @@ impl Sockets {
     }
 
     /// Gives up the copy of this call's socket. It would keep a connection open after the job has closed it.
-    pub(super) fn release(&mut self, call: &Call<'_>) -> Option<Socket> {
+    pub(super) fn release(&mut self, call: &Call) -> Option<Socket> {
         if self.made.is_empty() {
             return None;
         }
@@ -124,7 +124,7 @@ impl Sockets {
 }
 
 /// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
-pub(super) fn is_for_datagrams(call: &Call<'_>) -> io::Result<bool> {
+pub(super) fn is_for_datagrams(call: &Call) -> io::Result<bool> {
     let mut name = [0_u8; 32];
     rustix::fs::getxattr(
         path(call.thread(), call.argument(0)),
@@ -137,12 +137,12 @@ pub(super) fn is_for_datagrams(call: &Call<'_>) -> io::Result<bool> {
 }
 
 /// Whether the call's thread can reach the local ports.
-pub(super) fn shares_network(call: &Call<'_>) -> io::Result<bool> {
+pub(super) fn shares_network(call: &Call) -> io::Result<bool> {
     Ok(fs::read_link(format!("/proc/{}/ns/net", call.thread()))? == fs::read_link("/proc/self/ns/net")?)
 }
 
 /// The inode of the call's socket.
-pub(super) fn inode(call: &Call<'_>) -> io::Result<u64> {
+pub(super) fn inode(call: &Call) -> io::Result<u64> {
     Ok(fs::metadata(path(call.thread(), call.argument(0)))?.ino())
 }
 

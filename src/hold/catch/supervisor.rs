@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::calls::{Call, Calls, Reply};
 use super::sockets::{self, Sockets};
@@ -38,7 +39,7 @@ impl Supervisor {
         }
     }
 
-    fn decide(&mut self, call: &Call<'_>) -> Reply {
+    fn decide(&mut self, call: &Call) -> Reply {
         match call.number() {
             Some(libc::SYS_connect) => {
                 return self
@@ -55,7 +56,7 @@ impl Supervisor {
         Reply::Continue
     }
 
-    fn connect(&mut self, call: &Call<'_>) -> io::Result<Reply> {
+    fn connect(&mut self, call: &Call) -> io::Result<Reply> {
         if let Some(address) = call.address()?.map(canonical)
             && self.table.has_port(address.port())
             && !sockets::is_for_datagrams(call)?
@@ -69,22 +70,25 @@ impl Supervisor {
         Ok(Reply::Continue)
     }
 
-    fn redirect(&mut self, call: &Call<'_>, caught: Caught) -> io::Result<Reply> {
+    fn redirect(&mut self, call: &Call, caught: Caught) -> io::Result<Reply> {
         if !sockets::shares_network(call)? {
             return Err(io::Error::other(
                 "it is in another network namespace; start hold in that one",
             ));
         }
         let socket = match self.sockets.take(call) {
-            Ok(socket) => socket,
+            Ok(socket) => Arc::new(socket),
             // Some clients call `connect` a second time to learn the result of the first.
-            Err(_) if self.ports.is_connected(sockets::inode(call)?) => {
-                return Ok(Reply::Fail(libc::EISCONN));
-            }
-            Err(error) => return Err(error),
+            Err(error) => match self.ports.find(sockets::inode(call)?).ok_or(error)?.upgrade() {
+                Some(socket) => socket,
+                None => return Ok(Reply::Fail(libc::EISCONN)),
+            },
         };
         if !call.is_waiting() {
             return Ok(Reply::Fail(libc::EINTR));
+        }
+        if socket.take_error()?.is_some() {
+            return Ok(REFUSED);
         }
         // This thread must not wait for a port whose queue is full.
         let is_blocking = !socket.nonblocking()?;
@@ -92,8 +96,14 @@ impl Supervisor {
         let connected = self.ports.connect(&socket, caught);
         socket.set_nonblocking(!is_blocking)?;
         match connected.as_ref().map_err(io::Error::raw_os_error) {
-            // For a socket that has begun to connect, the kernel ignores the address, and waits for the result.
-            Err(Some(libc::EINPROGRESS | libc::EALREADY)) if is_blocking => Ok(Reply::Continue),
+            // The kernel must not go on with the call: if the socket has failed by then, it would connect directly.
+            Err(Some(libc::EINPROGRESS | libc::EALREADY)) if is_blocking => {
+                let call = call.clone();
+                let reply =
+                    |has_connected| call.reply(if has_connected { Reply::Return(0) } else { REFUSED });
+                self.ports.when_decided(socket, reply);
+                Ok(Reply::Later)
+            }
             Err(Some(code @ (libc::EINPROGRESS | libc::EALREADY | libc::EISCONN | libc::ECONNREFUSED))) => {
                 Ok(Reply::Fail(code))
             }
@@ -101,7 +111,7 @@ impl Supervisor {
         }
     }
 
-    fn refuse(&mut self, call: &Call<'_>, error: io::Error) -> Reply {
+    fn refuse(&mut self, call: &Call, error: io::Error) -> Reply {
         let cure = match error.raw_os_error() {
             Some(libc::EPERM | libc::EACCES) => {
                 ". If it has changed its user, start hold as that user, or give hold CAP_SYS_PTRACE"
@@ -139,4 +149,5 @@ impl Supervisor {
     }
 }
 
+const REFUSED: Reply = Reply::Fail(libc::ECONNREFUSED);
 const WARNINGS_MAX: usize = 1000;

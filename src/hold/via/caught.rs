@@ -4,24 +4,17 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use socket2::{Domain, Socket};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 
-use super::{Port, Purpose};
-use crate::wire::destination::Destination;
-
-/// An address that the job connects to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::hold) struct Caught {
-    /// The index of its `--catch`.
-    pub(in crate::hold) catch: usize,
-    pub(in crate::hold) destination: Destination,
-    /// The host's one address of the other IP version. The job would try it next, but its `connect` has succeeded.
-    pub(in crate::hold) fallback: Option<SocketAddr>,
-}
+use super::handshake::{Handshake, IGNORED_TTL};
+use super::{Caught, Port, Purpose, tcp_node};
+use crate::hold::gate::Protocol;
 
 /// Opens ports from another thread than that of the runtime.
 pub(in crate::hold) struct CaughtPorts {
@@ -42,34 +35,62 @@ impl CaughtPorts {
     }
 
     /// Connects a socket of the job, which must not block, to the port for this address.
-    pub(in crate::hold) fn connect(&mut self, socket: &Socket, caught: Caught) -> io::Result<()> {
+    pub(in crate::hold) fn connect(&mut self, socket: &Arc<Socket>, caught: Caught) -> io::Result<()> {
         let port = self.port(caught)?;
         let mut ip = IpAddr::from(Ipv4Addr::LOCALHOST);
         if socket.domain()? == Domain::IPV6 {
             let _fails_if_bound = socket.set_only_v6(false);
             ip = Ipv4Addr::LOCALHOST.to_ipv6_mapped().into();
         }
+        let (ttl, waits_for_node) = (socket.ttl_v4()?, port.gate.protocol == Protocol::Tcp);
+        if waits_for_node {
+            socket.set_ttl_v4(IGNORED_TTL)?;
+        }
         // The lock is held, because the port may accept the connection before `connect` returns.
         let mut own = port.own_clients.lock();
         let connected = socket.connect(&SocketAddr::new(ip, port.number).into());
-        if connected
+        let has_begun = connected
             .as_ref()
-            .is_err_and(|error| error.raw_os_error() == Some(libc::EINPROGRESS))
-            && let Some(client) = socket.local_addr()?.as_socket()
-        {
-            own.insert(
-                (client.ip().to_canonical(), client.port()).into(),
-                rustix::fs::fstat(socket)?.st_ino,
-            );
+            .is_err_and(|error| error.raw_os_error() == Some(libc::EINPROGRESS));
+        let Some(client) = socket.local_addr()?.as_socket().filter(|_| has_begun) else {
+            return socket.set_ttl_v4(ttl).and(connected);
+        };
+        let peer = (client.ip().to_canonical(), client.port()).into();
+        own.insert(peer, (rustix::fs::fstat(socket)?.st_ino, Arc::downgrade(socket)));
+        drop(own);
+        if waits_for_node {
+            let (socket, _inside) = (Some(Arc::clone(socket)), self.runtime.enter());
+            let handshake = Handshake { socket, peer, ttl };
+            let serving = tcp_node::serve_if_reached(handshake, Arc::clone(&port), caught);
+            port.nodes.unless_ended(|| port.spawn(peer, serving));
         }
         connected
     }
 
-    /// Whether the socket with this inode has a connection to one of the ports.
-    pub(in crate::hold) fn is_connected(&self, inode: u64) -> bool {
-        self.open
-            .values()
-            .any(|port| port.own_clients.lock().values().any(|own| *own == inode))
+    /// The socket with this inode, if it leads to one of the ports. `hold` has a copy only until it is connected.
+    pub(in crate::hold) fn find(&self, inode: u64) -> Option<Weak<Socket>> {
+        self.open.values().find_map(|port| {
+            let own = port.own_clients.lock();
+            Some(own.values().find(|(own, _)| *own == inode)?.1.clone())
+        })
+    }
+
+    /// Calls `then` when the socket has connected or failed, and says whether it has connected.
+    pub(in crate::hold) fn when_decided(
+        &self,
+        socket: Arc<Socket>,
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        self.runtime.spawn(async move {
+            let connecting = async move {
+                // SAFETY: the socket owns its descriptor, and is never replaced.
+                let copy =
+                    unsafe { AsyncFd::register_with_interest(socket.try_clone()?, Interest::WRITABLE) }?;
+                let _ready = copy.writable().await?;
+                socket.peer_addr().inspect_err(|_| drop(socket.take_error()))
+            };
+            then(connecting.await.is_ok());
+        });
     }
 
     fn port(&mut self, caught: Caught) -> io::Result<Arc<Port>> {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Port, Purpose, accept, http, listen};
+use super::{Port, Purpose, accept, handshake, http, listen};
 use crate::hold::gate::GateUrl;
 
 /// The ports that were opened while the command runs.
@@ -19,8 +19,8 @@ pub(super) struct NodePorts {
     numbers: Mutex<HashMap<(String, String, u16), u16>>,
     /// A task for each port. `None` once no port may be opened any more.
     accepting: Mutex<Option<JoinSet<()>>>,
-    connections: Arc<Mutex<JoinSet<()>>>,
-    finishing: watch::Receiver<bool>,
+    pub(super) connections: Arc<Mutex<JoinSet<()>>>,
+    pub(super) finishing: watch::Receiver<bool>,
 }
 
 /// Each port is an open file, and a process often may have only 1024.
@@ -46,6 +46,14 @@ impl NodePorts {
 
     pub(super) fn have_ended(&self) -> bool {
         self.accepting.lock().is_none()
+    }
+
+    /// For another thread: what `start` starts is ended with the ports.
+    pub(super) fn unless_ended(&self, start: impl FnOnce()) {
+        let accepting = self.accepting.lock();
+        if accepting.is_some() {
+            start();
+        }
     }
 
     /// Opens no more ports, and gives the tasks of the open ones.
@@ -84,6 +92,9 @@ impl Port {
             .as_mut()
             .ok_or_else(|| io::Error::other("the command has ended"))?;
         let listener = listen()?;
+        if matches!(purpose, Purpose::Caught(_)) {
+            handshake::prepare(&listener)?;
+        }
         let number = listener.local_addr()?.port();
         let port = Arc::new(Port {
             number,
@@ -99,12 +110,7 @@ impl Port {
             purpose,
             own_clients: Mutex::default(),
         });
-        accepting.spawn(accept(
-            listener,
-            Arc::clone(&port),
-            Arc::clone(&nodes.connections),
-            nodes.finishing.clone(),
-        ));
+        accepting.spawn(accept(listener, Arc::clone(&port)));
         Ok(port)
     }
 }

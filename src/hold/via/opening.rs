@@ -37,6 +37,14 @@ impl Endpoint {
         Endpoint { stream, inbox }
     }
 
+    pub(super) fn of_client(socket: tokio::net::TcpStream) -> Endpoint {
+        // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
+        let _best_effort = socket.set_nodelay(true);
+        let mut stream = Stream::tcp(socket);
+        stream.reset_on_drop();
+        Endpoint::new(stream)
+    }
+
     /// The next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
     pub(super) async fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
         if len > MESSAGE_MAX {

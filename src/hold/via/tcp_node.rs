@@ -3,12 +3,14 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::handshake::Handshake;
 use super::one_way::{Broken, OneWay};
 use super::opening::Endpoint;
 use super::refusals::is_for_token;
@@ -24,28 +26,64 @@ struct Node {
     was_reset: AtomicBool,
 }
 
+/// The gate's side of a session that has begun, and the token that it has.
+type Begun<'p> = (Endpoint, Option<&'p Presented>);
+
+/// The job's `connect` fails if the session can't begin. If the gate lets it wait, it succeeds.
+pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caught: Caught) {
+    let mut beginning = pin!(begin(&port, caught));
+    let early = timeout(CONNECT_MAX, &mut beginning).await;
+    if matches!(early, Ok(None)) {
+        return;
+    }
+    let Ok(client) = handshake.complete(port.number).await.map(Endpoint::of_client) else {
+        return;
+    };
+    let begun = match early {
+        Ok(begun) => begun,
+        Err(_late) => beginning.await,
+    };
+    if let Some(begun) = begun {
+        forward(client, begun, &port, caught).await;
+    }
+}
+
+/// For a client that has connected to the local port itself.
 pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
-    let what = format!("the session to {}", caught.destination.address);
-    let presented = match port.term.settle().await {
-        Ok(presented) => presented,
-        Err(silence) => return port.refusals.note_unopened(&what, &silence.to_string()),
-    };
-    let gate = match open(port, presented, caught).await {
-        // Where the resource is fixed, the gate takes a single word for the token.
-        Ok((_, Answer::Refused(why))) if is_for_token(&why) && presented.is_none() => {
-            return port.refusals.note(Some(&what), Reason::MissingToken.as_str());
+    if let Some(begun) = begin(port, caught).await {
+        forward(client, begun, port, caught).await;
+    }
+}
+
+async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
+    let (what, refusals) = (session_to(caught), &port.refusals);
+    let settled = port.term.settle().await;
+    let presented = settled
+        .inspect_err(|silence| refusals.note_unopened(&what, &silence.to_string()))
+        .ok()?;
+    match open(port, presented, caught).await {
+        Ok((_, Answer::Refused(why))) if !is_for_token(&why) => refusals.note_unopened(&what, &why),
+        Ok((_, Answer::Refused(why))) if presented.is_some() => refusals.note(Some(&what), &why),
+        // Where the resource is fixed, the gate takes a single word for a malformed token.
+        Ok((_, Answer::Refused(_))) => refusals.note(Some(&what), Reason::MissingToken.as_str()),
+        Err(error) => refusals.note_unopened(&what, &port.gate.unreachable(error)),
+        Ok((gate, answer)) => {
+            if answer == Answer::Elsewhere {
+                let warning = "the gate leads this address to its upstream.url, which is another one";
+                refusals.warn_once(warning, "; both must be the same store");
+            }
+            refusals.note_opened();
+            return Some((gate, presented));
         }
-        Ok((_, Answer::Refused(why))) if is_for_token(&why) => return port.refusals.note(Some(&what), &why),
-        Ok((_, Answer::Refused(why))) => return port.refusals.note_unopened(&what, &why),
-        Err(error) => return port.refusals.note_unopened(&what, &port.gate.unreachable(error)),
-        Ok((gate, Answer::Connected | Answer::Observed)) => gate,
-        Ok((gate, Answer::Elsewhere)) => {
-            let warning = "the gate leads this address to its upstream.url, which is another one";
-            port.refusals.warn_once(warning, "; both must be the same store");
-            gate
-        }
-    };
-    port.refusals.note_opened();
+    }
+    None
+}
+
+fn session_to(caught: Caught) -> String {
+    format!("the session to {}", caught.destination.address)
+}
+
+async fn forward(client: Endpoint, (gate, presented): Begun<'_>, port: &Port, caught: Caught) {
     let node = Node {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
@@ -58,7 +96,7 @@ pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
         && let Ok((_, Answer::Refused(why))) = open(port, presented, caught).await
         && is_for_token(&why)
     {
-        port.refusals.note(Some(&what), &why);
+        port.refusals.note(Some(&session_to(caught)), &why);
     }
 }
 
@@ -150,4 +188,6 @@ impl Dialect for Node {
     }
 }
 
+/// More than the default of the gate's `connect_timeout`.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
 const SILENT_MAX: Duration = Duration::from_secs(5);

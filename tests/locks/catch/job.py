@@ -101,12 +101,33 @@ def others_are_unchanged():
         assert socket.socket(family).connect_ex(free) == errno.ECONNREFUSED
 
 
+def fails_at_connect():
+    for timeout in [None, 30]:
+        try:
+            socket.create_connection(STORE, timeout)
+            sys.exit("has connected")
+        except ConnectionError:
+            pass
+
+
+def asks_again():
+    """As hiredis does: a second connect says whether the first has ended."""
+    session = socket.socket()
+    session.setblocking(False)
+    assert session.connect_ex(STORE) == errno.EINPROGRESS
+    assert session.connect_ex(STORE) == errno.EALREADY
+    session.setblocking(True)
+    session.connect(STORE)
+    print("connected", flush=True)
+    write(session)
+
+
 def until_reset():
-    session = socket.create_connection(STORE)
-    session.sendall(WAY.encode())
     try:
+        session = socket.create_connection(STORE)
+        session.sendall(WAY.encode())
         session.makefile("rb").read()
-    except ConnectionResetError:
+    except ConnectionError:
         print("was reset")
 
 

@@ -99,6 +99,16 @@ fn every_way_is_caught(prepare: fn(&mut Command) -> &mut Command) {
     let script = format!("job without_waiting {} || true", node.port);
     assert_ends(run(prepare(&mut hold(1, &catch, &script))), 76, "stale-token");
     assert_eq!(node.came().len(), 50);
+
+    // A `connect` waits for a silent gate, but not for ever.
+    gate.freeze_while_idle();
+    let script = format!(
+        "job asks_again {} | (read line; kill -CONT {}; echo $line)",
+        node.port,
+        gate.pid()
+    );
+    assert_ends(run(prepare(&mut hold(2, &catch, &script))), 0, "connected");
+    node.wait_for(50, b"asks_again");
 }
 
 #[test]
@@ -143,7 +153,7 @@ fn a_failed_node_is_left_to_the_client_but_a_newer_holder_fails_the_job() {
         old.join().unwrap()
     });
     assert_ends(old, 76, "stale-token");
-    let to_down = format!("job plain {down} || true");
+    let to_down = format!("job fails_at_connect {down}");
     assert_ends(run(&mut hold(2, &catch, &to_down)), 76, "upstream-unreachable");
     let script = format!("job until_reset {}; {to_down}", resetting.port);
     assert_ends(run(&mut hold(2, &catch, &script)), 0, "was reset");

@@ -1,0 +1,74 @@
+//! Keeps a caught `connect` unanswered until the gate has reached the node. Many clients try their next node only if
+//! `connect` itself fails.
+//!
+//! The job's SYN gets a TTL that the local port ignores. To let the connection begin, a second socket with the port's
+//! address connects to the job's socket: TCP calls that a simultaneous open.
+
+use std::io;
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use socket2::{SockRef, Socket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+/// A socket of the job that waits for the answer to its SYN. If this is dropped, its `connect` fails.
+pub(super) struct Handshake {
+    pub(super) socket: Option<Arc<Socket>>,
+    pub(super) peer: SocketAddr,
+    /// What the socket had before.
+    pub(super) ttl: u32,
+}
+
+pub(super) const IGNORED_TTL: u32 = 1;
+
+pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
+    // Only now: before `bind`, this option could give the listener the port of another one.
+    SockRef::from(listener).set_reuse_port(true)?;
+    let (descriptor, least) = (listener.as_raw_fd(), IGNORED_TTL + 1);
+    // SAFETY: the kernel reads four bytes.
+    match unsafe {
+        libc::setsockopt(
+            descriptor,
+            libc::IPPROTO_IP,
+            libc::IP_MINTTL,
+            (&raw const least).cast(),
+            4,
+        )
+    } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+impl Handshake {
+    /// If this fails, the port's listener takes the job's next SYN.
+    pub(super) async fn complete(mut self, port: u16) -> io::Result<TcpStream> {
+        let peer = self.peer;
+        let opening = async {
+            let own = TcpSocket::new_v4()?;
+            own.set_reuseport(true)?;
+            own.bind((Ipv4Addr::LOCALHOST, port).into())?;
+            timeout(Duration::from_secs(1), own.connect(peer)).await?
+        };
+        let opened = opening.await;
+        self.release();
+        opened
+    }
+
+    fn release(&mut self) -> Option<Arc<Socket>> {
+        let socket = self.socket.take()?;
+        let _was_valid_before = socket.set_ttl_v4(self.ttl);
+        Some(socket)
+    }
+}
+
+impl Drop for Handshake {
+    fn drop(&mut self) {
+        if let Some(socket) = self.release() {
+            let _has_failed_already = socket.shutdown(Shutdown::Both);
+        }
+    }
+}
