@@ -1,5 +1,5 @@
 //! Runs every example of `docs/locks.md` as it is written there. Kafka and HDFS are replaced by
-//! scripts that print their answers. Each recipe has two contenders, and only the one with the lock may get a
+//! scripts that print their answers; `.ci/clusters` has the real ones. Each recipe has two contenders, and only the one with the lock may get a
 //! number.
 
 use std::fs;
@@ -272,7 +272,7 @@ fn postgres_gives_no_number_after_a_timeout() {
         psql
     };
     let recipe = block("## PostgreSQL");
-    assert_only_the_holder_is_counted(psql, &recipe, &format!("SET lock_timeout = 50;\n{recipe}"));
+    assert_only_the_holder_is_counted(psql, &recipe, &format!("SET statement_timeout = 500;\n{recipe}"));
 }
 
 #[test]
@@ -376,34 +376,25 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
     fake_program(&folder, "kafka-metadata-quorum.sh", "");
     assert_no_number(&folder, &script, &node("0"));
 
-    fake_program(
-        &folder,
-        "kafka-topics.sh",
-        "Topic: orders\tTopicId: x\tPartitionCount: 1\n\tTopic: orders\tPartition: 0\tLeader: 3\tReplicas: 3,1\tIsr: 3,1",
-    );
-    fs::write(
-        folder.path().join("leader-epoch-checkpoint"),
-        "0\n2\n0 0\n7 412\n",
-    )
-    .unwrap();
-    let script = block("**The leader of a Kafka partition.**")
-        .replace("/var/lib/kafka/orders-0", &folder.path().display().to_string());
+    let topic = r#"[{"partitions": [{"partition_index": 0, "leader_id": 3, "leader_epoch": 7}]}]"#;
+    fake_program(&folder, "kafka-python", topic);
+    let script = block("**The leader of a Kafka partition.**");
     assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "7\n");
     assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
 
-    fake_program(
-        &folder,
-        "curl",
-        r#"{"beans": [{"name": "x", "LastPromisedEpoch": 9}]}"#,
-    );
-    fake_program(&folder, "hdfs", "");
     let nodes = [("JOURNAL_NODES", "a b".to_owned())];
     let script = block("**HDFS's active NameNode.**");
-    assert_eq!(shell(&folder, &script, &nodes).is_fine().out.trim(), "9");
-    fs::write(folder.path().join("hdfs"), "#!/bin/sh\nexit 1\n").unwrap();
-    assert_no_number(&folder, &script, &nodes);
-    // This NameNode becomes active after the question, so the answer was its predecessor's number.
-    let takes_over = "#!/bin/sh\nsed -i 's/: 9}/: 10}/' curl\n";
-    fs::write(folder.path().join("hdfs"), takes_over).unwrap();
-    assert_no_number(&folder, &script, &nodes);
+    for (state, since, leads) in [
+        ("active", 0, true),
+        ("standby", 0, false),
+        ("active", 1_u64 << 50, false),
+    ] {
+        let bean = format!(r#""State": "{state}", "LastHATransitionTime": {since}, "LastPromisedEpoch": 9"#);
+        fake_program(&folder, "curl", &format!(r#"{{"beans": [{{{bean}}}]}}"#));
+        let answer = shell(&folder, &script, &nodes);
+        assert_eq!(
+            (answer.code == Some(0), answer.out.ends_with("9\n")),
+            (leads, leads)
+        );
+    }
 }
