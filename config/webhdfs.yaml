@@ -1,7 +1,7 @@
 # fencegate in front of WebHDFS. Each top-level folder of HDFS is one resource. Tried with Hadoop 3.4.1.
 #
-# The upstream is HttpFS. A NameNode works too, but not for CREATE and APPEND: it sends their data to a DataNode, past the
-# gate, so fencegate refuses them. Clients must write `op` in capital letters, as Hadoop's own do.
+# The upstream is HttpFS. For a NameNode, use hdfs.yaml: a NameNode redirects uploads to the DataNodes, past this
+# listener. Clients must write `op` in capital letters, as Hadoop's own do.
 version: 1
 store: { kind: file, path: ./fencegate-data }
 

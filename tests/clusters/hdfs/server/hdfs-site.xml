@@ -1,0 +1,22 @@
+<configuration>
+  <property><name>fs.defaultFS</name><value>hdfs://main</value></property>
+  <property><name>dfs.nameservices</name><value>main</value></property>
+  <property><name>dfs.ha.namenodes.main</name><value>name1,name2</value></property>
+  <property><name>dfs.namenode.rpc-address.main.name1</name><value>name1:8020</value></property>
+  <property><name>dfs.namenode.http-address.main.name1</name><value>name1:9870</value></property>
+  <property><name>dfs.namenode.rpc-address.main.name2</name><value>name2:8020</value></property>
+  <property><name>dfs.namenode.http-address.main.name2</name><value>name2:9870</value></property>
+  <property>
+    <name>dfs.namenode.shared.edits.dir</name>
+    <value>qjournal://worker1:8485;worker2:8485;worker3:8485/main</value>
+  </property>
+  <property>
+    <name>dfs.client.failover.proxy.provider.main</name>
+    <value>org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider</value>
+  </property>
+  <property><name>hadoop.tmp.dir</name><value>${java.io.tmpdir}</value></property>
+  <property><name>dfs.journalnode.edits.dir</name><value>${java.io.tmpdir}/journal</value></property>
+  <property><name>dfs.blocksize</name><value>1m</value></property>
+  <!-- Each block needs all three DataNodes, also a busy one. -->
+  <property><name>dfs.namenode.redundancy.considerLoad</name><value>false</value></property>
+</configuration>
