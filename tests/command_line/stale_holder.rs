@@ -37,9 +37,14 @@ examples! {
     is_refused_in_a_table_of_a_data_lake: "data-lake.yaml" => data_lake;
     is_refused_before_a_document_store: "document-store.yaml" => documents;
     is_refused_by_the_generated_example: "fencegate.yaml" => share;
+    is_refused_before_a_stub_of_hdfs: "hdfs.yaml" => cluster;
+    is_refused_before_a_stub_of_kafka: "kafka.yaml" => cluster;
+    is_refused_before_a_stub_of_mongodb: "mongodb.yaml" => cluster;
+    is_refused_before_a_stub_of_opensearch: "opensearch.yaml" => cluster;
     is_refused_before_mysql: "mysql.yaml" => mysql;
     is_refused_before_postgres: "postgres.yaml" => postgres;
     is_refused_before_redis: "redis.yaml" => redis;
+    is_refused_at_the_keys_of_redisson: "redisson.yaml" => redisson;
     is_refused_before_s3: "s3.yaml" => buckets;
     is_refused_by_each_tcp_listener: "tcp.yaml" => tcp;
     is_refused_on_both_levels_of_an_election: "two-level-election.yaml" => election;
@@ -334,6 +339,36 @@ fn tcp(file: &str) {
             set(&example, listener, 33, "late");
             assert_eq!(server.client().ask("GET k"), value, "through listener {listener}");
         }
+    }
+}
+
+/// `.ci/clusters` runs these examples with their real stores.
+fn cluster(file: &str) {
+    let node = sessions::Backend::start(sessions::Manners::default());
+    let (text, address) = (
+        pages::page(&format!("config/{file}")),
+        format!("127.0.0.1:{}", node.port),
+    );
+    let nodes = Regex::new(r"\$\{NODES_CIDR.*?\}:\d+").unwrap();
+    let example = Example::of(&nodes.replace_all(&text, &address), &[], &[]);
+    for (token, answer) in [(34, "FENCE OK"), (33, "FENCE REFUSED stale-token")] {
+        let mut stream = TcpStream::connect(("127.0.0.1", example.ports[0])).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        writeln!(stream, "FENCE - {token} TO {address}").unwrap();
+        sessions::reads(&mut stream, answer.as_bytes());
+    }
+}
+
+fn redisson(file: &str) {
+    let server = Server::start();
+    let example = Example::start(file, &[server.port], &[]);
+    for (token, key, reply) in [
+        (34, "orders:7", "+OK"),
+        (33, "redisson__timeout__set:{orders:7}", "-FENCED"),
+    ] {
+        let mut client = Client::of(example.ports[0]);
+        client.ask(&format!("CLIENT SETNAME fencing-token={token}"));
+        says(&client.ask(&format!("SET {key} x")), &[reply]);
     }
 }
 
