@@ -8,13 +8,12 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
+from kafka import elections, programs, replication
 from network import Host
 from process import Daemon, call, insist
 from setting import DATA
 from store import Store
 from trial import expect
-
-from kafka import elections, programs, replication
 
 _PORTS = {"CLIENTS": 9092, "CONTROLLER": 9093, "REPLICATION": 9094}
 _CLUSTER_ID = "ZmVuY2VnYXRlLWthZmthIQ"

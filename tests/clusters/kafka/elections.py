@@ -8,13 +8,12 @@ from contextlib import asynccontextmanager
 
 from install import ROOT
 from job import Job
+from kafka import programs
 from process import Failure, call, insist
 from scenes import LOCK_LOST
 from setting import DATA, LOGS
 from store import Scene
 from trial import Route, Trial, expect
-
-from kafka import programs
 
 CONTROLLER = "**Kafka's controller.**"
 PARTITION = "**The leader of a Kafka partition.**"

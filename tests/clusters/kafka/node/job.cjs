@@ -18,8 +18,10 @@ async function work(topic) {
   await aborted.send({ topic, messages: [{ key: "aborted", value: "aborted" }] });
   await aborted.abort();
   const committed = await producer.transaction();
-  const messages = Array.from({ length: RECORDS }, (_, index) => ({ key: `key-${index + 1}`, value: "x".repeat(100 * (index + 1)) }));
-  await committed.send({ topic, messages });
+  // One at a time: if one broker refuses its part of a call, kafkajs also repeats the parts that are still in flight.
+  for (let number = 1; number <= RECORDS; number++) {
+    await committed.send({ topic, messages: [{ key: `key-${number}`, value: "x".repeat(100 * number) }] });
+  }
   await committed.commit();
   await producer.disconnect();
 
