@@ -31,6 +31,19 @@ impl Url {
         matches!(self.target, Target::Tcp { port: 0, .. })
     }
 
+    /// Whether it is the same URL, or has only gained servers.
+    pub(crate) fn includes(&self, other: &Url) -> bool {
+        match (&self.target, &other.target) {
+            (Target::Tcp { host: own, port: 0 }, Target::Tcp { host, port: 0 })
+                if self.scheme == other.scheme =>
+            {
+                host.split(',')
+                    .all(|server| own.split(',').any(|own| own == server))
+            }
+            _ => self == other,
+        }
+    }
+
     /// Its parts, if it names several servers.
     pub(crate) fn several(&self) -> Option<Several> {
         let Target::Tcp { host: text, port: 0 } = &self.target else {

@@ -143,8 +143,13 @@ impl Listeners {
         let end = |retired: &Retired| {
             let latest = self.open.iter().find(|open| open.id == retired.id);
             // While a listener stays with its backend, its new sessions can pass other listeners' rules too.
-            let has_left =
-                latest.is_none_or(|latest| latest.listener.upstream.url != retired.listener.upstream.url);
+            let has_left = latest.is_none_or(|latest| {
+                !latest
+                    .listener
+                    .upstream
+                    .url
+                    .includes(&retired.listener.upstream.url)
+            });
             let overlapping = self.open.iter().zip(all).filter(|(open, one)| {
                 open.id == retired.id || has_left && may_share_data(&retired.listener, &retired.fences, one)
             });

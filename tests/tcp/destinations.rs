@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use crate::harness::gate::sessions::{
     BY_PREFACE, Backend, End, FIXED, Manners, cluster, is_reset, open, reads, tcp, wait_for_metric,
 };
-use crate::harness::gate::{Gate, fences};
+use crate::harness::gate::{Gate, RULE, fences};
 
 #[track_caller]
 fn is_refused(gate: &Gate, words: &str, why: &str) {
@@ -155,4 +155,34 @@ fn with_after_close_in_doubt_a_closed_session_lets_no_newer_holder_in() {
             _ => assert_ne!(gate.try_raise("cluster", 2, "500ms").status, 200),
         }
     }
+}
+
+#[test]
+fn a_reload_that_adds_a_node_keeps_the_sessions() {
+    let [node, added] = [(); 2].map(|()| Backend::start(Manners::default()));
+    let [bind, store] = [(); 2].map(|()| crate::harness::ports::free_port());
+    let rules = format!(
+        "{FIXED}  - name: other\n    bind: 127.0.0.1:{bind}\n    upstream: {{ url: 'http://127.0.0.1:{store}' }}\n    rules:{RULE}"
+    );
+    let setup = |more: &str| {
+        tcp(&rules)
+            .url("")
+            .upstream(&format!("destinations: [127.0.0.1:{}{more}]", node.port))
+    };
+    let mut gate = setup("").start(0);
+    let mut old = open(
+        &gate,
+        format!("FENCE - 1 TO 127.0.0.1:{}\na", node.port).as_bytes(),
+    );
+    node.wait_for(0, b"a");
+    gate.setup = setup(&format!(", 127.0.0.1:{}", added.port));
+    gate.reload();
+    old.write_all(b"b").unwrap();
+    node.wait_for(0, b"ab");
+    let mut new = open(
+        &gate,
+        format!("FENCE - 2 TO 127.0.0.1:{}\n", added.port).as_bytes(),
+    );
+    reads(&mut new, b"FENCE OK\n");
+    node.wait_for_end(0, End::Eof);
 }
