@@ -45,7 +45,10 @@ impl Catch {
         // No message shows text that could not be read: it may be a part of a login.
         const FORM: &str = "--catch needs ADDRESS[,ADDRESS…]=URL, where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT, \
             for example kafka-1:9092,kafka-2:9092=tcp://gate:7000/events";
-        let (addresses, url) = text.split_once('=').ok_or(FORM)?;
+        let (addresses, url) = text
+            .split_once('=')
+            .filter(|(_, url)| url.contains("://"))
+            .ok_or(FORM)?;
         let addresses = addresses
             .trim_end_matches([',', ' '])
             .split(',')

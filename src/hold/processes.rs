@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 use std::fs::{self, DirEntry};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 
 /// A process that runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +69,27 @@ pub(super) fn children(id: u32) -> Vec<u32> {
 /// The entries of a folder in `/proc`. There are none if the process has ended.
 pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
     fs::read_dir(folder).into_iter().flatten().flatten()
+}
+
+/// Looks into the `/proc` folder of a process of the job. Root in a container lacks the right to that once the process
+/// has changed its user, but may act as that user.
+pub(super) fn inspect<T>(id: i32, mut look: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    match look() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+        seen => return seen,
+    }
+    // SAFETY: no memory is involved. Only this thread changes, and each call returns the former id.
+    let act_as = |(user, group)| unsafe {
+        (
+            libc::setfsuid(user).cast_unsigned(),
+            libc::setfsgid(group).cast_unsigned(),
+        )
+    };
+    let owner = fs::metadata(format!("/proc/{id}"))?;
+    let own = act_as((owner.uid(), owner.gid()));
+    let seen = look();
+    act_as(own);
+    seen
 }
 
 /// Reads `ID (NAME) STATE PARENT GROUP SESSION …`. The name may contain spaces and brackets. `None` if the

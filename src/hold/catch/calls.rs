@@ -1,14 +1,17 @@
 //! The system calls that the filter has stopped: seccomp_unotify(2).
 
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use libc::c_long;
 
 use super::filter;
+use crate::hold::processes::inspect;
 
 /// The filter's listener. When it is closed, all calls that the filter reports fail.
 #[derive(Clone)]
@@ -121,11 +124,13 @@ impl Call {
     pub(super) fn address(&self) -> io::Result<Option<SocketAddr>> {
         let mut bytes = [0_u8; 24];
         let len = usize::try_from(self.argument(2)).unwrap_or(0).min(bytes.len());
-        read_memory(
-            self.thread(),
-            self.report.data.args[1] as usize,
-            &mut bytes[..len],
-        )?;
+        let (thread, at, given) = (self.thread(), self.report.data.args[1], &mut bytes[..len]);
+        read_memory(thread, at as usize, given).or_else(|error| match error.kind() {
+            io::ErrorKind::PermissionDenied => {
+                inspect(thread, || File::open(format!("/proc/{thread}/mem")))?.read_exact_at(given, at)
+            }
+            _ => Err(error),
+        })?;
         let [f0, f1, p0, p1, a, b, c, d, v6 @ ..] = bytes;
         let ip = match (i32::from(u16::from_ne_bytes([f0, f1])), len) {
             (libc::AF_INET, 16..) => IpAddr::from([a, b, c, d]),

@@ -12,9 +12,11 @@ use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use rustix::process::{self, Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitOptions};
+use rustix::thread::{CapabilitySet, capabilities};
 use socket2::Socket;
 
 use super::calls::{Call, Reply, read_memory};
+use crate::hold::processes::inspect;
 
 pub(super) struct Sockets {
     are_made_here: bool,
@@ -25,8 +27,9 @@ pub(super) struct Sockets {
 
 struct Made {
     socket: Socket,
-    /// The job's descriptor in `/proc`.
-    path: String,
+    process: i32,
+    /// The job's descriptor.
+    number: RawFd,
 }
 
 impl Sockets {
@@ -58,8 +61,12 @@ impl Sockets {
                 "/proc is missing, or belongs to another PID namespace",
             ));
         }
+        // A job that changes its user would be out of the reach of `pidfd_getfd`.
+        let rights = capabilities(None)?.effective;
+        let may_escape =
+            rights.contains(CapabilitySet::SETUID) && !rights.contains(CapabilitySet::SYS_PTRACE);
         Ok(Sockets {
-            are_made_here: copied.is_err(),
+            are_made_here: copied.is_err() || may_escape,
             made: HashMap::new(),
             swept_at: Instant::now(),
         })
@@ -79,8 +86,14 @@ impl Sockets {
         let socket = Socket::new(family.into(), kind.into(), Some(protocol.into()))?;
         let (inode, process) = (rustix::fs::fstat(&socket)?.st_ino, process_of(call.thread())?);
         let number = call.add_descriptor(socket.as_fd(), kind & libc::SOCK_CLOEXEC != 0)?;
-        let path = path(process, number);
-        self.made.insert(inode, Made { socket, path });
+        self.made.insert(
+            inode,
+            Made {
+                socket,
+                process,
+                number,
+            },
+        );
         if self.made.len().is_multiple_of(SWEEP_AFTER_SOCKETS) {
             self.sweep();
         }
@@ -110,7 +123,7 @@ impl Sockets {
     /// Closes the sockets that the job has closed. Until then, they keep the ports that they are bound to.
     pub(super) fn sweep(&mut self) {
         self.made
-            .retain(|inode, made| fs::metadata(&made.path).is_ok_and(|file| file.ino() == *inode));
+            .retain(|inode, made| inode_of(made.process, made.number).ok() == Some(*inode));
         self.swept_at = Instant::now();
     }
 
@@ -126,11 +139,10 @@ impl Sockets {
 /// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
 pub(super) fn is_for_datagrams(call: &Call) -> io::Result<bool> {
     let mut name = [0_u8; 32];
-    rustix::fs::getxattr(
-        path(call.thread(), call.argument(0)),
-        "system.sockprotoname",
-        &mut name,
-    )?;
+    let socket = path(call.thread(), call.argument(0));
+    inspect(call.thread(), || {
+        Ok(rustix::fs::getxattr(&socket, "system.sockprotoname", &mut name)?)
+    })?;
     Ok(["UDP", "RAW", "PING"]
         .iter()
         .any(|kind| name.starts_with(kind.as_bytes())))
@@ -138,12 +150,19 @@ pub(super) fn is_for_datagrams(call: &Call) -> io::Result<bool> {
 
 /// Whether the call's thread can reach the local ports.
 pub(super) fn shares_network(call: &Call) -> io::Result<bool> {
-    Ok(fs::read_link(format!("/proc/{}/ns/net", call.thread()))? == fs::read_link("/proc/self/ns/net")?)
+    let network = inspect(call.thread(), || {
+        fs::read_link(format!("/proc/{}/ns/net", call.thread()))
+    })?;
+    Ok(network == fs::read_link("/proc/self/ns/net")?)
 }
 
 /// The inode of the call's socket.
 pub(super) fn inode(call: &Call) -> io::Result<u64> {
-    Ok(fs::metadata(path(call.thread(), call.argument(0)))?.ino())
+    inode_of(call.thread(), call.argument(0))
+}
+
+fn inode_of(thread: i32, descriptor: RawFd) -> io::Result<u64> {
+    Ok(inspect(thread, || fs::metadata(path(thread, descriptor)))?.ino())
 }
 
 fn path(thread: i32, descriptor: RawFd) -> String {

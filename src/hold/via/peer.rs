@@ -13,7 +13,7 @@ use socket2::Type;
 
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
-use crate::hold::processes::{descendants, entries};
+use crate::hold::processes::{descendants, entries, inspect};
 use crate::hold::term::FOLLOWER;
 
 /// The client's end of a connection.
@@ -111,8 +111,8 @@ pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
     let inode = find(peer, port).ok()??.inode;
     let client = descendants()
         .into_iter()
-        .rfind(|process| has_open(process.id, inode))?;
-    fs::File::open(format!("/proc/{}/exe", client.id)).ok()
+        .rfind(|process| job_has_open(process.id, inode).unwrap_or(false))?;
+    inspect(client.id, || fs::File::open(format!("/proc/{}/exe", client.id))).ok()
 }
 
 /// Finds the client's socket, unless the client has closed it.
@@ -162,14 +162,17 @@ fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
     }
 }
 
-/// Root in a container may not look at the files of another user's process. Then only the users are compared.
+/// A process that has changed its user without starting a program may hide its files. Then only the users are compared.
 fn may_have(pid: i32, socket: Socket) -> bool {
-    match fs::read_link(format!("/proc/{pid}/exe")) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == socket.user)
-        }
-        Ok(_) | Err(_) => has_open(pid, socket.inode),
-    }
+    job_has_open(pid, socket.inode).unwrap_or_else(|_hidden| {
+        fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == socket.user)
+    })
+}
+
+fn job_has_open(pid: i32, inode: u64) -> io::Result<bool> {
+    inspect(pid, || {
+        fs::read_link(format!("/proc/{pid}/exe")).map(|_| has_open(pid, inode))
+    })
 }
 
 fn has_open(pid: i32, inode: u64) -> bool {

@@ -35,10 +35,19 @@ struct State {
     count: usize,
     /// The writes that got a reset as their answer, and were not repeated with success.
     reset: HashMap<String, Instant>,
-    /// The first caught session that could not begin, unless another one could.
+    /// A caught session that has failed, unless a later one could begin.
     unopened: Option<(Instant, String)>,
     has_opened: bool,
     warnings: HashSet<String>,
+}
+
+/// Decides whether a failed caught session counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blame {
+    /// The clients of a cluster also try nodes that are down. So it counts only if no session at all begins.
+    Node,
+    /// It counts, unless a later session begins.
+    Gate,
 }
 
 impl<N> Request<N> {
@@ -99,13 +108,23 @@ impl Refusals {
         }
     }
 
-    /// A caught session could not begin, for another reason than its token. The clients of a cluster also try nodes
-    /// that are down, so this counts only if no session at all begins.
-    pub(super) fn note_unopened(&self, what: &str, why: &str) {
+    /// A caught session has failed, for another reason than its token.
+    pub(super) fn note_failed(&self, what: &str, why: &str, blame: Blame) {
         let message = format!("{what} has failed: {}", printable(why));
         self.warn_once(&message, "");
         let mut state = self.state.lock();
-        if !state.has_opened {
+        if blame == Blame::Gate || !state.has_opened {
+            state.unopened = Some((Instant::now(), message));
+        }
+    }
+
+    /// A caught session waits for the gate. The command may end meanwhile.
+    pub(super) fn note_waiting(&self, what: &str, blame: Blame) {
+        let mut state = self.state.lock();
+        if blame == Blame::Gate || !state.has_opened {
+            let message = format!(
+                "the gate has not answered {what}; with --claim URL, hold waits for older sessions first"
+            );
             state.unopened.get_or_insert((Instant::now(), message));
         }
     }

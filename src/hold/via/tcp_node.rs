@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::handshake::Handshake;
 use super::one_way::{Broken, OneWay};
 use super::opening::Endpoint;
-use super::refusals::is_for_token;
+use super::refusals::{Blame, is_for_token};
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
 use crate::base::Reason;
@@ -41,7 +41,11 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
     };
     let begun = match early {
         Ok(begun) => begun,
-        Err(_late) => beginning.await,
+        Err(_late) => {
+            // The job may take what it writes now for sent.
+            port.refusals.note_waiting(&session_to(caught), Blame::Gate);
+            beginning.await
+        }
     };
     if let Some(begun) = begun {
         forward(client, begun, &port, caught).await;
@@ -57,16 +61,19 @@ pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
 
 async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
     let (what, refusals) = (session_to(caught), &port.refusals);
+    refusals.note_waiting(&what, Blame::Node);
     let settled = port.term.settle().await;
     let presented = settled
-        .inspect_err(|silence| refusals.note_unopened(&what, &silence.to_string()))
+        .inspect_err(|silence| refusals.note_failed(&what, &silence.to_string(), Blame::Gate))
         .ok()?;
     match open(port, presented, caught).await {
-        Ok((_, Answer::Refused(why))) if !is_for_token(&why) => refusals.note_unopened(&what, &why),
+        Ok((_, Answer::Refused(why))) if !is_for_token(&why) => {
+            refusals.note_failed(&what, &why, blame(&why))
+        }
         Ok((_, Answer::Refused(why))) if presented.is_some() => refusals.note(Some(&what), &why),
         // Where the resource is fixed, the gate takes a single word for a malformed token.
         Ok((_, Answer::Refused(_))) => refusals.note(Some(&what), Reason::MissingToken.as_str()),
-        Err(error) => refusals.note_unopened(&what, &port.gate.unreachable(error)),
+        Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
         Ok((gate, answer)) => {
             if answer == Answer::Elsewhere {
                 let warning = "the gate leads this address to its upstream.url, which is another one";
@@ -77,6 +84,13 @@ async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
         }
     }
     None
+}
+
+fn blame(why: &str) -> Blame {
+    match why.starts_with("upstream-") || why.starts_with(Reason::NotAllowed.as_str()) {
+        true => Blame::Node,
+        false => Blame::Gate,
+    }
 }
 
 fn session_to(caught: Caught) -> String {
@@ -91,12 +105,16 @@ async fn forward(client: Endpoint, (gate, presented): Begun<'_>, port: &Port, ca
     let session = Session::new(port);
     session.become_opaque();
     relay(&node, session, client, gate).await;
-    // A reset has no reason. A new session shows whether the token is still good.
-    if node.was_reset.into_inner()
-        && let Ok((_, Answer::Refused(why))) = open(port, presented, caught).await
-        && is_for_token(&why)
-    {
-        port.refusals.note(Some(&session_to(caught)), &why);
+    // A reset has no reason. A claim shows whether the gate is there, and the token still good.
+    let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
+        return;
+    };
+    let (what, refusals) = (session_to(caught), &port.refusals);
+    match claim(&port.gate, presented).await {
+        Ok(Answer::Refused(why)) if is_for_token(&why) => refusals.note(Some(&what), &why),
+        Ok(Answer::Refused(why)) => refusals.note_failed(&what, &why, Blame::Gate),
+        Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
+        Ok(_) => {}
     }
 }
 

@@ -160,6 +160,23 @@ fn a_failed_node_is_left_to_the_client_but_a_newer_holder_fails_the_job() {
 }
 
 #[test]
+fn a_gate_that_is_silent_or_dies_fails_a_job_that_hides_it() {
+    let node = echo();
+    let (mut gate, catch) = gate_for(&[node.port]);
+    gate.freeze_while_idle();
+    let impatient = format!("! curl -s -m 1 127.0.0.1:{}", node.port);
+    assert_ends(run(&mut hold(1, &catch, &impatient)), 76, "has not answered");
+    gate.signal(libc::SIGCONT);
+    let ended = std::thread::scope(|scope| {
+        let job = scope.spawn(|| run(&mut hold(1, &catch, &format!("job until_reset {}", node.port))));
+        node.wait(|came| came.iter().any(|one| one.bytes == b"until_reset"));
+        gate.kill();
+        job.join().unwrap()
+    });
+    assert_ends(ended, 76, "can't be reached");
+}
+
+#[test]
 fn a_connection_waits_while_hold_is_paused_and_fails_after_its_end() {
     let node = echo();
     let (_gate, catch) = gate_for(&[node.port]);
@@ -259,6 +276,7 @@ fn hold_fails_before_the_job_where_it_cannot_catch() {
     for (catch, text) in [
         ("redis://:hunter2@gate", "ADDRESS"),
         ("localhost=tcp://gate:1/r", "HOST:PORT"),
+        ("*:1=gate:1", "tcp://"),
         ("localhost:1=tcp://gate:1", "lacks the resource"),
         ("*:1=redis://:hunter2@gate", "tcp://"),
         ("10.0.0.0/8:1=http://gate", "tcp://"),

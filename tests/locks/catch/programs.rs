@@ -60,8 +60,12 @@ fn hold_or_only_its_job_can_run_as_another_user() {
     assert_eq!(shell(&format!("{AS_USER} {hold} {job}")), (0, String::new()));
     assert_eq!(shell(&format!("{hold} {AS_USER} {job}")), (0, String::new()));
     let in_container = format!("setpriv --bounding-set -sys_ptrace,-sys_admin {hold} {AS_USER} {job}");
-    assert_ends(shell(&in_container), 1, "start hold as that user");
-    assert_eq!((sessions(&gate), node.came().len()), (2, 2));
+    assert_eq!(shell(&in_container), (0, String::new()));
+    let without_exec = in_container
+        .replace(AS_USER, "")
+        .replace("$JOB", "import os; os.setuid(4001); $JOB");
+    assert_ends(shell(&without_exec), 1, "start hold as that user");
+    assert_eq!((sessions(&gate), node.came().len()), (3, 3));
 }
 
 #[test]

@@ -59,11 +59,7 @@ fn a_job_of_another_user_has_its_port_and_dies_with_hold() {
             .unwrap()
             .unwrap();
         let (pid, url) = line.split_once(' ').unwrap();
-        let sees_files = may_trace && std::fs::read_link(format!("/proc/{pid}/exe")).is_ok();
-        let stranger = shell(format!(
-            "{} {PUT} {url}/orders/1",
-            as_user(if sees_files { 4001 } else { 4002 })
-        ));
+        let stranger = shell(format!("{} {PUT} {url}/orders/1", as_user(4001)));
         held.kill().unwrap();
         held.wait().unwrap();
         assert_ne!(stranger, 0);
