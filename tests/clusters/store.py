@@ -27,6 +27,8 @@ class Client:
     variables: Mapping[str, str] = field(default_factory=dict)
     # In place of the store's address.
     address: str = ""
+    # Its connect timeout is too short to wait for an older holder, so its caught jobs run with --claim.
+    needs_claim: bool = False
 
 
 @dataclass(frozen=True)

@@ -112,7 +112,8 @@ class Trial:
         if route != Route.DIRECT:
             gate = f"tcp://{self.hosts.gate.address}:{GATE_PORT}/{self.store.resource}"
             way = ["--catch", f"{self.store.catch}={gate}"] if route == Route.CAUGHT else ["--via", f"ADDRESS={gate}"]
-            way += ["--claim", gate] if claim else []
+            if claim or (self.client.needs_claim and route == Route.CAUGHT):
+                way += ["--claim", gate]
             lock = ["--lock", f"etcd://{self.stage.etcd.address}:2379/{self.label}", "--ttl", f"{ttl}s", "--grace", "2s"]
             host = self.hosts.successor if successor else self.hosts.holder
             hold = host.command(os.environ["FENCEGATE_BIN"], "hold", *lock, *way, "--")

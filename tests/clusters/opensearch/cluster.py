@@ -69,7 +69,7 @@ class Cluster(Store):
     clients = (
         Client("opensearch-py", lambda: install.python_job("opensearch-python", HERE / "requirements.txt", HERE / "job.py")),
         Client("node", lambda: install.node_job("opensearch-node", HERE / "job.cjs")),
-        Client("java", lambda: install.java_job("opensearch-java", HERE / "pom.xml", HERE / "Job.java")),
+        Client("java", lambda: install.java_job("opensearch-java", HERE / "pom.xml", HERE / "Job.java"), needs_claim=True),
         Client("go", lambda: install.go_job("opensearch-go", HERE / "go")),
     )
     scenes = (Scene("waiting", waiting, ["opensearch-py"]), Scene("settled", settled, ["opensearch-py"]))
