@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::destination::is_local;
 use crate::base::addresses::{Addresses, Hosts};
 use crate::config::{
-    Choice, Form, List, Optional, Places, Positive, Reader, Target, TcpUrl, UpstreamKeys, Url,
+    Choice, Form, Item, Key, Kind, List, Map, Optional, Places, Positive, Reader, Section, Shape, Target,
+    TcpUrl, UpstreamKeys, Url,
 };
 use crate::decide::rules::{Missing, TcpResource, TcpRule};
 use crate::{scalars, section, words};
@@ -124,6 +125,30 @@ impl BackendKeys {
         let (scheme, host) = ("tcp", all.join(","));
         let target = Target::Tcp { host, port: 0 };
         Some(Url { scheme, target })
+    }
+}
+
+impl Kind for TcpUpstreamKeys {
+    type Value = TcpUpstreamKeys;
+
+    fn shape() -> Shape {
+        BackendKeys::shape()
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<TcpUpstreamKeys> {
+        BackendKeys::read(reader, item)
+    }
+}
+
+impl Section for TcpUpstreamKeys {
+    const WHAT: &'static str = BackendKeys::WHAT;
+
+    fn keys() -> Vec<Key> {
+        BackendKeys::keys()
+    }
+
+    fn read_keys(reader: &mut Reader, map: &Map<'_>) -> Option<TcpUpstreamKeys> {
+        BackendKeys::read_keys(reader, map)?.check(reader)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::backend::{BackendKeys, ProxyProtocol};
+use super::backend::{ProxyProtocol, TcpUpstreamKeys};
 use crate::config::{
     Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional, Placed,
     Places, Positive, ReadRule, Reader, TermKeys, Tlv, True, accept_proxy, build_rules, fences_of,
@@ -26,7 +26,7 @@ section! {
     pub struct TcpKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The backend.
-        upstream: BackendKeys,
+        upstream: TcpUpstreamKeys,
         /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, as the rule needs
         /// it.
         accept_proxy: Optional<Flag> => "true",
