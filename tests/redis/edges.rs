@@ -611,12 +611,20 @@ fn a_blocking_pop_is_ended_also_after_the_server_has_closed_what_was_idle() {
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("GET free:1"), "nil");
     old.send("BLPOP orders:1:queue 0");
+    let ids = || -> Vec<String> {
+        let list = server.client().ask("CLIENT LIST");
+        let ids = list.split_whitespace().filter(|word| word.starts_with("id="));
+        ids.map(str::to_owned).collect()
+    };
+    assert_eq!(new.ask("GET free:1"), "nil");
+    until(|| server.client().ask("CLIENT LIST").contains("cmd=blpop"));
+    let first = ids();
     // The new holder's connection stays open, because it is used.
     until(|| {
         assert_eq!(new.ask("GET free:1"), "nil");
         std::thread::sleep(Duration::from_millis(100));
-        // These are the connections of both clients, and the connection that sends CLIENT LIST.
-        server.client().ask("CLIENT LIST").matches("id=").count() == 3
+        // Only those of the two clients are left. The gate may have opened new ones.
+        ids().iter().filter(|id| first.contains(id)).count() == 2
     });
     // Otherwise the server may close the unblocked client as idle before it replies. That leaves a doubt.
     assert_eq!(server.client().ask("CONFIG SET timeout 0"), "+OK");
