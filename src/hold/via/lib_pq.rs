@@ -26,6 +26,7 @@ use crate::wire::postgres::SSL_REQUEST;
 pub(super) async fn offer_tls(mut client: Endpoint, port: &Port) -> io::Result<Endpoint> {
     static CONFIG: LazyLock<Option<Arc<ServerConfig>>> = LazyLock::new(server_config);
     // A caught client believes that its TLS reaches the store.
+    // The length is compared first, because a shorter packet would never give 8 bytes.
     if port.is_caught() || client.peek(4).await? != &SSL_REQUEST[..4] || client.peek(8).await? != SSL_REQUEST
     {
         return Ok(client);

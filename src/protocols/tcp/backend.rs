@@ -128,6 +128,7 @@ impl BackendKeys {
     }
 }
 
+// `Kind` and `Section` are part of the public API of this type. `BackendKeys` reads the keys.
 impl Kind for TcpUpstreamKeys {
     type Value = TcpUpstreamKeys;
 
