@@ -193,8 +193,7 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     write(&third, next).is(412, "stale-token");
     write(&third, last).is_ok();
     // The only gate that has used this resource goes before its holder.
-    etcd.control().put("locks/other/a", "");
-    let (holder, mut third) = (etcd.control().revision(), third);
+    let (holder, mut third) = (etcd.control().create("locks/other/a", ""), third);
     let write_other = |gate: &Gate| gate.send(ask("PUT", "/other/report").token(holder).body("text"));
     write_other(&third).is_ok();
     assert_eq!(third.stop(), Some(0));
@@ -423,9 +422,7 @@ fn wait_for_watch(etcd: &Etcd) {
 
 /// Takes a place in the queue of the lock, and returns its number.
 fn enqueue(etcd: &Etcd, place: &str) -> i64 {
-    let control = etcd.control();
-    control.put(&format!("locks/docs/{place}"), "");
-    control.revision()
+    etcd.control().create(&format!("locks/docs/{place}"), "")
 }
 
 fn url_of(endpoint: &str) -> String {

@@ -406,6 +406,13 @@ impl Control {
         self.must(async |mut client| client.put(key, value, None).await);
     }
 
+    /// Creates a key and returns its revision. etcd's own revision may be higher, because gates write too.
+    #[track_caller]
+    pub fn create(&self, key: &str, value: &str) -> i64 {
+        self.put(key, value);
+        self.must(async |mut client| client.get(key, None).await).kvs()[0].create_revision()
+    }
+
     #[track_caller]
     pub fn delete(&self, key: &str) {
         self.must(async |mut client| client.delete(key, None).await);
