@@ -1,7 +1,6 @@
 //! `fencegate bypass`: tries a harmless write directly at the store, as a job with the store's address would.
 //! It never changes data that exists. Only a clear refusal counts as closed.
 
-mod aws;
 mod http;
 mod mysql;
 mod postgres;
@@ -9,15 +8,16 @@ mod redis;
 
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
 
 use super::failed::{Failed, print};
+use super::stores::{GATE_ERROR, in_time};
 use super::text::plain;
 use crate::base::url::Parts;
+use crate::hold::Protocol;
 use crate::locks::{StoreUrl, random_id, variable};
+use crate::net::{ClientFiles, ClientTls, Stream, dial};
 
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes: 0 closed, 1 open or can't tell, 2 wrong arguments or the URL of a gate.")]
@@ -37,7 +37,8 @@ pub(super) struct Arguments {
 
 /// The result of an attempt, with its reason. Of two results, the greater one counts.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Verdict {
+pub(super) enum Verdict {
+    Unreachable(String),
     Closed(String),
     Unknown(String),
     Open(String),
@@ -54,15 +55,6 @@ struct Probe<'u> {
     anonymous: bool,
 }
 
-#[derive(Clone, Copy)]
-enum Protocol {
-    Http,
-    Redis,
-    Postgres,
-    Mysql,
-    Tcp,
-}
-
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
     let mut worst = 0;
     for store in each_server(&arguments.store) {
@@ -72,7 +64,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
 }
 
 /// A URL for each host of this one. A failover can make any of them the primary.
-fn each_server(url: &str) -> Vec<String> {
+pub(super) fn each_server(url: &str) -> Vec<String> {
     let is_list = |parts: &Parts<'_>| !parts.scheme.starts_with("http") && !parts.has_late_login();
     let Some(parts) = Parts::split(url).filter(is_list) else {
         return vec![url.to_owned()];
@@ -84,21 +76,20 @@ fn each_server(url: &str) -> Vec<String> {
 /// Prints the verdict, and gives the exit code.
 fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
     let wrong = |what: String| Failed::wrong(format!("--store: {}", plain(&what)));
-    let (protocol, port) = protocol(store).map_err(wrong)?;
-    let probe = Probe {
-        url: StoreUrl::read(store, port).map_err(wrong)?,
-        name: format!("fencegate_bypass_{}", random_id()),
-        prefix: arguments.prefix.as_deref().unwrap_or_default(),
-        anonymous: arguments.anonymous,
-    };
-    if probe.url.password().is_some() {
+    let url = StoreUrl::read(store, protocol(store).map_err(wrong)?.1).map_err(wrong)?;
+    if url.password().is_some() {
         warn(
             "other users of this machine can read the password in the URL; put it into the environment instead",
         );
     }
-    let url = &probe.url;
-    let verdict = super::runtime()?.block_on(probe.attempt(protocol));
+    let prefix = arguments.prefix.as_deref().unwrap_or_default();
+    let verdict = super::runtime()?.block_on(attempt(store, prefix, arguments.anonymous));
     let (word, why, code) = match verdict.map_err(wrong)? {
+        Verdict::Unreachable(why) => (
+            "closed",
+            why + ". A wrong port or a stopped store looks the same",
+            0,
+        ),
         Verdict::Closed(why) => ("closed", why, 0),
         Verdict::Unknown(why) => ("can't tell", why, super::FAILED),
         Verdict::Open(why) => ("open", why, super::FAILED),
@@ -112,20 +103,33 @@ fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
     Ok(code)
 }
 
+/// Tries one server. An error means that the URL is wrong.
+pub(super) async fn attempt(store: &str, prefix: &str, anonymous: bool) -> Result<Verdict, String> {
+    let (protocol, port) = protocol(store)?;
+    let probe = Probe {
+        url: StoreUrl::read(store, port)?,
+        name: format!("fencegate_bypass_{}", random_id()),
+        prefix,
+        anonymous,
+    };
+    probe.attempt(protocol).await
+}
+
 /// The protocol of a URL, and the port that its clients use if the URL has none.
-fn protocol(url: &str) -> Result<(Protocol, u16), String> {
+pub(super) fn protocol(url: &str) -> Result<(Protocol, u16), String> {
     let port_in = |name| variable(name).and_then(|port| port.parse().ok());
-    match url.split("://").next().unwrap_or_default() {
-        "http" => Ok((Protocol::Http, 80)),
-        "https" => Ok((Protocol::Http, 443)),
-        "redis" => Ok((Protocol::Redis, 6379)),
-        "postgres" | "postgresql" => Ok((Protocol::Postgres, port_in("PGPORT").unwrap_or(5432))),
-        "mysql" | "mariadb" => Ok((Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306))),
-        "tcp" => Ok((Protocol::Tcp, 0)),
-        scheme if scheme.contains("sentinel") => Err(
+    let parts = Parts::split(url);
+    match &*parts.map(|parts| parts.family()).unwrap_or_default() {
+        _ if parts.is_some_and(|parts| parts.scheme.contains("sentinel")) => Err(
             "Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT"
                 .into(),
         ),
+        "http" => Ok((Protocol::Http, 80)),
+        "https" => Ok((Protocol::Http, 443)),
+        "redis" | "rediss" | "valkey" | "valkeys" => Ok((Protocol::Redis, 6379)),
+        "postgres" | "postgresql" | "postgis" => Ok((Protocol::Postgres, port_in("PGPORT").unwrap_or(5432))),
+        "mysql" | "mysql2" | "mariadb" => Ok((Protocol::Mysql, port_in("MYSQL_TCP_PORT").unwrap_or(3306))),
+        "tcp" => Ok((Protocol::Tcp, 0)),
         "s3" => Err("name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders".into()),
         _ => {
             Err("the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://".into())
@@ -134,7 +138,6 @@ fn protocol(url: &str) -> Result<(Protocol, u16), String> {
 }
 
 impl Probe<'_> {
-    /// An error means that the URL is wrong.
     async fn attempt(&self, protocol: Protocol) -> Result<Verdict, String> {
         // MySQL blocks a host that often connects without a login, so its attempt looks at the network later.
         if !matches!(protocol, Protocol::Mysql)
@@ -167,13 +170,28 @@ impl Probe<'_> {
                 | ErrorKind::TimedOut
                 | ErrorKind::HostUnreachable
                 | ErrorKind::NetworkUnreachable
-                | ErrorKind::PermissionDenied => Verdict::Closed(format!(
-                    "this host can't connect to {address}: {error}. A wrong port or a stopped store looks the same"
-                )),
+                | ErrorKind::PermissionDenied => {
+                    Verdict::Unreachable(format!("this host can't connect to {address}: {error}"))
+                }
                 _ => error.into(),
             }));
         }
         verdict
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let url = &self.url;
+        let socket = dial(url.address()).await?;
+        if !["https", "rediss", "valkeys"].contains(&&*url.scheme().to_ascii_lowercase()) {
+            return Ok(Stream::tcp(socket));
+        }
+        let files = ClientFiles {
+            ca: variable("SSL_CERT_FILE").map(Into::into),
+            ..ClientFiles::default()
+        };
+        let tls =
+            ClientTls::load(files, url.server_name()).map_err(|error| io::Error::other(error.to_string()))?;
+        tls.connect(socket).await
     }
 
     /// The password in the URL, or else in this variable.
@@ -198,16 +216,6 @@ impl From<io::Error> for Verdict {
     }
 }
 
-async fn in_time<T>(step: impl Future<Output = T>) -> io::Result<T> {
-    let late = |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {PATIENCE:?}"));
-    timeout(PATIENCE, step).await.map_err(late)
-}
-
 fn warn(text: &str) {
     eprintln!("warning: {}", plain(text));
 }
-
-/// How long one step may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How the database errors of a gate begin.
-const GATE_ERROR: &str = "fencegate: ";

@@ -15,10 +15,23 @@ use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, the term has ended, or the gate refused a claim or a write; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, or the command was unprotected under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
+    #[command(flatten)]
+    common: Common,
+    /// Don't warn that there is no --via or --catch: the command sends its token by itself, or needs none.
+    #[arg(long, conflicts_with_all = ["strict", "via", "catch"])]
+    no_via: bool,
+    /// The command and its arguments.
+    #[arg(required = true, last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// The arguments that `fencegate verify` takes too.
+#[derive(clap::Args)]
+pub(super) struct Common {
     // First, because clap takes the values of each later field out of the matches.
     #[command(flatten)]
     locks: Locks,
@@ -89,9 +102,9 @@ pub(super) struct Arguments {
     /// it.
     #[arg(long, value_name = "URL")]
     claim: Vec<String>,
-    /// The command and its arguments.
-    #[arg(required = true, last = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    /// Fail if the command is unprotected, or if hold can't tell: with 125 before it starts, or with 76 in place of 0.
+    #[arg(long)]
+    strict: bool,
 }
 
 /// The URLs, each with the names that follow it. Only the matches know the order of different options.
@@ -159,7 +172,7 @@ impl clap::FromArgMatches for Locks {
     }
 }
 
-/// [`Arguments`] declares the options.
+/// [`Common`] declares the options.
 impl clap::Args for Locks {
     fn augment_args(command: Command) -> Command {
         command
@@ -173,23 +186,34 @@ impl clap::Args for Locks {
 /// Runs a command under a lock.
 pub(super) fn run(arguments: Arguments) -> ExitCode {
     hold::run(&Options {
-        locks: arguments.locks.all,
-        no_lock_name: arguments.no_lock_name,
-        identity: arguments.identity,
-        parties: arguments.parties.map(usize::from),
-        once: arguments.once,
-        wait: arguments.wait,
-        at_least: arguments.at_least,
-        ttl: arguments.ttl,
-        command_ttl_max: match arguments.locks.has_default_ttl {
-            true => Duration::from_secs(60),
-            false => arguments.ttl,
-        },
-        grace: arguments.grace,
-        via: arguments.via,
-        catch: arguments.catch,
-        header: arguments.header,
-        claim: arguments.claim,
-        command: arguments.command,
+        no_via: arguments.no_via,
+        ..arguments.common.with_command(arguments.command)
     })
+}
+
+impl Common {
+    pub(super) fn with_command(self, command: Vec<OsString>) -> Options {
+        Options {
+            locks: self.locks.all,
+            no_lock_name: self.no_lock_name,
+            identity: self.identity,
+            parties: self.parties.map(usize::from),
+            once: self.once,
+            wait: self.wait,
+            at_least: self.at_least,
+            ttl: self.ttl,
+            command_ttl_max: match self.locks.has_default_ttl {
+                true => Duration::from_secs(60),
+                false => self.ttl,
+            },
+            grace: self.grace,
+            via: self.via,
+            catch: self.catch,
+            header: self.header,
+            claim: self.claim,
+            strict: self.strict,
+            no_via: false,
+            command,
+        }
+    }
 }

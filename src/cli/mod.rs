@@ -12,11 +12,14 @@ mod fences;
 mod generate;
 mod health;
 mod hold;
+mod init;
 mod reload;
 mod schema;
 mod serve;
 mod store;
+mod stores;
 mod text;
+mod verify;
 
 use std::any::TypeId;
 use std::path::{Path, PathBuf};
@@ -47,6 +50,8 @@ const VERSION: &str = env!("FENCEGATE_VERSION");
 
 #[derive(Subcommand)]
 enum Verb {
+    /// Look at your stores, write a configuration for them, and print the next commands.
+    Init(init::Arguments),
     /// Run the gate.
     Serve(Configured),
     /// Check a configuration.
@@ -63,6 +68,8 @@ enum Verb {
     Health(health::Arguments),
     /// Run a command while it holds a lock, and give its writes the lock's number.
     Hold(hold::Arguments),
+    /// Show on your own store that a late write is refused. It takes the arguments of hold, without a command.
+    Verify(verify::Arguments),
     /// Try a harmless write directly at the store, and say whether a job could go past the gate.
     Bypass(bypass::Arguments),
     /// Inspect, export and import the marks of the configured store while no gate runs on it.
@@ -118,6 +125,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
     match verb {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
         Verb::Bypass(arguments) => return bypass::run(&arguments),
+        Verb::Verify(arguments) => return verify::run(arguments),
         Verb::Hold(arguments) => return Ok(hold::run(arguments)),
         #[cfg(feature = "demo")]
         Verb::Demo(arguments) => return Ok(demo::run(&arguments)),
@@ -130,6 +138,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Fences(arguments) => fences::run(&arguments),
         Verb::Generate(verb) => generate::run(&verb, &Arguments::command()),
         Verb::Health(arguments) => health::run(&arguments),
+        Verb::Init(arguments) => init::run(&arguments),
         Verb::Reload(arguments) => reload::run(&arguments),
         Verb::Schema(arguments) => schema::run(&arguments),
         Verb::Store(arguments) => store::run(&arguments),

@@ -13,6 +13,7 @@ mod any;
 mod explain;
 mod origin;
 mod phase;
+pub(crate) mod report;
 mod sessions;
 mod siblings;
 pub mod upstream;

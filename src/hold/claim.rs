@@ -16,7 +16,7 @@ use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
 use super::via::claim_over_tcp;
-use super::{FAILED, LOST, RETRY, SILENT_MAX, Stop};
+use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
 use crate::net::ask;
 use crate::wire::destination::Answer;
@@ -25,7 +25,7 @@ use crate::wire::destination::Answer;
 pub(super) struct Claim {
     /// The URL as messages show it: without its login and its query, which may be secret.
     shown: String,
-    gate: GateUrl,
+    pub(super) gate: GateUrl,
 }
 
 enum Outcome {
@@ -54,7 +54,7 @@ impl Claim {
     }
 
     /// Claims the resource. Returns once the older writes have settled.
-    pub(super) async fn make(&self, term: &Term, header: &str) -> Result<(), Stop> {
+    pub(super) async fn make(&self, term: &Term, options: &Options) -> Result<(), Stop> {
         let presented = term.presented().expect("--claim needs a lock");
         let url = &self.shown;
         let mut has_told = false;
@@ -64,7 +64,7 @@ impl Claim {
             }
         };
         loop {
-            let mut asking = pin!(self.ask(presented, header));
+            let mut asking = pin!(self.ask(presented, &options.header));
             let answer = match timeout(SILENT_MAX, &mut asking).await {
                 Ok(answer) => answer,
                 Err(_late) => {
@@ -77,6 +77,9 @@ impl Claim {
             })?;
             let why = match answer {
                 Outcome::Made => return Ok(()),
+                Outcome::Observed if options.strict => {
+                    "its rule has mode: observe, which --strict forbids; remove that key".into()
+                }
                 Outcome::Observed => {
                     say!("warning: the rule for {url} only observes, and refuses nothing yet");
                     return Ok(());

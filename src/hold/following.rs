@@ -36,11 +36,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
             if let (Ok(1..), Some(job)) = (&outcome, &mut job) {
                 job.end(grace).await;
             }
-            // A command that never led had no reason to write.
-            if outcome.is_ok() && term.presented().is_some() {
-                ports.warn_of_unused();
-            }
-            return judge(outcome, &ports);
+            return judge(outcome, &ports, plan, &term);
         }
         why = read(&mut followed, &term, options) => why,
     };
@@ -51,7 +47,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
     if job.was_told_to_stop() {
         // It gives up its term on its way out. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
-            return judge(Ok(code), &ports);
+            return judge(Ok(code), &ports, plan, &term);
         }
         say!("the command is killed, because it has not ended within --grace, and {why}");
         job.end(Duration::ZERO).await;

@@ -4,6 +4,7 @@
 
 mod hosts;
 mod options;
+mod parts;
 mod place;
 mod tls;
 
@@ -17,8 +18,8 @@ use crate::clients::tls::Mode;
 
 /// A URL that leads to a gate. It has no `Debug`, because that would show the password.
 #[derive(Clone)]
-pub(super) struct GateUrl {
-    pub(super) protocol: Protocol,
+pub(crate) struct GateUrl {
+    pub(crate) protocol: Protocol,
     /// The gates, in the order in which they are tried. There is at least one.
     pub(super) places: Vec<Place>,
     /// The path and all that follows it, without the options that only `hold` uses.
@@ -35,7 +36,7 @@ pub(super) struct GateUrl {
 
 /// How a gate takes the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     /// In a header field.
     Http,
     /// By the command `FENCE`.
@@ -66,7 +67,7 @@ impl GateUrl {
     /// # Errors
     /// What is wrong. The text repeats no part of the URL, because a password could stand in any part of a
     /// wrong one.
-    pub(super) fn read(text: &str) -> Result<GateUrl, String> {
+    pub(crate) fn read(text: &str) -> Result<GateUrl, String> {
         GateUrl::read_behind(text, &std::env::var(GATES).unwrap_or_default())
     }
 
@@ -124,20 +125,22 @@ impl GateUrl {
 
     /// The URL for each local port that this one needs.
     pub(super) fn for_each_port(&self) -> Vec<GateUrl> {
-        let for_one = |places: &[Place]| GateUrl {
-            places: places.to_vec(),
+        match self.client_picks_host {
+            true => self.for_each_host(),
+            false => vec![self.clone()],
+        }
+    }
+
+    pub(crate) fn for_each_host(&self) -> Vec<GateUrl> {
+        let for_one = |place: &Place| GateUrl {
+            places: vec![place.clone()],
             ..self.clone()
         };
-        let at_once = if self.client_picks_host {
-            1
-        } else {
-            self.places.len()
-        };
-        self.places.chunks(at_once).map(for_one).collect()
+        self.places.iter().map(for_one).collect()
     }
 
     /// The same URL for another Redis listener of this gate.
-    pub(super) fn beside(&self, host: &str, port: u16) -> Result<GateUrl, String> {
+    pub(crate) fn beside(&self, host: &str, port: u16) -> Result<GateUrl, String> {
         Ok(GateUrl {
             places: vec![self.places[0].beside(host, port)?],
             ..self.clone()
@@ -161,12 +164,12 @@ impl GateUrl {
     }
 
     /// The resource of a plain TCP session, or the name of a database with the options.
-    pub(super) fn resource(&self) -> &str {
+    pub(crate) fn resource(&self) -> &str {
         self.rest.trim_start_matches('/')
     }
 
     /// The URL as messages show it: without its login and its query, which may be secret.
-    pub(super) fn shown(&self) -> Option<String> {
+    pub(crate) fn shown(&self) -> Option<String> {
         let path = self.rest.split(['?', '#']).next().unwrap_or_default();
         let place = &self.places[0];
         (!self.may_show_password).then(|| format!("{}://{}{path}", place.scheme, place.host))

@@ -20,9 +20,11 @@ mod proxies;
 mod running;
 mod say;
 mod signals;
+mod strict;
 mod taking;
 mod term;
 mod tls_options;
+mod trial;
 mod via;
 
 use std::collections::HashSet;
@@ -36,17 +38,19 @@ use self::catch::{Catch, Catcher};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
+pub(crate) use self::gate::{GateUrl, Protocol};
 use self::keeping::{Loss, Renewals};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
+pub(crate) use self::trial::{Token, Trial};
 use self::via::Via;
+pub(crate) use self::via::{NoReport, OwnPort, Question};
 use crate::base::clock::boot_now;
-use crate::base::url::Redactor;
 use crate::decide::rules::is_field_name;
-use crate::locks::{self, Lease};
+use crate::locks::Lease;
 use crate::net::task;
 
 /// What the user asks for. `cli/hold.rs` describes each option.
@@ -70,6 +74,8 @@ pub(crate) struct Options {
     pub(crate) catch: Vec<String>,
     pub(crate) header: String,
     pub(crate) claim: Vec<String>,
+    pub(crate) strict: bool,
+    pub(crate) no_via: bool,
     pub(crate) command: Vec<OsString>,
 }
 
@@ -84,10 +90,8 @@ struct Stop {
     lost: Option<usize>,
 }
 
-/// How one attempt to take all locks has ended.
+/// Why one attempt to take all locks has failed.
 enum Attempt {
-    /// `hold` had all of them.
-    Ran(Result<u8, Stop>),
     /// It has not got the lock with this index.
     NotTaken(usize, NotTaken),
     /// It has lost a lock while it waited for the one with this index.
@@ -106,8 +110,7 @@ struct Plan<'a> {
 
 /// Runs a command under a lock.
 pub(crate) fn run(options: &Options) -> ExitCode {
-    say::hide(options.locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
-    locks::warnings::show_with(|text| say!("warning: {text}"));
+    say::begin(&options.locks);
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.
     let ended = match task::runtime() {
@@ -131,18 +134,44 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 async fn hold(options: &Options) -> Result<u8, Stop> {
     let mut signals =
         Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
-    let plan = Plan::new(options).map_err(Stop::failed)?;
-    if let Some(pattern) = &options.identity {
-        return following::follow(pattern, &plan, &mut signals).await;
+    let mut plan = Plan::new(options).map_err(Stop::failed)?;
+    if !plan.catches.is_empty() {
+        plan.catcher = Some(Catcher::new(&plan.catches).map_err(Stop::failed)?);
     }
+    tokio::select! {
+        checked = strict::before_job(&plan) => checked?,
+        signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
+    }
+    let code = match &options.identity {
+        Some(pattern) => following::follow(pattern, &plan, &mut signals).await,
+        None => {
+            under_locks(&plan, &mut signals, async |renewals, held, signals| {
+                run_under_locks(renewals, held, &plan, signals).await
+            })
+            .await
+        }
+    };
+    strict::after_job(&plan, code?).await
+}
+
+/// Takes all locks, does the work, and releases them.
+async fn under_locks<T>(
+    plan: &Plan<'_>,
+    signals: &mut Signals,
+    work: impl AsyncFnOnce(Renewals<'_>, &[Held], &mut Signals) -> Result<T, Stop>,
+) -> Result<T, Stop> {
+    let options = plan.options;
     let (mut locks, warnings) = choice::open(options).map_err(Stop::failed)?;
     for warning in warnings {
         say!("warning: {warning}");
     }
     let waits_since = Instant::now();
     let outcome = loop {
-        match attempt(&mut locks, &plan, waits_since, &mut signals).await {
-            Attempt::Ran(outcome) => break outcome,
+        let failed = match attempt(&mut locks, plan, waits_since, signals).await {
+            Ok((renewals, held)) => break work(renewals, &held, signals).await,
+            Err(failed) => failed,
+        };
+        match failed {
             Attempt::NotTaken(at, why) => {
                 give_up(&mut locks[..=at]).await;
                 return Err(why.explain(&mut locks[at], options).await);
@@ -171,25 +200,25 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     if !release_all(&mut locks, |index| is_only_one_lost || lost == Some(index)).await {
         return outcome;
     }
-    let others = wait_for_others(&mut *locks[0].lock, &mut signals).await;
+    let others = wait_for_others(&mut *locks[0].lock, signals).await;
     outcome.and_then(|code| others.map(|()| code))
 }
 
-/// Takes the locks in their order, and runs the command. It releases none.
-async fn attempt(
-    locks: &mut [Chosen],
+/// Takes the locks in their order. It releases none.
+async fn attempt<'l>(
+    locks: &'l mut [Chosen],
     plan: &Plan<'_>,
     waits_since: Instant,
     signals: &mut Signals,
-) -> Attempt {
+) -> Result<(Renewals<'l>, Vec<Held>), Attempt> {
     let (mut renewals, mut held) = (Renewals::default(), Vec::new());
     for (at, chosen) in locks.iter_mut().enumerate() {
         let taken = tokio::select! {
             biased;
-            loss = renewals.loss() => return Attempt::Lost(at, loss),
+            loss = renewals.loss() => return Err(Attempt::Lost(at, loss)),
             taken = take(chosen, plan.options, waits_since, signals) => match taken {
                 Ok(taken) => taken,
-                Err(why) => return Attempt::NotTaken(at, why),
+                Err(why) => return Err(Attempt::NotTaken(at, why)),
             },
         };
         held.push(Held {
@@ -206,7 +235,7 @@ async fn attempt(
         lease.answered(taken.asked_at, boot_now());
         renewals.add(chosen, lease);
     }
-    Attempt::Ran(run_under_locks(renewals, &held, plan, signals).await)
+    Ok((renewals, held))
 }
 
 impl Plan<'_> {
@@ -240,11 +269,18 @@ impl Plan<'_> {
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
-            catcher: (!catches.is_empty())
-                .then(|| Catcher::new(&catches))
-                .transpose()?,
+            catcher: None,
             catches,
         })
+    }
+
+    /// The job's ways to gates, with their names in messages.
+    fn gates(&self) -> impl Iterator<Item = (String, &GateUrl)> {
+        let vias = self
+            .vias
+            .iter()
+            .map(|via| (format!("${}", via.variable), &via.gate));
+        vias.chain(self.catches.iter().map(|catch| (catch.label(), &catch.gate)))
     }
 }
 

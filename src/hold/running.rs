@@ -13,7 +13,7 @@ use super::say::say;
 use super::signals::{Signal, Signals};
 use super::term::Term;
 use super::via::Ports;
-use super::{LOST, Plan, Stop, proxies};
+use super::{LOST, Plan, Stop, proxies, strict};
 use crate::base::clock::boot_now;
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
@@ -33,14 +33,12 @@ pub(super) async fn run_under_locks(
         lost = renewals.loss() => lost,
         outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
             ports.close().await;
-            if outcome.is_ok() {
-                ports.warn_of_unused();
-            }
             let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
+            let outcome = judge(outcome, &ports, plan, &term);
             if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
                 renewals.keep_until(began.plus(at_least), signals).await;
             }
-            return judge(outcome, &ports);
+            return outcome;
         }
     };
     // The job ends before any of the leases does.
@@ -65,9 +63,29 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
 }
 
-/// A command whose write was refused has not succeeded.
-pub(super) fn judge(outcome: Result<u8, Stop>, ports: &Ports) -> Result<u8, Stop> {
+/// A command whose write was refused has not succeeded. Under `--strict`, neither has one that was unprotected.
+pub(super) fn judge(
+    outcome: Result<u8, Stop>,
+    ports: &Ports,
+    plan: &Plan<'_>,
+    term: &Term,
+) -> Result<u8, Stop> {
+    // A command that never led had no reason to write.
+    let doubts = match (&outcome, term.presented()) {
+        (Ok(code), Some(_)) => ports.doubts(*code == 0),
+        _ => Vec::new(),
+    };
+    for doubt in &doubts {
+        say!("warning: {doubt}");
+    }
+    let gap = ports.gap().or(doubts.into_iter().next());
     match (outcome, ports.refusal()) {
+        (Ok(0), None)
+            if plan.options.strict
+                && let Some(why) = gap =>
+        {
+            Err(strict::unprotected(&why))
+        }
         (Ok(0), Some(refusal)) => Err(Stop::new(
             LOST,
             format!("the command has reported success, but {refusal}"),
@@ -88,9 +106,15 @@ pub(super) async fn run_command(
 ) -> Result<u8, Stop> {
     for claim in &plan.claims {
         tokio::select! {
-            claimed = claim.make(term, &plan.options.header) => claimed?,
+            claimed = claim.make(term, plan.options) => claimed?,
             signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
         }
+    }
+    if plan.gates().next().is_none() && !plan.options.no_via {
+        say!(
+            "warning: {}. If it sends its token by itself or needs none, add --no-via",
+            strict::NO_WAY
+        );
     }
     let of_ports = ports
         .variables()

@@ -7,7 +7,9 @@ use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use super::Wanted;
 use crate::base::url::Redactor;
+use crate::locks::warnings;
 
 enum Line {
     Text(String),
@@ -37,14 +39,19 @@ macro_rules! say {
 }
 pub(super) use say;
 
-/// No later message shows these words.
-pub(super) fn hide(words: Vec<Redactor>) {
-    HIDDEN.get_or_init(|| words);
+/// From now on, the warnings of the locks are shown, and no message shows what may be a password in their URLs.
+pub(super) fn begin(locks: &[Wanted]) {
+    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
+    warnings::show_with(|text| say!("warning: {text}"));
+}
+
+pub(super) fn hidden(text: String) -> String {
+    let all = HIDDEN.get().into_iter().flatten();
+    all.fold(text, |text, words| words.hidden_in(&text))
 }
 
 pub(super) fn write(text: &str) {
-    let hidden = HIDDEN.get().into_iter().flatten();
-    let text = hidden.fold(text.to_owned(), |text, words| words.hidden_in(&text));
+    let text = hidden(text.to_owned());
     let _dropped = LINES.try_send(Line::Text(format!("fencegate hold: {text}\n")));
 }
 

@@ -15,6 +15,8 @@ mod one_way;
 mod opening;
 mod peer;
 mod postgres;
+mod protection;
+mod question;
 mod redis;
 mod refusals;
 mod relay;
@@ -40,7 +42,10 @@ pub(super) use self::caught::CaughtPorts;
 use self::nodes::NodePorts;
 use self::opening::Endpoint;
 use self::peer::{Denied, Guard};
+use self::protection::Protection;
+pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::refusals::Refusals;
+pub(super) use self::refusals::printable;
 pub(super) use self::tcp_node::claim as claim_over_tcp;
 use super::gate::{GATES, GateUrl, Protocol};
 use super::presented::VARIABLES;
@@ -52,7 +57,7 @@ use crate::wire::destination::Destination;
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
 pub(super) struct Via {
     pub(super) variable: String,
-    gate: GateUrl,
+    pub(super) gate: GateUrl,
 }
 
 /// The open ports.
@@ -81,6 +86,7 @@ struct Port {
     is_used: AtomicBool,
     /// The ports of a cluster's nodes share them.
     refusals: Arc<Refusals>,
+    protection: Arc<Protection>,
     signed: http::Signed,
     nodes: Arc<NodePorts>,
     purpose: Purpose,
@@ -175,6 +181,7 @@ impl Ports {
                 guard: Arc::clone(&guard),
                 is_used: AtomicBool::new(false),
                 refusals: Arc::new(Refusals::of(label, term)),
+                protection: Arc::default(),
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
                 purpose: Purpose::Given,
@@ -217,28 +224,6 @@ impl Ports {
         gates += &std::env::var(GATES).unwrap_or_default();
         variables.push((GATES.to_owned(), gates));
         variables
-    }
-
-    /// Warns of ports without a connection: the command may write to the store directly.
-    pub(super) fn warn_of_unused(&self) {
-        for ports in self.by_variable() {
-            if !ports.iter().any(|port| port.is_used.load(Ordering::Relaxed)) {
-                let name = &ports[0].variable;
-                say!(
-                    "warning: the command has sent nothing to ${name}; its writes to other addresses are not protected, unless --catch names them"
-                );
-            }
-        }
-        for Port {
-            variable, is_used, ..
-        } in self.patterns.iter().map(|port| &**port)
-        {
-            if !is_used.load(Ordering::Relaxed) {
-                say!(
-                    "warning: {variable} has caught no connection; the command's writes to other addresses are not protected"
-                );
-            }
-        }
     }
 
     /// Which write was refused for its token, why, and how many more. `None` if there was no such write.

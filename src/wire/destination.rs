@@ -2,7 +2,8 @@
 //!
 //! The line ends with `TO IP:PORT`, or with `ONLY IP:PORT` if the client has no other address for this listener. A
 //! gate that doesn't know these words refuses the line. Before the backend's bytes, the gate sends one line.
-//! `TO -` is a claim: the gate only compares the token, and waits for older sessions.
+//! `TO -` is a claim: the gate only compares the token, and waits for older sessions. `TO ?` is a question: see
+//! `report.rs`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,7 +24,7 @@ pub(crate) enum Answer {
     Connected,
     /// It has begun at the listener's one backend, which has another address.
     Elsewhere,
-    /// The rule of a claim refuses nothing.
+    /// The same under a rule that refuses nothing.
     Observed,
     /// `REASON: DETAIL`
     Refused(String),
@@ -36,12 +37,20 @@ impl Destination {
         is_only: false,
     };
 
+    pub(crate) const QUESTION: Destination = Destination {
+        is_only: true,
+        ..Destination::CLAIM
+    };
+
     /// Splits the words of a preface into a destination, and the words before it.
     pub(super) fn split_off(words: &str) -> Option<(&str, Destination)> {
         let (words, address) = words.rsplit_once(' ')?;
         let (words, keyword) = words.rsplit_once(' ')?;
         let is_only = keyword.eq_ignore_ascii_case("only");
         let address = match address {
+            "?" if keyword.eq_ignore_ascii_case("to") && words.contains(' ') => {
+                return Some((words, Destination::QUESTION));
+            }
             "-" if !is_only && words.contains(' ') => Destination::CLAIM.address,
             _ => canonical(address.parse().ok()?),
         };
@@ -51,10 +60,11 @@ impl Destination {
 
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Destination::CLAIM {
-            return f.write_str("TO -");
+        match *self {
+            Destination::CLAIM => f.write_str("TO -"),
+            Destination::QUESTION => f.write_str("TO ?"),
+            _ => write!(f, "{} {}", if self.is_only { "ONLY" } else { "TO" }, self.address),
         }
-        write!(f, "{} {}", if self.is_only { "ONLY" } else { "TO" }, self.address)
     }
 }
 

@@ -12,6 +12,7 @@ pub mod mysql;
 pub mod postgres;
 pub mod preface;
 pub mod proxy;
+pub(crate) mod report;
 pub mod resp;
 pub mod sql;
 pub(crate) mod steps;

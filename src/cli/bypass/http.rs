@@ -3,22 +3,12 @@
 
 use std::io;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Request, Response};
+use hyper::Response;
 
-use super::{Probe, Verdict, aws, in_time};
+use super::{Probe, Verdict, in_time};
 use crate::base::percent::encoded;
-use crate::locks::variable;
-use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
-
-enum Login {
-    Anonymous,
-    /// The value of the Authorization field.
-    Field(String),
-    S3(aws::Keys),
-}
+use crate::cli::stores::http::{Head, Login, PASSWORD, field, s3_code, target};
 
 /// The file that the attempt writes.
 struct File<'p> {
@@ -36,7 +26,10 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
     }
     let mut answer = file.put().await?;
     if answer.status().is_client_error() {
-        match (login(probe, &answer), answer.status().as_u16()) {
+        match (
+            Login::after(&answer, probe.url.user(), probe.url.password()),
+            answer.status().as_u16(),
+        ) {
             (Some(login), _) => {
                 file.login = login;
                 answer = file.put().await?;
@@ -51,25 +44,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
     Ok(file.judge(&answer).await)
 }
 
-/// The job's credentials for the store that has sent this refusal.
-fn login(probe: &Probe<'_>, refusal: &Response<Bytes>) -> Option<Login> {
-    if s3_code(refusal).is_some() {
-        return aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
-    }
-    let password = probe.password(PASSWORD)?;
-    Some(Login::Field(match probe.url.user() {
-        Some(user) => format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
-        None => format!("Bearer {password}"),
-    }))
-}
-
 impl<'p> File<'p> {
     fn new(probe: &'p Probe<'p>) -> File<'p> {
-        let path = format!("{}/{}{}", probe.url.path(), probe.prefix, probe.name);
-        let segments = path.split('/').filter(|segment| !segment.is_empty());
-        let path = segments
-            .flat_map(|segment| ["/".into(), encoded(segment)])
-            .collect();
+        let path = target(&format!("{}/{}{}", probe.url.path(), probe.prefix, probe.name));
         File {
             probe,
             path,
@@ -140,52 +117,13 @@ impl<'p> File<'p> {
 
     async fn ask(&self, method: &str, target: &str, fields: &[(&str, &str)]) -> io::Result<Response<Bytes>> {
         let host = self.probe.url.host();
-        let mut request = Request::builder()
-            .method(method)
-            .uri(target)
-            .header("host", host)
-            .header("user-agent", "fencegate-bypass");
-        match &self.login {
-            Login::Anonymous => {}
-            Login::Field(value) => request = request.header("authorization", value),
-            Login::S3(keys) => {
-                for (name, value) in keys.fields(method, host, target)? {
-                    request = request.header(name, value);
-                }
-            }
-        }
-        for &(name, value) in fields {
-            request = request.header(name, value);
-        }
-        let request = request.body(Full::default()).map_err(io::Error::other)?;
-        in_time(async { ask(self.connect().await?, request, ANSWER_BYTES_MAX).await }).await?
-    }
-
-    async fn connect(&self) -> io::Result<Stream> {
-        let url = &self.probe.url;
-        let socket = dial(url.address()).await?;
-        if url.scheme() == "http" {
-            return Ok(Stream::tcp(socket));
-        }
-        let files = ClientFiles {
-            ca: variable("SSL_CERT_FILE").map(Into::into),
-            ..ClientFiles::default()
+        let fields = &[fields, &[("user-agent", "fencegate-bypass")]].concat();
+        let head = Head {
+            method,
+            host,
+            target,
+            fields,
         };
-        let tls =
-            ClientTls::load(files, url.server_name()).map_err(|error| io::Error::other(error.to_string()))?;
-        tls.connect(socket).await
+        in_time(async { self.login.ask(self.probe.connect().await?, head, b"").await }).await?
     }
 }
-
-/// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
-fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
-    let (_, rest) = std::str::from_utf8(answer.body()).ok()?.split_once("<Code>")?;
-    Some(rest.split_once("</Code>")?.0).filter(|code| code.len() <= 64)
-}
-
-fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
-    answer.headers().get(name)?.to_str().ok()
-}
-
-const PASSWORD: &str = "FENCEGATE_STORE_PASSWORD";
-const ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -6,6 +6,7 @@ use mysql_async::{DriverError, Error, Opts};
 use regex::Regex;
 
 use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
+use crate::cli::stores::sql::{COMMAND_DENIED, LOGIN_DENIED};
 use crate::clients::mysql::log_in;
 
 /// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
@@ -127,8 +128,6 @@ const WRITES: [&str; 7] = [
     "DROP",
 ];
 
-const LOGIN_DENIED: u16 = 1045;
 const HOST_DENIED: u16 = 1130;
-const COMMAND_DENIED: u16 = 1142;
 const PLUGIN_DENIED: u16 = 1698;
 const TLS_REQUIRED: u16 = 3159;

@@ -4,13 +4,12 @@
 use std::io;
 
 use super::{Probe, Verdict, in_time};
+use crate::cli::stores::redis::PASSWORD;
 use crate::clients::redis::{Connection, NoReply};
-use crate::net::{Stream, dial};
 use crate::wire::resp::Value;
 
 pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
-    let socket = in_time(dial(probe.url.address())).await??;
-    let connection = &mut Connection::new(Stream::tcp(socket), REPLY_BYTES_MAX);
+    let connection = &mut Connection::new(in_time(probe.connect()).await??, REPLY_BYTES_MAX);
     // Only a gate knows this command. Without an argument it changes nothing.
     let reply = ask(connection, &["FENCE"]).await?;
     let (error, text) = reply.error().unwrap_or_default();
@@ -35,7 +34,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
     let with_login = match &*code(&reply) {
         "OK" => write(connection, probe, "with the job's login").await?,
         "WRONGPASS" if password.is_none() => probe.lacks_credentials(PASSWORD),
-        "WRONGPASS" => Verdict::Closed("Redis wants a login, and refuses that of the job".into()),
+        "WRONGPASS" => Verdict::Closed(
+            "Redis wants a login, and refuses that of the job. A wrong password looks the same".into(),
+        ),
         _ if password.is_none() && matches!(without_login, Verdict::Unknown(_)) => return Ok(without_login),
         other => unexpected("AUTH", other),
     };
@@ -64,6 +65,10 @@ async fn write(connection: &mut Connection, probe: &Probe<'_>, how: &str) -> io:
         "NOPERM" => Verdict::Unknown(format!(
             "Redis refuses to set {key} {how}, but it may allow other keys or commands. \
                 Name the beginning of the job's keys with --prefix, or look at ACL LIST"
+        )),
+        // A node checks the rights before the slot.
+        "MOVED" => Verdict::Open(format!(
+            "this node of a cluster allows a write {how}. Nothing was written"
         )),
         "READONLY" => Verdict::Unknown("this server is a replica; name the primary".into()),
         other => unexpected("SET", other),
@@ -94,5 +99,4 @@ fn unexpected(command: &str, code: &str) -> Verdict {
     Verdict::Unknown(format!("Redis answers {command} with {code}"))
 }
 
-const PASSWORD: &str = "REDISCLI_AUTH";
 const REPLY_BYTES_MAX: usize = 4096;

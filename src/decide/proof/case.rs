@@ -101,6 +101,21 @@ struct State {
 }
 
 impl Case {
+    /// A case that no raise waits for.
+    pub(crate) fn unregistered(session: Session) -> Arc<Case> {
+        Arc::new(Case {
+            session,
+            number: 0,
+            settle_after: Duration::ZERO,
+            state: Mutex::new(State {
+                finding: None,
+                is_demanded: false,
+                was_passed: false,
+                until: Instant::now(),
+            }),
+        })
+    }
+
     /// The latest finding. `None` if nobody has looked.
     pub(crate) fn finding(&self) -> Option<Finding> {
         self.state.lock().finding.clone()

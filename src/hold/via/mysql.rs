@@ -20,6 +20,7 @@ use crate::wire::mysql::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
     LoginPacket, OK, PAYLOAD_MAX, SWITCH, error, header, packet,
 };
+use crate::wire::report::{FENCING, FENCING_PARAMETER, Fencing, QUESTION_ATTRIBUTE};
 
 /// The login of one connection.
 #[derive(Default)]
@@ -68,9 +69,19 @@ impl Dialect for Handshake {
         let mut answers = Answers::default();
         let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
         while let Some(len) = packets
-            .pass_until(len_of, |start| answers.is_refusal(start, session))
+            .pass_until(len_of, |start| answers.is_for_hold(start, session))
             .await?
         {
+            if packets.received[HEADER] == OK && packets.fill(len).await? {
+                let whole: Vec<u8> = packets.received.drain(..len).collect();
+                packets
+                    .send(&packet(
+                        whole[HEADER - 1],
+                        without_fencing(&whole[HEADER..], session.port),
+                    ))
+                    .await?;
+                continue;
+            }
             let why = refusal(&packets.received[HEADER..len.min(packets.received.len())]).unwrap_or_default();
             // A `SIGNAL` can make the same error. But only the gate ends the session with it.
             let is_of_gate = !is_for_token(&why)
@@ -90,8 +101,8 @@ impl Dialect for Handshake {
 }
 
 impl Answers {
-    /// Notes the start of a packet. True if it looks like an error of the gate.
-    fn is_refusal(&mut self, start: &[u8], session: &Session<'_, ()>) -> bool {
+    /// Notes the start of a packet. True if it looks like an error of the gate, or ends a second login.
+    fn is_for_hold(&mut self, start: &[u8], session: &Session<'_, ()>) -> bool {
         let (len, sequence) = header(start).expect("the header has come whole");
         let is_message = !std::mem::replace(&mut self.continues, len == PAYLOAD_MAX);
         if self.next != Some(sequence) {
@@ -99,8 +110,20 @@ impl Answers {
         }
         let may_end = is_message && matches!(start.get(HEADER), Some(&(ERR | 0xFE)));
         self.next = Some(sequence.wrapping_add(1)).filter(|next| *next != 1 || !may_end);
-        is_message && refusal(&start[HEADER..]).is_some()
+        let ends_login =
+            start.get(HEADER) == Some(&OK) && self.command.take_if(|command| command.what == LOGIN).is_some();
+        is_message && (ends_login || refusal(&start[HEADER..]).is_some())
     }
+}
+
+/// Notes what the gate has added to the OK of a login, and returns the server's own part.
+fn without_fencing<'p>(success: &'p [u8], port: &Port) -> &'p [u8] {
+    let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
+    port.note_fencing(
+        "a session",
+        at.and_then(|at| Fencing::named(&success[at + FENCING_PARAMETER.len()..])),
+    );
+    &success[..at.unwrap_or(success.len())]
 }
 
 /// The reason and the detail, if this payload looks like an error of the gate.
@@ -117,7 +140,7 @@ fn request(command: &[u8]) -> Option<Request<()>> {
         // Two bytes can say that a query has no attributes.
         [COM_QUERY, 0, 1, ref sql @ ..] | [COM_QUERY | 0x16, ref sql @ ..] => (statement(sql), true),
         [0x17, ..] => ("a prepared statement".into(), true),
-        [COM_CHANGE_USER, ..] => ("the login".into(), false),
+        [COM_CHANGE_USER, ..] => (LOGIN.into(), false),
         _ => ("a command".into(), false),
     };
     Some(Request::new(what, is_write, ()))
@@ -212,8 +235,11 @@ impl Handshake {
                     if let Some(switch) = switch.take().filter(|_| payload == ASKS_FOR_PASSWORD) {
                         (payload, has_switched) = (switch, true);
                     }
+                    if payload.first() == Some(&OK) {
+                        payload = without_fencing(&payload, port).to_vec();
+                    }
                     if let Some(why) = refusal(&payload) {
-                        port.refusals.note(Some("the login"), &why);
+                        port.refusals.note(Some(LOGIN), &why);
                     }
                     self.send_client(client, &payload).await?;
                     if matches!(payload.first(), Some(&(OK | ERR))) {
@@ -286,6 +312,13 @@ fn add_token(login: &mut LoginPacket, port: &Port) {
     for (name, value) in &changes.added {
         login.set_attribute(name, value);
     }
+    if !login
+        .attributes
+        .iter()
+        .any(|(name, _)| name == QUESTION_ATTRIBUTE.as_bytes())
+    {
+        login.set_attribute(QUESTION_ATTRIBUTE, FENCING);
+    }
 }
 
 /// Oracle's C library would use TLS by itself. Without it, `caching_sha2_password` sends a password only with
@@ -304,6 +337,7 @@ async fn read(from: &mut Endpoint) -> io::Result<Vec<u8>> {
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
+const LOGIN: &str = "the login";
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// The gate closes the connection right behind its error.
 const END_MAX: Duration = Duration::from_secs(2);

@@ -105,6 +105,7 @@ impl Port {
             guard: Arc::clone(&self.guard),
             is_used: AtomicBool::new(false),
             refusals: Arc::clone(&self.refusals),
+            protection: Arc::clone(&self.protection),
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),
             purpose,

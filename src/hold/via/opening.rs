@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::Port;
+use super::{Port, Purpose};
 use crate::base::{Buf, Reason};
 use crate::hold::say::say;
 use crate::hold::term::Silence;
@@ -83,7 +83,13 @@ impl Endpoint {
             NotOpened::Unreachable(error) => (Reason::UpstreamUnreachable, port.gate.unreachable(error)),
             NotOpened::Unsettled(silence) => (Reason::StoreUnavailable, silence.to_string()),
         };
-        say!("{message}");
+        // The clients of a cluster also try nodes that are down.
+        if reason == Reason::UpstreamUnreachable && port.purpose != Purpose::FromReply {
+            port.protection.set_reached(false);
+        }
+        if !port.refusals.is_silent() {
+            say!("{message}");
+        }
         let answer = answer(reason, &format!("fencegate hold: {message}"));
         // Without an answer, only a reset shows that something is wrong.
         if !answer.is_empty() {

@@ -17,6 +17,7 @@ use crate::clients::tls::Mode;
 use crate::hold::gate::Place;
 use crate::hold::presented::Presented;
 use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
+use crate::wire::report::{FENCING_PARAMETER, Fencing};
 
 /// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
 struct Postgres {
@@ -78,12 +79,18 @@ impl Dialect for Postgres {
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let mut has_failed = false;
+        let (mut has_failed, mut is_logged_in, mut fencing) = (false, false, None);
         let mut is_kept_back = |start: &[u8]| {
             let is_own = || session.look_at_first(|first| first.note.is_some()) == Some(true);
             let is_kept_back = !self.has_token && matches!(start[0], b'C' | b'Z') && is_own();
             match start {
+                [b'S', ..] if let Some([word @ .., 0]) = start[HEADER..].strip_prefix(FENCING_PARAMETER) => {
+                    fencing = Fencing::named(word);
+                }
                 [b'Z', .., status] => {
+                    if !std::mem::replace(&mut is_logged_in, true) {
+                        session.port.note_fencing("a session", fencing);
+                    }
                     self.status.store(*status, Relaxed);
                     let has_failed = std::mem::take(&mut has_failed);
                     if let Some(own) = session.answered().and_then(|request| request.note) {

@@ -23,7 +23,7 @@ pub(super) struct Request<N> {
 /// The refusals at one local port.
 pub(super) struct Refusals {
     /// `$NAME`, or `--catch ADDRESS`.
-    label: String,
+    pub(super) label: String,
     term: Arc<Term>,
     state: Mutex<State>,
 }
@@ -38,6 +38,8 @@ struct State {
     /// A caught session that has failed, unless a later one could begin.
     unopened: Option<(Instant, String)>,
     has_opened: bool,
+    has_refusal: bool,
+    is_silent: bool,
     warnings: HashSet<String>,
 }
 
@@ -73,6 +75,7 @@ impl Refusals {
 
     /// The gate has refused a request. `write` names it, unless it is a read that doesn't count. `why` begins with the reason.
     pub(super) fn note(&self, write: Option<&str>, why: &str) {
+        self.state.lock().has_refusal = true;
         let why = printable(why) + self.term.cure(why);
         let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
         let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
@@ -141,10 +144,27 @@ impl Refusals {
         }
     }
 
+    /// Whether the gate has refused or reset a request.
+    pub(super) fn has_any(&self) -> bool {
+        let state = self.state.lock();
+        state.has_refusal || state.unopened.is_some() || !state.reset.is_empty()
+    }
+
+    /// No later message is shown.
+    pub(super) fn silence(&self) {
+        self.state.lock().is_silent = true;
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.state.lock().is_silent
+    }
+
     /// Shows a message, unless one with this start was shown.
     pub(super) fn warn_once(&self, start: &str, rest: &str) {
-        let warnings = &mut self.state.lock().warnings;
-        if warnings.len() < WARNINGS_MAX && warnings.insert(start.to_owned()) {
+        let State {
+            warnings, is_silent, ..
+        } = &mut *self.state.lock();
+        if !*is_silent && warnings.len() < WARNINGS_MAX && warnings.insert(start.to_owned()) {
             say!("{}: {start}{rest}", self.label);
         }
     }
@@ -218,7 +238,7 @@ pub(super) fn statement(sql: &[u8]) -> String {
 }
 
 /// The start of a text, without characters that a terminal would obey.
-fn printable(text: &str) -> String {
+pub(in crate::hold) fn printable(text: &str) -> String {
     let mut shown = String::new();
     for sign in text.chars().take(SHOWN_MAX) {
         match sign {

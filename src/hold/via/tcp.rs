@@ -1,23 +1,38 @@
 //! Plain TCP: sends the token in a first line. The whole session is one write, and a reset is all that the gate
 //! can say about it.
 
+use tokio::time::timeout;
+
 use super::Port;
 use super::one_way::{Broken, OneWay};
 use super::opening::{Endpoint, NotOpened, connect};
 use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
+use super::tcp_node::question;
+use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
+use crate::wire::report::Report;
 
 struct Tcp<'p>(Option<&'p Presented>);
 
+/// Until it is known whether a gate fences the sessions, a second connection asks.
 pub(super) async fn serve(client: Endpoint, port: &Port) {
     let session = Session::new(port);
     session.become_opaque();
     session.expect(Some(Request::new(self::session(port), true, ())));
     let opened = async { Ok::<_, NotOpened>((Tcp(port.term.settle().await?), connect(port).await?)) };
     match opened.await {
+        Ok((tcp, gate)) if port.protection.is_unknown() => {
+            _ = tokio::join!(relay(&tcp, session, client, gate), ask(port))
+        }
         Ok((tcp, gate)) => relay(&tcp, session, client, gate).await,
         Err(why) => client.refuse(why, port, |_, _| Vec::new()).await,
+    }
+}
+
+async fn ask(port: &Port) {
+    if let Ok(Ok(answer)) = timeout(SILENT_MAX, question(&port.gate)).await {
+        port.note_fencing(&session(port), Report::read(&answer).map(|report| report.fencing));
     }
 }
 

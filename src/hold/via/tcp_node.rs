@@ -11,15 +11,16 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::handshake::Handshake;
-use super::one_way::{Broken, OneWay};
+use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::Endpoint;
 use super::refusals::{Blame, is_for_token};
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
-use crate::base::Reason;
+use crate::base::{Buf, Reason};
 use crate::hold::gate::GateUrl;
 use crate::hold::presented::Presented;
 use crate::wire::destination::{Answer, Destination};
+use crate::wire::report::Fencing;
 
 struct Node {
     has_token: bool,
@@ -80,6 +81,14 @@ async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
                 refusals.warn_once(warning, "; both must be the same store");
             }
             refusals.note_opened();
+            port.note_fencing(
+                &what,
+                Some(if answer == Answer::Observed {
+                    Fencing::Observed
+                } else {
+                    Fencing::Ok
+                }),
+            );
             return Some((gate, presented));
         }
     }
@@ -155,6 +164,21 @@ async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io:
 /// The gate answers when the older sessions have settled.
 pub(in crate::hold) async fn claim(url: &GateUrl, presented: &Presented) -> io::Result<Answer> {
     Ok(greet(url, Some(presented), Destination::CLAIM).await?.1)
+}
+
+/// The first line of the answer to a question. It is empty if the connection ends without one.
+pub(super) async fn question(url: &GateUrl) -> io::Result<String> {
+    let (mut stream, mut inbox) = (url.places[0].connect().await?, Buf::default());
+    stream
+        .write_all(format!("FENCE {} - {}\n", url.resource(), Destination::QUESTION).as_bytes())
+        .await?;
+    // Else a store would wait for more.
+    let _has_ended_already = stream.end_writes();
+    while inbox.len() < BUF_BYTES
+        && !inbox.filled().contains(&b'\n')
+        && matches!(stream.read(&mut inbox).await, Ok(1..))
+    {}
+    Ok(String::from_utf8_lossy(inbox.filled().trim_ascii_end()).into_owned())
 }
 
 /// Sends the first line, and reads the answer.

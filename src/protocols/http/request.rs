@@ -5,8 +5,10 @@ use super::body_end::BodyEnd;
 use super::{Settings, Upgrades};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
+use crate::base::field::is_named;
 use crate::decide::rules::RuleSet;
 use crate::wire::http1::{Framing, RequestHead, Version};
+use crate::wire::report::Fencing;
 
 /// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +25,8 @@ pub struct Facts {
     pub framing: Framing,
     /// Where the body of a write ends for the backend.
     pub(crate) body_end: BodyEnd,
+    /// What the answer tells a client that has said who holds its lock.
+    pub(crate) fencing: Option<Fencing>,
     /// The client keeps its connection.
     pub keep_alive: bool,
     /// The client waits for a 100.
@@ -51,6 +55,7 @@ impl Facts {
             version: head.version,
             framing: head.framing,
             body_end: BodyEnd::LastByte,
+            fencing: None,
             keep_alive: head.keep_alive,
             expect_continue: head.expect_continue,
             is_partial: false,
@@ -74,6 +79,7 @@ impl Facts {
                     facts.is_partial |= field.name.eq_ignore_ascii_case("content-range")
                         || field.name.eq_ignore_ascii_case("content_range");
                 }
+                14 if is_named(field.name, b"fencing-holder") => facts.fencing = Some(Fencing::Ok),
                 19 => facts.conditional |= field.name.eq_ignore_ascii_case("if-unmodified-since"),
                 _ => {}
             }

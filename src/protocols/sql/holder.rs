@@ -1,6 +1,7 @@
 //! The client of a session as the fences see it: its rule, its resources and its tokens.
 
 mod record;
+mod report;
 mod scope;
 mod uncompared;
 

@@ -11,8 +11,8 @@ use super::opening::Opening;
 use super::session::Session;
 use super::{ProxyProtocol, Settings, Subject};
 use crate::base::Buf;
-use crate::decide::rules::Sender;
 use crate::decide::rules::verdict::Verdict;
+use crate::decide::rules::{Miss, Sender};
 use crate::gate::OpenSession;
 use crate::gate::admission::{self, Entrance, Refusal, asks_of};
 use crate::gate::upstream::Conn;
@@ -23,6 +23,7 @@ use crate::observe::paced;
 use crate::observe::statement::Stated;
 use crate::wire::destination::{Answer, Destination};
 use crate::wire::proxy;
+use crate::wire::report::server_id;
 
 impl Subject<'_> {
     /// Serves the session until it ends.
@@ -33,6 +34,15 @@ impl Subject<'_> {
         if asked == Some(Destination::CLAIM) {
             drop(open);
             return self.claim(&keeper, opening).await;
+        }
+        if asked == Some(Destination::QUESTION) {
+            drop(open);
+            let mut report = self.gate.report_on(&self.scratch.claims, Miss::default);
+            let nodes = self.gate.settings.keys.upstream.destinations.iter();
+            report
+                .servers
+                .extend(nodes.map(|node| server_id(&node.to_string())));
+            return self.close_with(opening.begin().0, report.text() + "\n").await;
         }
         let entered = self.connect(&keeper, &opening, asked).await;
         let (client, addresses, inbox) = opening.begin();
@@ -67,8 +77,8 @@ impl Subject<'_> {
         let is_fenced = entered.map(|(flight, _)| flight.is_fenced_write());
         let (client, ..) = opening.begin();
         match is_fenced {
-            Ok(true) => self.close_with(client, &Answer::Connected).await,
-            Ok(false) => self.close_with(client, &Answer::Observed).await,
+            Ok(true) => self.close_with(client, Answer::Connected.line()).await,
+            Ok(false) => self.close_with(client, Answer::Observed.line()).await,
             Err(refusal) => self.refuse_with_reason(client, &refusal).await,
         }
     }
@@ -76,11 +86,10 @@ impl Subject<'_> {
     async fn refuse_with_reason(&self, client: Stream, refusal: &Refusal) {
         self.gate.refuse(None, self.who, &self.stated, refusal);
         let why = format!("{}: {}", refusal.reason.as_str(), refusal.detail);
-        self.close_with(client, &Answer::Refused(why)).await;
+        self.close_with(client, Answer::Refused(why).line()).await;
     }
 
-    async fn close_with(&self, mut client: Stream, answer: &Answer) {
-        let line = answer.line();
+    async fn close_with(&self, mut client: Stream, line: String) {
         let tell = async {
             let _client_has_left = client.write_all(line.as_bytes()).await;
             linger::close(client, &mut Alarm::default()).await;
@@ -129,11 +138,12 @@ impl Subject<'_> {
             &keeper,
         )
         .await?;
-        Ok((
-            flight,
-            conn,
-            node.map_or(Answer::Elsewhere, |_| Answer::Connected),
-        ))
+        let answer = match node {
+            _ if self.scratch.claims.verdict() == Verdict::Observe => Answer::Observed,
+            Some(_) => Answer::Connected,
+            None => Answer::Elsewhere,
+        };
+        Ok((flight, conn, answer))
     }
 
     /// Compares the tokens, and waits for older sessions. After a raise, it also returns the rule's `drain_timeout`.

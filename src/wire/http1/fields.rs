@@ -76,6 +76,7 @@ fn kind(name: &str) -> Kind {
         16 if is("fencegate-reason") => Kind::Gate,
         16 if is("proxy-connection") => Kind::OtherHopByHop,
         16 if is("www-authenticate") => Kind::Auth,
+        17 if is("fencegate-fencing") => Kind::Gate,
         17 if is("transfer-encoding") => Kind::TransferEncoding,
         17 if same_variable(name, "transfer-encoding") => Kind::Disguised,
         17 if is("x-forwarded-proto") => Kind::ForwardedProto,

@@ -6,6 +6,7 @@ use httparse::{Header, ParserConfig, Response, Status};
 use super::fields::{Found, Side, read_fields};
 use super::head::{HeaderStorage, ends_lines_with_crlf};
 use super::{Framing, Version};
+use crate::wire::report::{FENCING_FIELD, Fencing};
 
 /// An answer's head. Names, values and reason are the bytes as they came.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ pub struct ResponseHead<'h, 'b> {
     pub keep_alive: bool,
     /// The backend authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
+    /// What the gate adds for a client that has said who holds its lock.
+    pub(crate) fencing: Option<Fencing>,
     pub(super) raw: &'b [u8],
     pub(super) found: Found<'b>,
 }
@@ -55,6 +58,10 @@ impl ResponseHead<'_, '_> {
                     .any(|dropped| usize::from(*dropped) == *at)
             })
             .map(|(_, field)| (field.name, field.value))
+            .chain(
+                self.fencing
+                    .map(|fencing| (FENCING_FIELD, fencing.word().as_bytes())),
+            )
     }
 
     /// How the body is framed towards a client of this version. HTTP/1.0 knows no chunks. If the backend ends
@@ -116,6 +123,7 @@ pub fn parse_response<'h, 'b>(
         framing,
         keep_alive: found.stays_open(version) && framing != Framing::UntilClose,
         connection_auth: found.connection_auth,
+        fencing: None,
         raw: head,
         found,
     })

@@ -6,6 +6,7 @@ use httparse::Header;
 use super::fields::upgrades;
 use super::head::{line_end, line_start};
 use super::{Framing, RequestHead, ResponseHead, Version};
+use crate::wire::report::FENCING_FIELD;
 
 /// What the gate adds to a request.
 #[derive(Clone, Copy, Debug)]
@@ -105,6 +106,10 @@ pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, optio
     out.extend_from_slice(b"HTTP/1.1");
     out.extend_from_slice(&head.raw[8..status_line]);
     write_response_fields(out, head, options);
+    if let Some(fencing) = head.fencing {
+        out.extend_from_slice(FENCING_FIELD.as_bytes());
+        write_field(out, b": ", fencing.word().as_bytes());
+    }
     if head.status == 101 {
         write_upgrade(out, head.fields);
     } else if !head.is_interim() {

@@ -11,6 +11,7 @@ use crate::hold::via::relay::Session;
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
 };
+use crate::wire::report::{FENCING_FIELD, Fencing};
 
 pub(super) async fn forward(
     answers: &mut OneWay,
@@ -81,6 +82,15 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         let is_lost = name.or(list).is_some() && head.field("fencegate-lock").is_some();
         let counted = request.as_ref().filter(|request| request.is_write || is_lost);
         port.refusals.note(counted.map(|request| &*request.what), &why);
+    }
+    let fencing = head
+        .field(FENCING_FIELD)
+        .and_then(|word| Fencing::named(word.as_bytes()));
+    // A proxy before the gate may give these answers itself.
+    let may_be_of_proxy =
+        || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.protection.is_unknown();
+    if reason.is_none() && (fencing.is_some() || !may_be_of_proxy()) {
+        port.note_fencing(&request.as_ref()?.what, fencing);
     }
     let note = &mut request.as_mut()?.note;
     if let Some(kind) = note.signature {

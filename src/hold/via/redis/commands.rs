@@ -27,6 +27,8 @@ pub(super) struct Note {
     pub(super) kind: Kind,
     /// The client wants no reply.
     pub(super) is_muted: bool,
+    /// The token has gone before the command.
+    pub(super) has_token: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,7 +53,11 @@ impl Commands {
     /// writes.
     pub(super) fn present(&mut self, presented: &Presented, out: &mut Vec<u8>) {
         let token = presented.token();
-        self.fence = format!("{SKIP}FENCE {token} {}\r\n", presented.labels());
+        // Gates before version 0.7 take `FENCE REPORT ON` for a wrong token, so the right one must follow.
+        self.fence = format!(
+            "{SKIP}FENCE REPORT ON\r\n{SKIP}FENCE {token} {}\r\n",
+            presented.labels()
+        );
         // Gates before version 0.3 refuse the long form, and take this one. Newer ones keep the labels, because the
         // token is the same.
         if presented.list().is_none() {
@@ -131,7 +137,15 @@ impl Commands {
             self.queued_write.get_or_insert_with(|| what.clone());
         }
         let is_muted = (is_skipped || self.replies_off) && !matches!(kind, Kind::Subscription(..));
-        Request::new(what, is_write, Note { kind, is_muted })
+        Request::new(
+            what,
+            is_write,
+            Note {
+                kind,
+                is_muted,
+                has_token: !self.fence.is_empty(),
+            },
+        )
     }
 }
 

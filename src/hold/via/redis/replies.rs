@@ -5,6 +5,7 @@ use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
 use crate::hold::via::refusals::is_for_token;
 use crate::hold::via::relay::Session;
+use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
 use crate::wire::resp::{Frame, ProtocolError, Replies};
 
@@ -24,6 +25,8 @@ pub(super) struct Reader {
     /// The refusal of a read that has made the open transaction fail.
     aborted_by: Option<String>,
     is_lost: bool,
+    /// It is known whether a gate is at the other end.
+    is_known: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,6 +86,22 @@ impl Reader {
     /// Decides about a reply whose start has come.
     fn judge(&mut self, session: &Session<'_, Note>) -> Disposition {
         self.kind = None;
+        if let Some(word) = self.start.strip_prefix(FENCING_PUSH.as_bytes()) {
+            // It comes before the reply to the write that it is about.
+            let what = session.look_at_first(|first| first.what.clone());
+            session
+                .port
+                .note_fencing(&what.unwrap_or_default(), Fencing::named(word.trim_ascii_end()));
+            self.is_known = true;
+            return Disposition::Muted;
+        }
+        if !self.is_known
+            && !self.start.starts_with(b"-FENCED ")
+            && session.look_at_first(|first| first.note.has_token) == Some(true)
+        {
+            session.port.note_fencing("", None);
+            self.is_known = true;
+        }
         let frame = self.replies.frame();
         if let Some(disposition) = self.unasked(frame, session) {
             return disposition;

@@ -1,26 +1,28 @@
 //! `Fencegate-Claim`: a HEAD by which a client claims a resource before it begins to work on it. The field
 //! names the method of that work. The gate judges the request as if it had that method, and waits for older
-//! writes. The request never reaches the store.
+//! writes. The request never reaches the store. `Fencegate-Question` is the same without a comparison: see
+//! `wire/report.rs`.
 
 use http::StatusCode;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::Client;
-use crate::decide::rules::{Mode, Rule, is_field_name};
+use crate::decide::rules::{Mode, Request, Rule, Scratch, is_field_name};
+use crate::protocols::http::Gate;
 use crate::protocols::http::answer::Reply;
 use crate::protocols::http::request::Facts;
 use crate::protocols::http::side::{ClientSide, Next};
 use crate::wire::http1::RequestHead;
+use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD, Report};
 
 /// The method that a request claims a resource for; `None` if the request is no claim.
 pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, &'static str> {
     if head.method != "HEAD" {
         return Ok(None);
     }
-    let mut claims = head
-        .fields
-        .iter()
-        .filter(|field| field.name.eq_ignore_ascii_case(FIELD));
+    let mut claims = head.fields.iter().filter(|field| {
+        field.name.eq_ignore_ascii_case(FIELD) || field.name.eq_ignore_ascii_case(QUESTION_FIELD)
+    });
     let Some(claim) = claims.next() else {
         return Ok(None);
     };
@@ -33,12 +35,36 @@ pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, 
     Ok(Some(method))
 }
 
+/// The report, if the claim is only a question. The scratch has its claims.
+#[cold]
+pub(super) fn report(gate: &Gate, request: &Request<'_>, scratch: &Scratch) -> Option<Box<Report>> {
+    let (settings, mut fields) = (&gate.settings, request.fields.iter());
+    fields.find(|field| field.name.eq_ignore_ascii_case(QUESTION_FIELD))?;
+    let miss = || {
+        settings
+            .rules
+            .miss(request, |scratch| _ = settings.extract(request, None, scratch))
+    };
+    Some(Box::new(Report {
+        knows_s3: settings.keys.s3.is_some(),
+        cuts_uploads: !gate.commits_at_first_byte(),
+        ..gate.report_on(&scratch.claims, miss)
+    }))
+}
+
 impl<S: ClientSide> Client<'_, S> {
+    pub(super) async fn answer_question(&mut self, facts: Facts, report: &Report) -> Next {
+        let fields = vec![
+            (REPORT_FIELD, report.text()),
+            ("Cache-Control", "no-store".into()),
+        ];
+        self.answer_with(fields, facts).await
+    }
+
     /// Answers that the claim holds, and names the resources: older writes on them have settled, and later
     /// ones are refused. If the write would go through without a fence, no resource is named. The answer also
     /// tells if the rule only observes.
     pub(super) async fn grant(&mut self, facts: Facts, rule: Option<&Rule>) -> Next {
-        self.side.forget_head();
         let claims = self.space.scratch.claims();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();
         let mut fields = Vec::new();
@@ -48,6 +74,16 @@ impl<S: ClientSide> Client<'_, S> {
         if rule.is_some_and(|rule| rule.mode == Mode::Observe) {
             fields.push(("Fencegate-Mode", "observe".to_owned()));
         }
+        self.answer_with(fields, facts).await
+    }
+
+    async fn answer_with(&mut self, mut fields: Vec<(&'static str, String)>, facts: Facts) -> Next {
+        self.side.forget_head();
+        fields.extend(
+            facts
+                .fencing
+                .map(|fencing| (FENCING_FIELD, fencing.word().into())),
+        );
         let reply = Reply {
             status: StatusCode::NO_CONTENT,
             fields,

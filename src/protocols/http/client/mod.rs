@@ -34,11 +34,13 @@ use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{self, Judged, Rule, Scratch, why};
 use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
+use crate::gate::report::fencing;
 use crate::gate::upstream::{Conn, Use};
 use crate::marks::keeper::Work;
 use crate::net::Alarm;
 use crate::observe::Uncompared;
 use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
+use crate::wire::report::Report;
 
 /// A client with one request, and the gate that the request began with.
 pub struct Client<'a, S> {
@@ -102,6 +104,8 @@ struct Plan<'a> {
     deletion: Option<Box<Deletion>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,
+    /// The request is a question, and this is its answer.
+    report: Option<Box<Report>>,
 }
 
 impl Peer {
@@ -134,6 +138,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 Err(Some(refusal)) => return self.refuse(refusal).await,
                 Err(None) => return Next::Reset,
             }
+        }
+        if let Some(report) = plan.report.take() {
+            return Box::pin(self.answer_question(plan.facts, &report)).await;
+        }
+        if plan.facts.fencing.is_some() && plan.facts.write {
+            plan.facts.fencing = Some(fencing(&self.space.scratch.claims));
         }
         let facts = plan.facts;
         let keeper = self.gate.current_keeper.local();
@@ -284,7 +294,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
             needs_keys,
             ..
         } = settings.extract(&request, None, scratch);
-        if let Some(mut refusal) = Self::refusal(gate, scratch, rule) {
+        let report = facts
+            .claims
+            .then(|| claim::report(gate, &request, scratch))
+            .flatten();
+        if report.is_none()
+            && let Some(mut refusal) = Self::refusal(gate, scratch, rule)
+        {
             if facts.claims
                 && rule.is_none()
                 && let Some(near) = why::nearly(&settings.rules, &request, scratch)
@@ -309,7 +325,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         );
         drop(head);
         let mut chunks = None;
-        if let Some(credentials) = settings.credentials() {
+        if let Some(credentials) = settings.credentials().filter(|_| report.is_none()) {
             let checked = credentials.current().check(outbox, bucket);
             chunks = checked.map_err(|answer| refuse(answer, rule))?;
         }
@@ -325,6 +341,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             uncompared,
             deletion,
             chunks,
+            report,
         })
     }
 

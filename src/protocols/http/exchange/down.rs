@@ -150,6 +150,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             head.drop_fields("set-cookie");
             self.mask = credentials.current().mask(head.status);
         }
+        head.fencing = facts.fencing.filter(|_| !head.is_interim());
         self.answer = if head.is_interim() {
             // A client that doesn't read misses some of them. Otherwise they would pile up here.
             let is_wanted =

@@ -23,7 +23,7 @@ use super::link::{OwnUser, connect, log_in};
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
-use crate::decide::proof::{Case, Finding, NoProof};
+use crate::decide::proof::{Case, Finding, NoProof, Session};
 use crate::gate::upstream::{PollError, Route};
 use crate::wire::resp::Value;
 
@@ -72,6 +72,20 @@ pub(super) async fn prove(
         }
     }
     findings
+}
+
+/// Tries the rights for proof at the server of this session, on an id that no client has.
+pub(super) async fn try_rights(
+    upstream: &Upstream,
+    settings: &Settings,
+    mut session: SessionId,
+) -> Option<Finding> {
+    session.id = i64::MAX;
+    let case = Case::unregistered(Session {
+        upstream: upstream.to_string(),
+        identity: Some(session.text()),
+    });
+    prove(upstream, None, settings, &[case]).await.pop()
 }
 
 /// The sessions of each server, with their places among the cases.

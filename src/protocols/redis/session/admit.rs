@@ -116,6 +116,9 @@ impl<'a> Session<'a> {
         if let Some(write) = uncompared {
             warnings.passed(write, self.peer.ip);
         }
+        if write && self.profile.wants_fencing {
+            self.report_write();
+        }
         let kind = match may_block {
             true => ReplyKind::Blocking { unblocking: None },
             false => Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing),

@@ -158,6 +158,13 @@ impl<'a> Session<'a> {
             self.check_misplaced_token(command, words)?;
         }
         match command {
+            Some(ConnectionCommand::Fence)
+                if is_whole
+                    && self.profile.transaction.is_none()
+                    && let [_, b"REPORT", arguments @ ..] = words =>
+            {
+                Box::pin(self.report(arguments)).await
+            }
             Some(login @ (ConnectionCommand::Auth(_) | ConnectionCommand::Hello { .. }))
                 if is_whole && has_credentials =>
             {

@@ -106,7 +106,7 @@ impl Session<'_> {
         let claims = &self.notes.claims;
         if claims.is_uncompared() && self.profile.identity.carries_token() {
             let warnings = &gate.decisions(None).warnings;
-            if claims.verdict() != Verdict::Pass || warnings.wants_sample() {
+            if claims.verdict() != Verdict::Pass || self.profile.wants_fencing || warnings.wants_sample() {
                 return false;
             }
             warnings.count_uncompared();

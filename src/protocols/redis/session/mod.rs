@@ -22,6 +22,7 @@ mod login;
 mod pending;
 mod record;
 mod replies;
+mod report;
 mod resource;
 mod room;
 mod server;

@@ -72,6 +72,15 @@ impl Record {
         self.kept_until = self.kept_until.max(Some(Instant::now() + time));
     }
 
+    /// Who the connection is, or why that is unknown.
+    pub(super) fn identity(&self) -> Result<&SessionId, &'static str> {
+        match &self.learned {
+            Learned::Identity(identity) => Ok(identity),
+            Learned::Never(why) => Err(why),
+            Learned::NotYet => Err("the server is busy; try again"),
+        }
+    }
+
     pub(super) fn is_kept(&self) -> bool {
         self.kept_until.is_some_and(|until| Instant::now() < until)
     }

@@ -84,5 +84,5 @@ impl<D: Dialect> Holder<'_, D> {
     }
 }
 
-const TOKEN_IN_LOGIN: &str = "the rule has scope: transaction, so a login can't have a token; present it in each \
+pub(super) const TOKEN_IN_LOGIN: &str = "the rule has scope: transaction, so a login can't have a token; present it in each \
     transaction, or log in under a rule with scope: session";

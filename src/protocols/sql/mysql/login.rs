@@ -16,6 +16,7 @@ use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
     ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, switched_nonce,
 };
+use crate::wire::report::{FENCING, PROOF, QUESTION_ATTRIBUTE};
 
 /// See [`crate::protocols::sql::Dialect::log_in`].
 pub async fn log_in(
@@ -107,15 +108,41 @@ pub async fn authenticate(
 ) -> Result<MysqlConversation, End> {
     login.check_names()?;
     holder.present(&login.user, &login.database, login.attributes.clone());
+    // Another gate behind this one would answer too.
+    login
+        .attributes
+        .retain(|(name, _)| name != QUESTION_ATTRIBUTE.as_bytes());
     if let Some(rule) = holder.rule() {
         login.user = rule.user_for_server(holder.login()).into_bytes();
     }
     packets
         .send_server(server, &login.to_payload(server.stream().secured().is_some()))
         .await?;
+    if let Some(report) = holder.asked_report(QUESTION_ATTRIBUTE) {
+        holder.in_time(end_password_check(packets, server)).await?;
+        return client
+            .send(&error(packets.to_client, &report.text()))
+            .await
+            .and(Err(End::Over));
+    }
     let success = holder
         .in_time(relay_password_check(packets, (client, server), login.nonce()))
         .await?;
+    if holder.asks(QUESTION_ATTRIBUTE, PROOF) && greeting.is_some() {
+        let url = &server.same_server(&holder.gate().listener.upstream).url;
+        let line = &mut Borrowed {
+            server,
+            url,
+            login: &login,
+            greeting,
+            is_free: true,
+        };
+        let report = Box::pin(proof::try_rights(holder, line, None)).await?;
+        return client
+            .send(&error(packets.to_client, &report))
+            .await
+            .and(Err(End::Over));
+    }
     let admitted = match admit(holder, (client, server), &login, greeting).await {
         Ok(()) => room::take_freed_place(holder, server).await,
         refused => refused,
@@ -126,10 +153,24 @@ pub async fn authenticate(
         server.stream().forgive();
         return Err(end);
     }
-    packets.send_client(client, &success).await?;
+    let fencing = holder
+        .asks(QUESTION_ATTRIBUTE, FENCING)
+        .then(|| holder.fencing_parameter());
+    packets
+        .send_client(client, &[&success[..], &fencing.unwrap_or_default()].concat())
+        .await?;
     let mut conversation = MysqlConversation::new(login.has_eof_packets());
     conversation.note_login(&success);
     Ok(conversation)
+}
+
+/// Answers for a client that has only asked a question, with an empty password.
+async fn end_password_check(packets: &mut Packets, server: &mut Conn) -> Result<(), End> {
+    while !matches!(packets.read_server(server).await?.first(), Some(&(OK | ERR))) {
+        packets.send_server(server, &[]).await?;
+    }
+    server.stream().forgive();
+    Ok(())
 }
 
 /// Returns the server's OK.

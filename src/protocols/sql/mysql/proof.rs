@@ -29,6 +29,7 @@ impl SessionQueries for Mysql {
         'CSV', 'ARCHIVE', 'BLACKHOLE', 'SEQUENCE', 'PERFORMANCE_SCHEMA', 'ROCKSDB', 'TOKUDB', 'MROONGA', 'OQGRAPH', \
         'NDBINFO') ORDER BY 1 LIMIT 64";
     const HAS_PARTS_PER_DATABASE: bool = false;
+    const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
         // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.

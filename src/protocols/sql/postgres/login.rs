@@ -8,6 +8,7 @@ use super::proof::Borrowed;
 use super::set::{self, SessionSettings};
 use super::transaction::Pooled;
 use crate::base::Reason;
+use crate::decide::rules::FieldValue;
 use crate::decide::rules::database::Label;
 use crate::gate::upstream::{Conn, Use};
 use crate::protocols::sql::{
@@ -18,6 +19,7 @@ use crate::wire::conversation::Conversation;
 use crate::wire::postgres::{
     FirstPacket, PostgresConversation, SSL_REQUEST, Startup, fatal, first_packet_len, message,
 };
+use crate::wire::report::{PROOF, QUESTION_OPTION};
 
 /// What a client wants before its session.
 enum Opening {
@@ -117,6 +119,9 @@ async fn open(
     mut startup: Startup,
 ) -> Result<Opened, End> {
     holder.present(startup.user(), startup.database(), startup.settings());
+    if let Some(report) = holder.asked_report(QUESTION_OPTION) {
+        return Err(answer_question(client, &report.text()).await);
+    }
     // A missing token may still come by `SET fencegate.token`.
     if let Some(refusal) = holder
         .look()
@@ -127,7 +132,7 @@ async fn open(
     check_login(holder, set::RESERVED)?;
     // A pooler in front of the server refuses options that it doesn't know.
     for (name, _) in &holder.login().settings {
-        if Label::under(holder.rule(), name).is_some() {
+        if Label::under(holder.rule(), name).is_some() || name == QUESTION_OPTION.as_bytes() {
             startup.remove(name);
         }
     }
@@ -142,6 +147,11 @@ async fn open(
         .in_time(authentication.run(&startup, &mut conversation))
         .await?;
     let pid = pid(key.as_deref(), &startup);
+    if holder.asks(QUESTION_OPTION, PROOF) {
+        let line = &mut Borrowed::at_login(&mut server, pid.unwrap_or_default());
+        let report = Box::pin(proof::try_rights(holder, line, pid.err())).await?;
+        return Err(answer_question(client, &report).await);
+    }
     let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
     if let Err(end) = admit(holder, client, &mut server, pid).await {
         // Without this, the server would log a broken connection.
@@ -149,13 +159,26 @@ async fn open(
         server.close();
         return Err(end);
     }
-    client.send(&message(b'Z', b"I")).await?;
+    let mut last = message(b'Z', b"I");
+    if holder.login().said(Label::Holder, holder.rule()) != FieldValue::Nothing {
+        last.splice(
+            ..0,
+            message(b'S', &[holder.fencing_parameter(), vec![0]].concat()),
+        );
+    }
+    client.send(&last).await?;
     let session = Postgres {
         cancel_key: key,
         settings: Some(SessionSettings::new(holder)),
         pooled: Pooled::default(),
     };
     Ok((session, server, conversation))
+}
+
+/// The report comes as an error, but doesn't count as a refusal.
+async fn answer_question(client: &mut ClientLink, report: &str) -> End {
+    let _client_has_left = client.send(&fatal(Reason::NotAllowed, report)).await;
+    End::Over
 }
 
 /// A session without a token is admitted with its first statement.

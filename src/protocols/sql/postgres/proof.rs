@@ -25,6 +25,8 @@ impl SessionQueries for Postgres {
         UNION SELECT extname FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) \
         ANY ('{dblink,citus,pg_background,plproxy,plsh,http,aws_lambda,pg_duckdb,bdr}') ORDER BY 1";
     const HAS_PARTS_PER_DATABASE: bool = true;
+    const RIGHTS: &'static str = "set upstream.username to a user with pg_read_all_stats and pg_signal_backend, who may call \
+        pg_terminate_backend. Only a superuser can end a superuser's session";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
         let (run, start) = (

@@ -6,6 +6,7 @@
 
 mod check;
 mod remote;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 
 pub(crate) use self::check::{admit, check_new_cases};
 pub(crate) use self::remote::{identify, parts_after_cancel};
+pub(crate) use self::trial::try_rights;
 use super::Dialect;
 pub(crate) use super::identity::{Identity, ProofState};
 use super::link::End;
@@ -65,6 +67,8 @@ pub(crate) trait SessionQueries: Dialect {
     const REMOTE_PARTS: &'static str;
     /// Whether its answer holds only for the connection's database.
     const HAS_PARTS_PER_DATABASE: bool;
+    /// The cure if the gate may not end a session.
+    const RIGHTS: &'static str;
 
     /// Asks who the connection's own session is.
     fn identify(conn: &mut impl SqlConnection) -> impl Future<Output = Result<Identity, Unanswered>> + Send;

@@ -14,6 +14,8 @@ pub struct Profile {
     /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
     /// writes.
     pub is_holder: bool,
+    /// It has sent `FENCE REPORT ON`, and all its writes since have had a fence.
+    pub wants_fencing: bool,
     pub transaction: Option<Transaction>,
     /// `CLIENT REPLY OFF`.
     replies_off: bool,

@@ -8,18 +8,19 @@ use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings,
     UriPathNormalizationMode, sign,
 };
-use aws_sigv4::sign::v4::SigningParams;
+use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_key};
+use ring::digest::{SHA256, digest};
 
 use crate::locks::variable;
 
-pub(super) struct Keys {
+pub(in crate::cli) struct Keys {
     credentials: Credentials,
-    region: String,
+    pub region: String,
 }
 
 impl Keys {
     /// `region` is the bucket's region, if the store has named it.
-    pub(super) fn find(region: Option<&str>) -> Option<Keys> {
+    pub fn find(region: Option<&str>) -> Option<Keys> {
         let credentials =
             credentials(|key| variable(&key.to_uppercase())).or_else(|| credentials(in_profile))?;
         let region = region
@@ -31,12 +32,70 @@ impl Keys {
         Some(Keys { credentials, region })
     }
 
-    /// The header fields that sign a request without a body.
-    pub(super) fn fields(
+    /// Each secret, with its name in the configuration.
+    pub fn secrets(&self) -> Vec<(&'static str, &str)> {
+        let own = &self.credentials;
+        let token = own.session_token().map(|token| ("session_token", token));
+        [
+            ("access_key", own.access_key_id()),
+            ("secret_key", own.secret_access_key()),
+        ]
+        .into_iter()
+        .chain(token)
+        .collect()
+    }
+
+    /// Gives each chunk of a body its signature, in their order. `fields` are those of the signed request.
+    pub fn chunk_signer(&self, fields: &[(&str, String)]) -> impl FnMut(&[u8]) -> String + use<> {
+        let value = |name| {
+            fields
+                .iter()
+                .find(|(other, _)| *other == name)
+                .map_or("", |(_, value)| value)
+        };
+        let mut last = value("authorization")
+            .rsplit('=')
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        let time = value("x-amz-date");
+        let start = format!(
+            "AWS4-HMAC-SHA256-PAYLOAD\n{time}\n{}/{}/s3/aws4_request",
+            &time[..8],
+            self.region
+        );
+        let key = generate_signing_key(
+            self.credentials.secret_access_key(),
+            SystemTime::now(),
+            &self.region,
+            "s3",
+        )
+        .as_ref()
+        .to_vec();
+        let hash = |bytes: &[u8]| {
+            digest(&SHA256, bytes)
+                .as_ref()
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        };
+        move |chunk| {
+            last = calculate_signature(
+                &key,
+                format!("{start}\n{last}\n{}\n{}", hash(&[]), hash(chunk)).as_bytes(),
+            );
+            format!(";chunk-signature={last}")
+        }
+    }
+
+    /// The header fields that sign a request. Of its other `fields`, they cover those of S3.
+    pub fn fields(
         &self,
         method: &str,
         host: &str,
         target: &str,
+        fields: &[(&str, &str)],
+        body: SignableBody<'_>,
     ) -> io::Result<Vec<(&'static str, String)>> {
         let mut settings = SigningSettings::default();
         settings.percent_encoding_mode = PercentEncodingMode::Single;
@@ -53,8 +112,12 @@ impl Keys {
         let request = SignableRequest::new(
             method,
             format!("http://{host}{target}"),
-            [("host", host)].into_iter(),
-            SignableBody::Bytes(&[]),
+            fields
+                .iter()
+                .copied()
+                .filter(|(name, _)| name.starts_with("x-amz-"))
+                .chain([("host", host)]),
+            body,
         );
         let signed = request
             .and_then(|request| sign(request, &params))

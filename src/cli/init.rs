@@ -1,0 +1,158 @@
+//! `fencegate init`: looks at each store, writes a configuration for them, and prints the next commands. A file for each
+//! kind of store adds its part to the draft.
+
+mod draft;
+mod http;
+mod redis;
+mod sql;
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use ipnet::IpNet;
+
+use self::draft::Draft;
+use super::failed::{Failed, print};
+use super::stores::in_time;
+use super::text::plain;
+use crate::base::url::Parts;
+use crate::hold::{GateUrl, Protocol};
+
+#[derive(clap::Args)]
+pub(super) struct Arguments {
+    /// Each store, as the job names it: postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, redis://HOST, or
+    /// http(s)://HOST/BUCKET or /FOLDER. Passwords and keys come from the job's usual variables.
+    #[arg(required = true, value_name = "STORE_URL")]
+    stores: Vec<String>,
+    /// The new configuration.
+    #[arg(short, long, value_name = "FILE", default_value = "fence.yaml")]
+    output: PathBuf,
+    /// The name of the job's lock. The gate then refuses the tokens of other locks.
+    #[arg(long, value_name = "NAME", value_parser = lock_name)]
+    name: Option<String>,
+    /// The hosts of the job, as names, addresses or networks. If left out, only this host can reach the gate.
+    #[arg(long, value_name = "HOST[,HOST...]", value_delimiter = ',', value_parser = networks)]
+    jobs: Vec<Vec<IpNet>>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+    let output = &arguments.output;
+    refuse_existing(output)?;
+    let mut draft = Draft::new(output, arguments.name.clone(), arguments.jobs.concat())
+        .map_err(|error| Failed::now(format!("--jobs can't be reached from this host: {error}")))?;
+    let runtime = super::runtime()?;
+    for (at, text) in arguments.stores.iter().enumerate() {
+        let (url, service) =
+            read(text.trim()).map_err(|why| Failed::wrong(format!("store {}: {why}", at + 1)))?;
+        let looking = async {
+            match url.protocol {
+                Protocol::Redis => redis::add(&mut draft, &url, service).await,
+                Protocol::Postgres | Protocol::Mysql => sql::add(&mut draft, &url).await,
+                Protocol::Http | Protocol::Tcp => http::add(&mut draft, &url).await,
+            }
+        };
+        let added = runtime.block_on(in_time(looking)).flatten();
+        added.map_err(|error| {
+            Failed::now(plain(&format!(
+                "{}: {error}. Nothing was written",
+                url.shown().unwrap_or_default()
+            )))
+        })?;
+    }
+    let mut written = Vec::new();
+    let saved = save(&draft, output, &mut written);
+    if saved.is_err() {
+        written.iter().for_each(|path| drop(fs::remove_file(path)));
+    }
+    saved?;
+    print(&draft.next_steps())
+}
+
+/// The URL. One of Sentinels becomes that of the first of them, and the name of their service.
+fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
+    let parts = Parts::split(text)
+        .ok_or("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")?;
+    if parts.has_late_login() {
+        return Err(
+            "the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @".into(),
+        );
+    }
+    if parts.scheme.contains("sentinel") {
+        let bare = Parts { login: "", ..parts };
+        let (has_tls, hosts, name) = crate::locks::sentinel_service(bare)
+            .ok_or("write it as redis+sentinel://HOST,HOST/MASTER_NAME")?;
+        let scheme = if has_tls { "rediss" } else { "redis" };
+        return Ok((
+            GateUrl::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))?,
+            Some(name),
+        ));
+    }
+    let url = match super::bypass::protocol(text)?.0 {
+        Protocol::Tcp => return Err("tcp:// doesn't say what the store is; use postgres://, mysql://, redis:// or http://, or start from config/tcp.yaml".into()),
+        // Any node of a cluster names the others.
+        Protocol::Redis => GateUrl::read(&super::bypass::each_server(text)[0])?,
+        _ => GateUrl::read(text)?,
+    };
+    match url.address().starts_with(':') {
+        true => Err("name the store's host and port, and no socket".into()),
+        false => Ok((url, None)),
+    }
+}
+
+/// Writes the files, and checks them.
+fn save(draft: &Draft, output: &Path, written: &mut Vec<PathBuf>) -> Result<(), Failed> {
+    let secrets = draft
+        .secrets
+        .iter()
+        .map(|(path, secret)| (&**path, format!("{secret}\n"), 0o600));
+    for (path, text, mode) in secrets.chain([(output, draft.configuration(), 0o644)]) {
+        refuse_existing(path)?;
+        let failed = |error: io::Error| Failed::now(format!("{} can't be written: {error}", path.display()));
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(path)
+            .map_err(failed)?;
+        written.push(path.to_owned());
+        file.write_all(text.as_bytes()).map_err(failed)?;
+    }
+    let unfit = |failed: Failed| {
+        Failed::wrong(format!(
+            "{}\nThese URLs give no valid configuration. Nothing was written",
+            failed.message
+        ))
+    };
+    for warning in super::load(output).map_err(unfit)?.1 {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
+}
+
+fn refuse_existing(path: &Path) -> Result<(), Failed> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(Failed::wrong(format!(
+            "{} exists, and init overwrites nothing; name another file with -o",
+            path.display()
+        ))),
+        Err(_) => Ok(()),
+    }
+}
+
+fn lock_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = |sign: char| sign.is_alphanumeric() || "-_./:".contains(sign);
+    (!text.is_empty() && text.chars().all(is_plain))
+        .then(|| text.to_owned())
+        .ok_or("use letters, digits and - _ . / :")
+}
+
+fn networks(text: &str) -> io::Result<Vec<IpNet>> {
+    match text.trim().parse::<IpNet>() {
+        Ok(network) => Ok(vec![network.trunc()]),
+        Err(_) => Ok(std::net::ToSocketAddrs::to_socket_addrs(&(text.trim(), 0))?
+            .map(|address| address.ip().into())
+            .collect()),
+    }
+}

@@ -1,0 +1,127 @@
+//! A database of PostgreSQL or MySQL. The lock-down ties the job's own account to the gate's address, and leaves all
+//! other accounts alone. The lock gets a database beside it, which the job still reaches directly.
+
+use std::io::{self, ErrorKind};
+
+use super::draft::{Draft, Part, check_store, source_for_store, yaml};
+use crate::cli::stores::sql::{Sql, account};
+use crate::hold::{GateUrl, OwnPort, Protocol};
+
+pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
+    let (database, is_postgres) = (url.login().place, url.protocol == Protocol::Postgres);
+    let (user, password) = account(url, &database)?;
+    if user.contains(|sign: char| "*?\"'`\\".contains(sign) || sign.is_control()) {
+        return Err(io::Error::other(
+            "init takes no user with * ? \\ or a quote; write its rule by hand",
+        ));
+    }
+    check_store(&url.with_login(&user, None), &database).await?;
+    let (protocol, port, token, question) = match is_postgres {
+        true => ("postgres", 5433, "startup_option: fencegate.token", OF_POSTGRES),
+        false => ("mysql", 3307, "connection_attribute: fencing_token", OF_MYSQL),
+    };
+    let own_port = OwnPort::without_token(url)?;
+    let answer = match Sql::open(&own_port, url, &database, None).await {
+        Ok(session) => session.run(question).await?,
+        // The gate's host needn't know the job's password.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && password.is_none() => {
+            format!(
+                "{} (no password, so the login is not tested)||%",
+                if is_postgres { "PostgreSQL" } else { "MySQL" }
+            )
+        }
+        Err(error) => return Err(error),
+    };
+    let mut values = answer.split('|');
+    let [product, seen_as, account_host] = [(); 3].map(|()| values.next().unwrap_or_default());
+    let gate = if seen_as.is_empty() {
+        source_for_store(url).await?
+    } else {
+        seen_as.to_owned()
+    };
+
+    let name = draft.unique(protocol);
+    let mut upstream = format!("url: {}", yaml(&url.with_parts("", "")));
+    // To find the primary, the gate needs a login of its own.
+    if url.for_each_host().len() > 1 {
+        upstream = format!(
+            "url: {}, username: {}",
+            yaml(&url.with_parts("", if is_postgres { &database } else { "" })),
+            yaml(&user)
+        );
+        upstream.extend(password.map(|password| {
+            format!(
+                ", password_file: {}",
+                draft.secret(&format!("{name}-password"), &password).0
+            )
+        }));
+    }
+    let resource = draft.resource(&format!("{name}/{database}"));
+    let lines = [
+        format!("protocol: {protocol}"),
+        format!("upstream: {{ {upstream} }}"),
+        "rules:".into(),
+        format!(
+            "  - {{ name: job, match: {{ database: {} }}, resource: {resource}, token: {{ {token} }} }}",
+            yaml(&database)
+        ),
+    ];
+    let bind = draft.listener(&name, port, &lines);
+
+    let locks = format!("{database}_locks");
+    let (lock_user, preparation, lock_down) = match is_postgres {
+        true => (
+            user.clone(),
+            format!("    CREATE DATABASE \"{locks}\" OWNER \"{user}\";"),
+            postgres_lock_down(&database, &user, &gate),
+        ),
+        false => (
+            format!("{user}_lock"),
+            format!(
+                "    CREATE DATABASE `{locks}`; CREATE USER '{user}_lock'@'{account_host}' IDENTIFIED BY 'THE PASSWORD OF THE JOB'; GRANT ALL ON `{locks}`.* TO '{user}_lock'@'{account_host}';"
+            ),
+            format!(
+                "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions, and create its views and routines anew:\n    \
+                 RENAME USER '{user}'@'{account_host}' TO '{user}'@'{gate}';"
+            ),
+        ),
+    };
+    draft.lock.get_or_insert((
+        url.with_parts(&lock_user, &locks),
+        format!(
+            "Give the lock a database that stays open to the job. As the administrator of {}:\n{preparation}",
+            url.address()
+        ),
+    ));
+    let part = Part {
+        found: format!("{product} at {}, with the database {database}", url.address()),
+        via: format!(
+            "{}={}",
+            draft.unique("DATABASE_URL"),
+            url.for_listener(bind, &user)
+        ),
+        store: url.with_parts(&user, &database),
+        lock_down: format!(
+            "{lock_down}\nOther users keep their access. If another application logs in as {user}, give it a user of its own first.{}",
+            draft.warning_of_one_host()
+        ),
+    };
+    draft.parts.push(part);
+    Ok(())
+}
+
+fn postgres_lock_down(database: &str, user: &str, gate: &str) -> String {
+    let bits = if gate.contains(':') { 128 } else { 32 };
+    format!(
+        "PostgreSQL: put these lines at the top of pg_hba.conf, on each server:\n    \
+         host \"{database}\" \"{user}\" {gate}/{bits} scram-sha-256\n    \
+         host \"{database}\" \"{user}\" all reject\n\
+         Then, as its administrator:\n    \
+         SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}' AND usename = '{user}' AND client_addr <> '{gate}';"
+    )
+}
+
+/// The product, this host's address as the server sees it, and in MySQL the host of the account.
+const OF_POSTGRES: &str = "SELECT concat('PostgreSQL ', split_part(current_setting('server_version'), ' ', 1), '|', host(inet_client_addr()))";
+const OF_MYSQL: &str = "SELECT CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1), '|', \
+    SUBSTRING_INDEX(USER(), '@', -1), '|', SUBSTRING_INDEX(CURRENT_USER(), '@', -1))";

@@ -1,0 +1,101 @@
+//! Requests to an HTTP, WebDAV or S3 store. The first refusal shows which credentials it wants. No redirect is followed.
+
+use std::io;
+
+use aws_sigv4::http_request::SignableBody;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Request, Response};
+
+use super::aws;
+use crate::base::percent::encoded;
+use crate::locks::variable;
+use crate::net::{Stream, ask};
+
+pub(in crate::cli) enum Login {
+    Anonymous,
+    /// The value of the Authorization field.
+    Field(String),
+    S3(aws::Keys),
+}
+
+/// A request without its body and its login.
+#[derive(Clone, Copy)]
+pub(in crate::cli) struct Head<'h> {
+    pub method: &'h str,
+    pub host: &'h str,
+    pub target: &'h str,
+    pub fields: &'h [(&'h str, &'h str)],
+}
+
+impl Login {
+    /// The job's credentials for the store that has sent this refusal. The user and the password are those of the URL.
+    pub fn after(refusal: &Response<Bytes>, user: Option<&str>, password: Option<String>) -> Option<Login> {
+        if s3_code(refusal).is_some() {
+            return aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
+        }
+        let password = password.or_else(|| variable(PASSWORD))?;
+        Some(Login::Field(match user {
+            Some(user) => format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
+            None => format!("Bearer {password}"),
+        }))
+    }
+
+    /// All fields of the request.
+    pub fn fields<'h>(&self, head: Head<'h>, body: SignableBody<'_>) -> io::Result<Vec<(&'h str, String)>> {
+        let given = [("host", head.host)]
+            .into_iter()
+            .chain(head.fields.iter().copied());
+        let own = match self {
+            Login::Anonymous => Vec::new(),
+            Login::Field(value) => vec![("authorization", value.clone())],
+            Login::S3(keys) => keys.fields(head.method, head.host, head.target, head.fields, body)?,
+        };
+        Ok(given
+            .map(|(name, value)| (name, value.to_owned()))
+            .chain(own)
+            .collect())
+    }
+
+    pub async fn ask(&self, stream: Stream, head: Head<'_>, body: &[u8]) -> io::Result<Response<Bytes>> {
+        let mut request = Request::builder().method(head.method).uri(head.target);
+        for (name, value) in self.fields(head, SignableBody::Bytes(body))? {
+            request = request.header(name, value);
+        }
+        let request = request
+            .body(Full::from(body.to_vec()))
+            .map_err(io::Error::other)?;
+        ask(stream, request, ANSWER_BYTES_MAX).await
+    }
+}
+
+/// The target for a decoded path. It is empty for the root.
+pub(in crate::cli) fn target(path: &str) -> String {
+    let segments = path.split('/').filter(|segment| !segment.is_empty());
+    segments
+        .flat_map(|segment| ["/".into(), encoded(segment)])
+        .collect()
+}
+
+pub(in crate::cli) fn is_of_s3(answer: &Response<Bytes>) -> bool {
+    // Other stores have errors of the same form, but other codes.
+    matches!(
+        s3_code(answer),
+        Some("AccessDenied" | "NoSuchKey" | "NoSuchBucket")
+    ) || field(answer, "x-amz-request-id").is_some()
+        || memchr::memmem::find(answer.body(), b"xmlns=\"http://s3.amazonaws.com/").is_some()
+}
+
+/// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
+pub(in crate::cli) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
+    let (_, rest) = std::str::from_utf8(answer.body()).ok()?.split_once("<Code>")?;
+    Some(rest.split_once("</Code>")?.0).filter(|code| code.len() <= 64)
+}
+
+pub(in crate::cli) fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    answer.headers().get(name)?.to_str().ok()
+}
+
+pub(in crate::cli) const PASSWORD: &str = "FENCEGATE_STORE_PASSWORD";
+const ANSWER_BYTES_MAX: usize = 1 << 20;

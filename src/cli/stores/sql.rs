@@ -1,0 +1,150 @@
+//! A session with PostgreSQL or MySQL through a local port, which makes the TLS that the URL asks for.
+
+use std::io::{self, ErrorKind};
+
+use mysql_async::OptsBuilder;
+use mysql_async::prelude::Queryable;
+use tokio_postgres::SimpleQueryMessage;
+
+use crate::base::percent::encoded;
+use crate::clients::{mysql, postgres};
+use crate::hold::{GateUrl, OwnPort, Protocol};
+use crate::locks::StoreUrl;
+use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_OPTION};
+
+pub(in crate::cli) enum Sql {
+    Postgres(postgres::Connection),
+    Mysql(mysql_async::Conn),
+}
+
+/// The user and the password for a database: from the URL, or from where the database's own client finds them.
+pub(in crate::cli) fn account(url: &GateUrl, database: &str) -> io::Result<(String, Option<String>)> {
+    let (login, is_postgres) = (url.login(), url.protocol == Protocol::Postgres);
+    let user = login.user.map(|user| encoded(&user) + "@").unwrap_or_default();
+    let text = format!(
+        "{}://{user}{}/{}",
+        if is_postgres { "postgres" } else { "mysql" },
+        url.address(),
+        encoded(database)
+    );
+    let found = StoreUrl::read(&text, 0).and_then(|url| match is_postgres {
+        true => url.postgres(false, &mut Vec::new()).map(|server| {
+            let password = server
+                .config
+                .get_password()
+                .map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+            (server.config.get_user().map(str::to_owned), password)
+        }),
+        false => url.mysql(false, &mut Vec::new()).map(|options| {
+            (
+                options.user().map(str::to_owned),
+                options.pass().map(str::to_owned),
+            )
+        }),
+    });
+    let (user, password) = found.map_err(io::Error::other)?;
+    Ok((user.unwrap_or_default(), login.password.or(password)))
+}
+
+impl Sql {
+    /// An error has the server's text. Its kind is `PermissionDenied` if only a password or a right is missing.
+    pub async fn open(
+        port: &OwnPort,
+        url: &GateUrl,
+        database: &str,
+        question: Option<&str>,
+    ) -> io::Result<Sql> {
+        let (user, password) = account(url, database)?;
+        let lacks = |places| {
+            io::Error::new(
+                ErrorKind::PermissionDenied,
+                format!("the server wants the password of {user}; put it into {places}"),
+            )
+        };
+        if url.protocol == Protocol::Postgres {
+            let question = question.map(|question| format!(" -c {QUESTION_OPTION}={question}"));
+            let mut config = tokio_postgres::Config::new();
+            config
+                .user(&user)
+                .dbname(database)
+                .options(url.login().options + &question.unwrap_or_default());
+            if let Some(password) = password {
+                config.password(password);
+            }
+            return match postgres::log_in(&config, port.connect().await?).await {
+                Err(error) if postgres::text_of(&error).ends_with("password missing") => {
+                    Err(lacks("PGPASSWORD or ~/.pgpass"))
+                }
+                opened => opened.map(Sql::Postgres).map_err(of_postgres),
+            };
+        }
+        let options = OptsBuilder::default()
+            .ip_or_hostname("127.0.0.1")
+            .tcp_port(port.number)
+            .prefer_socket(false)
+            .user(Some(&user))
+            .pass(password.clone())
+            .db_name(Some(database));
+        let options = question.into_iter().fold(options, |options, question| {
+            options.connect_attribute(QUESTION_ATTRIBUTE, question)
+        });
+        match mysql::log_in(options.into(), None).await {
+            Err(mysql_async::Error::Server(error)) if error.code == LOGIN_DENIED && password.is_none() => {
+                Err(lacks("MYSQL_PWD or ~/.my.cnf"))
+            }
+            opened => opened.map(Sql::Mysql).map_err(of_mysql),
+        }
+    }
+
+    /// Runs one statement, and ends the session. Returns the first value of the result, or an empty text.
+    pub async fn run(self, statement: &str) -> io::Result<String> {
+        let first = match self {
+            Sql::Postgres(mut connection) => {
+                let messages = connection.client.simple_query(statement).await;
+                connection.ends_gracefully = true;
+                messages
+                    .map_err(of_postgres)?
+                    .into_iter()
+                    .find_map(|message| match message {
+                        SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
+                        _ => None,
+                    })
+            }
+            Sql::Mysql(mut connection) => {
+                let row: Result<Option<mysql_async::Row>, _> = connection.query_first(statement).await;
+                let _has_ended_already = connection.disconnect().await;
+                row.map_err(of_mysql)?.and_then(|row| row.get_opt(0)?.ok())
+            }
+        };
+        Ok(first.unwrap_or_default())
+    }
+}
+
+fn of_postgres(error: tokio_postgres::Error) -> io::Error {
+    // insufficient_privilege and invalid_schema_name
+    with_kind(
+        postgres::has_class(&error, &["42501", "3F000"]),
+        postgres::text_of(&error),
+    )
+}
+
+fn of_mysql(error: mysql_async::Error) -> io::Error {
+    match error {
+        mysql_async::Error::Server(error) => with_kind(error.code == COMMAND_DENIED, error.message),
+        other => io::Error::other(other),
+    }
+}
+
+fn with_kind(lacks_right: bool, text: String) -> io::Error {
+    io::Error::new(
+        if lacks_right {
+            ErrorKind::PermissionDenied
+        } else {
+            ErrorKind::Other
+        },
+        text,
+    )
+}
+
+pub(in crate::cli) const LOGIN_DENIED: u16 = 1045;
+pub(in crate::cli) const COMMAND_DENIED: u16 = 1142;

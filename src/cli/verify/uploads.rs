@@ -1,0 +1,207 @@
+//! Checks that the store drops an upload that lacks its last byte. The client breaks off, and so the gate cuts the
+//! upload as it does for a new holder.
+
+use std::io;
+use std::time::Duration;
+
+use aws_sigv4::http_request::SignableBody;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use tokio::time::sleep;
+
+use super::findings::Outcome;
+use super::scratch::{Scratch, host};
+use crate::base::Buf;
+use crate::cli::stores::http::{Head, Login};
+use crate::cli::stores::in_time;
+use crate::hold::{Protocol, Token};
+use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Framing {
+    Length,
+    Chunked,
+    /// S3's own chunks, with a checksum behind them.
+    AwsTrailer,
+    /// The same with a signature in each.
+    AwsSigned,
+}
+
+pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Result<Outcome> {
+    let (place, mut tried) = (scratch.place, Vec::new());
+    if place.protocol() != Protocol::Http {
+        return Ok(Outcome::NotChecked("only HTTP has uploads".into()));
+    }
+    if !place.gates[0].report().is_some_and(|report| report.cuts_uploads) {
+        return Ok(
+            match place
+                .gates
+                .iter()
+                .any(|gate| gate.report().is_some_and(|report| report.cuts_uploads))
+            {
+                true => Outcome::Fails("the gates differ in upstream.commit_point; give all the same".into()),
+                false => Outcome::Ok("with commit_point: first_byte, the gate cuts no upload".into()),
+            },
+        );
+    }
+    let fails = |what: String| {
+        Ok(Outcome::Fails(format!(
+            "the store keeps half an upload: {what}; set commit_point: first_byte in the listener's upstream"
+        )))
+    };
+    for (framing, name, letter) in FRAMINGS {
+        let is_possible = match framing {
+            Framing::Length | Framing::Chunked => true,
+            Framing::AwsTrailer => scratch.is_s3,
+            Framing::AwsSigned => matches!(scratch.login, Login::S3(_)),
+        };
+        if !is_possible {
+            continue;
+        }
+        in_time(upload(scratch, token, framing, letter)).await??;
+        if scratch
+            .read(&place.target())
+            .await?
+            .is_some_and(|content| content == vec![letter; CHUNKS * CHUNK])
+        {
+            if has_effect(scratch, token, framing).await? {
+                return fails(format!("one that was cut ({name}) has changed the file"));
+            }
+            tried.push(name);
+        }
+    }
+    // Some stores replace a file at once, but write a new one in place.
+    scratch.remove(token).await;
+    if !std::mem::replace(&mut scratch.may_exist, true) {
+        if has_effect(scratch, token, Framing::Length).await? {
+            return fails("one that was cut has left a new file".into());
+        }
+        scratch.may_exist = false;
+    }
+    Ok(match tried.is_empty() {
+        true => Outcome::NotChecked("the store takes no upload of 256 KiB".into()),
+        false => Outcome::Ok(format!(
+            "an upload without its last byte has no effect: {}",
+            tried.join(", ")
+        )),
+    })
+}
+
+async fn has_effect(scratch: &mut Scratch<'_>, token: &Token, framing: Framing) -> io::Result<bool> {
+    let target = scratch.place.target();
+    // Without the right to list, S3 refuses the read of a missing file.
+    let before = scratch.read(&target).await.unwrap_or(None);
+    in_time(upload(scratch, token, framing, CUT)).await??;
+    sleep(PAUSE).await;
+    match scratch.read(&target).await {
+        Err(_) if before.is_none() => Ok(false),
+        after => Ok(after? != before),
+    }
+}
+
+/// Uploads a file that has only this byte. With [`CUT`], the upload ends before the last one.
+async fn upload(scratch: &mut Scratch<'_>, token: &Token, framing: Framing, byte: u8) -> io::Result<()> {
+    let gate = &scratch.place.gates[0];
+    let port = token.port(&gate.url)?;
+    let request = request(
+        &scratch.login,
+        (&host(gate, &port), &scratch.place.target()),
+        framing,
+        byte,
+    )?;
+    let len = memchr::memrchr(CUT, &request)
+        .filter(|_| byte == CUT)
+        .unwrap_or(request.len());
+    let (mut stream, mut inbox) = (port.connect().await?, Buf::default());
+    let _may_be_refused_early = stream.write_all(&request[..len]).await;
+    if byte == CUT {
+        sleep(PAUSE).await;
+        let _has_ended_already = stream.end_writes();
+    }
+    while matches!(stream.read(&mut inbox).await, Ok(1..)) {}
+    let head = &inbox.filled()[..find_head_end(inbox.filled(), 0).unwrap_or(0)];
+    if let Ok(answer) = parse_response(head, "PUT", &mut HeaderStorage::new()) {
+        let versions = answer
+            .fields
+            .iter()
+            .filter(|field| field.name.eq_ignore_ascii_case("x-amz-version-id"));
+        scratch
+            .versions
+            .extend(versions.map(|field| String::from_utf8_lossy(field.value).into_owned()));
+    }
+    Ok(())
+}
+
+fn request(login: &Login, (host, target): (&str, &str), framing: Framing, byte: u8) -> io::Result<Vec<u8>> {
+    let content = vec![byte; CHUNKS * CHUNK];
+    let len = content.len().to_string();
+    let of_aws = [
+        ("content-encoding", "aws-chunked"),
+        ("x-amz-decoded-content-length", &*len),
+        ("x-amz-trailer", CHECKSUM),
+    ];
+    // A hash would make the store refuse what it might keep from another client.
+    let (fields, payload): (&[_], _) = match framing {
+        Framing::Length => (&[], "UNSIGNED-PAYLOAD"),
+        Framing::Chunked => (&[("transfer-encoding", "chunked")], "UNSIGNED-PAYLOAD"),
+        Framing::AwsTrailer => (&of_aws, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"),
+        Framing::AwsSigned => (&of_aws[..2], "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"),
+    };
+    let head = Head {
+        method: "PUT",
+        host,
+        target,
+        fields,
+    };
+    let mut fields = login.fields(head, SignableBody::Precomputed(payload.into()))?;
+    let body = match (framing, login) {
+        (Framing::Length, _) => content,
+        (Framing::AwsSigned, Login::S3(keys)) => chunked(&content, keys.chunk_signer(&fields), ""),
+        (Framing::AwsTrailer, _) => {
+            let checksum = BASE64_STANDARD.encode(crc32c::crc32c(&content).to_be_bytes());
+            fields.extend((!matches!(login, Login::S3(_))).then(|| ("x-amz-content-sha256", payload.into())));
+            chunked(&content, |_| String::new(), &format!("{CHECKSUM}:{checksum}\r\n"))
+        }
+        (Framing::Chunked | Framing::AwsSigned, _) => chunked(&content, |_| String::new(), ""),
+    };
+    fields.extend((framing != Framing::Chunked).then(|| ("content-length", body.len().to_string())));
+    let lines: String = fields
+        .iter()
+        .map(|(name, value)| format!("{name}: {value}\r\n"))
+        .collect();
+    Ok([
+        format!("PUT {target} HTTP/1.1\r\n{lines}connection: close\r\n\r\n").into_bytes(),
+        body,
+    ]
+    .concat())
+}
+
+fn chunked(content: &[u8], mut extension: impl FnMut(&[u8]) -> String, trailer: &str) -> Vec<u8> {
+    let mut body = Vec::new();
+    for chunk in content.chunks(CHUNK) {
+        body.extend(
+            [
+                format!("{:x}{}\r\n", chunk.len(), extension(chunk)).as_bytes(),
+                chunk,
+                b"\r\n",
+            ]
+            .concat(),
+        );
+    }
+    body.extend(format!("0{}\r\n{trailer}\r\n", extension(&[])).bytes());
+    body
+}
+
+/// Each has its name, and the byte of its whole upload.
+const FRAMINGS: [(Framing, &str, u8); 4] = [
+    (Framing::Length, "Content-Length", b'a'),
+    (Framing::Chunked, "chunked", b'b'),
+    (Framing::AwsTrailer, "aws-chunked", b'c'),
+    (Framing::AwsSigned, "signed chunks", b'd'),
+];
+/// No framing has this byte.
+const CUT: u8 = b'~';
+const CHUNK: usize = 64 * 1024;
+const CHUNKS: usize = 4;
+const CHECKSUM: &str = "x-amz-checksum-crc32c";
+/// The store's time to take the bytes, and then to act on the cut.
+const PAUSE: Duration = Duration::from_millis(500);

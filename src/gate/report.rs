@@ -1,0 +1,95 @@
+//! Answers the questions of `wire/report.rs` from the claims of a write. No mark is looked at.
+
+use super::{Gate, Protocol};
+use crate::config::Url;
+use crate::decide::proof::{Finding, NoProof};
+use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
+use crate::decide::rules::{Action, Miss, Mode, Rules};
+use crate::wire::report::{Fencing, Proof, Report, Resource, server_id};
+
+/// Whether the token of a write with these claims is compared for all that it changes.
+pub(crate) fn fencing(claims: &Claims) -> Fencing {
+    // A second fence that only observes takes nothing away from one that enforces.
+    let is_enforced = |name: &str| claims.enforced().any(|claim| claim.resource == name);
+    let is_loose =
+        |claim: Merged<'_>| claim.write && claim.mode == Mode::Observe && !is_enforced(claim.resource);
+    if claims.writes_unmatched() {
+        Fencing::Unmatched
+    } else if claims.is_observed() && (claims.verdict() == Verdict::Observe || claims.all().any(is_loose)) {
+        Fencing::Observed
+    } else if claims.is_uncompared() {
+        Fencing::Unread
+    } else {
+        Fencing::Ok
+    }
+}
+
+/// What a finding about the asking client's own session says about the rights for proof. `rights` is the cure.
+pub(crate) fn proof_of(finding: Option<Finding>, works: &str, rights: &str) -> Proof {
+    match finding {
+        Some(Finding::Gone) => Proof::Works(works.into()),
+        Some(Finding::Unprovable(NoProof::Uncovered(why))) => Proof::Unused(why.to_string()),
+        Some(Finding::Unprovable(why)) => Proof::Fails(why.to_string()),
+        Some(Finding::Alive) | None => {
+            Proof::Fails(format!("the gate can't end the job's session; {rights}"))
+        }
+    }
+}
+
+impl<P: Protocol> Gate<P> {
+    /// The report on a question's write. `miss` is called if no rule matches.
+    pub(crate) fn report_on(&self, claims: &Claims, miss: impl FnOnce() -> Miss) -> Report {
+        let rules = P::rules(&self.settings);
+        let resource = |claim: Merged<'_>| Resource {
+            name: claim.resource.to_owned(),
+            lock: rules.former().guards.name_of(claim.resource),
+            passes_without_token: rules
+                .terms()
+                .nth(claim.rule)
+                .is_none_or(|rule| rule.may_pass_without_token()),
+        };
+        let refusal = match claims.verdict() {
+            Verdict::Refuse(objection)
+                if !matches!(objection.fault, Fault::Missing | Fault::Malformed(_)) =>
+            {
+                Some(format!(
+                    "{}: {}",
+                    objection.reason().as_str(),
+                    claims.detail(objection)
+                ))
+            }
+            _ => None,
+        };
+        let miss = claims.rule().is_none().then(miss).unwrap_or_default();
+        let url = &self.listener.upstream.url;
+        let listed = url
+            .several()
+            .map_or_else(|| vec![url.clone()], |several| several.hosts);
+        let servers = listed
+            .into_iter()
+            .chain(self.route().and_then(|route| route.server()));
+        let id = |server: Url| Some(server_id(server.to_string().split_once("://")?.1));
+        Report {
+            fencing: match fencing(claims) {
+                Fencing::Unread => Fencing::Ok,
+                other => other,
+            },
+            refusal,
+            nearest: miss
+                .rule
+                .zip(miss.why)
+                .map(|(rule, why)| format!("The nearest rule, {rule}, {why}")),
+            resources: claims.enforced().map(resource).collect(),
+            has_fences: rules
+                .terms()
+                .any(|rule| (rule.action, rule.mode) == (Action::Fence, Mode::Enforce)),
+            is_standby: !self.current_keeper.get().is_owner(),
+            servers: servers.filter_map(id).collect(),
+            knows_s3: false,
+            cuts_uploads: false,
+            proof: None,
+        }
+    }
+}
+
+pub(crate) const PROOF_IS_OFF: &str = "the listener has upstream.proof: false";

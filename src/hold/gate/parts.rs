@@ -1,0 +1,122 @@
+//! The parts of a URL, for the commands that log in with it, or that print one like it.
+
+use std::io;
+use std::net::SocketAddr;
+
+use super::{GateUrl, Protocol, place};
+use crate::base::percent::{decoded, encoded};
+use crate::base::url::{Host, Parts, is_secret};
+use crate::hold::tls_options::{TlsOptions, setting};
+use crate::locks::variable;
+use crate::net::Stream;
+
+/// The parts are decoded. It has no `Debug`, because that would show the password.
+pub(crate) struct Login {
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    /// The database, or the path without slashes at its ends.
+    pub(crate) place: String,
+    /// PostgreSQL's startup options.
+    pub(crate) options: String,
+}
+
+impl GateUrl {
+    /// `HOST:PORT` of the first host.
+    pub(crate) fn address(&self) -> String {
+        let (name, port) = self.places[0].host_and_port();
+        Host { name, port: None }.address(port)
+    }
+
+    /// The first host as it is written.
+    pub(crate) fn host(&self) -> &str {
+        &self.places[0].host
+    }
+
+    /// The scheme without a driver's name.
+    pub(crate) fn family(&self) -> &str {
+        &self.places[0].scheme
+    }
+
+    pub(crate) async fn connect(&self) -> io::Result<Stream> {
+        self.places[0].connect().await
+    }
+
+    pub(crate) fn has_login(&self) -> bool {
+        !self.login.is_empty()
+    }
+
+    pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> GateUrl {
+        GateUrl {
+            login: format!("{}:{}@", encoded(user), encoded(password.unwrap_or_default())),
+            ..self.clone()
+        }
+    }
+
+    /// A URL for the same hosts and the same TLS. The user and the path may be empty.
+    pub(crate) fn with_parts(&self, user: &str, path: &str) -> String {
+        let login = if user.is_empty() {
+            String::new()
+        } else {
+            encoded(user) + "@"
+        };
+        let mut url = place::origin(&self.places, &login);
+        let path = path.split('/').filter(|segment| !segment.is_empty());
+        let path: String = path.map(|segment| format!("/{}", encoded(segment))).collect();
+        url.insert_str(url.find('?').unwrap_or(url.len()), &path);
+        url
+    }
+
+    /// The application's URL for a listener without TLS. It has no password.
+    pub(crate) fn for_listener(&self, address: SocketAddr, user: &str) -> String {
+        let (path, query) = self.rest.split_once('?').unwrap_or((&self.rest, ""));
+        let is_kept = |option: &&str| {
+            let name = option.split('=').next().unwrap_or_default();
+            self.protocol != Protocol::Http
+                && !name.is_empty()
+                && !is_secret(name)
+                && !TlsOptions::is_for_tls(&setting(option))
+        };
+        let query = query.split('&').filter(is_kept).collect::<Vec<_>>().join("&");
+        // JDBC takes no login before the host.
+        let login = if user.is_empty() || self.scheme.starts_with("jdbc:") {
+            String::new()
+        } else {
+            encoded(user) + "@"
+        };
+        format!("{}://{login}{address}{path}?{query}", self.scheme)
+            .trim_end_matches('?')
+            .to_owned()
+    }
+
+    pub(crate) fn login(&self) -> Login {
+        let parts = Parts {
+            scheme: "",
+            login: &self.login,
+            hosts: "",
+            rest: &self.rest,
+        };
+        let text = |written: &str| {
+            let bytes = decoded(written).unwrap_or_else(|| written.into());
+            (!bytes.is_empty()).then(|| String::from_utf8_lossy(&bytes).into_owned())
+        };
+        let part = |options: &[&str], written: &str, of_libpq: &str| {
+            let option = parts
+                .options()
+                .find(|(name, _)| self.protocol != Protocol::Http && options.contains(name));
+            text(option.map_or(written, |(_, value)| value))
+                .or_else(|| variable(of_libpq).filter(|_| self.protocol == Protocol::Postgres))
+        };
+        let (user, password) = parts.user_and_password();
+        Login {
+            user: part(&["user", "username"], user, "PGUSER"),
+            password: part(&["password"], password, "PGPASSWORD"),
+            place: part(
+                &["dbname", "database", "db"],
+                parts.path().trim_matches('/'),
+                "PGDATABASE",
+            )
+            .unwrap_or_default(),
+            options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
+        }
+    }
+}

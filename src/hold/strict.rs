@@ -1,0 +1,93 @@
+//! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
+//! the rest (`via/protection.rs`).
+
+use futures_util::future::join_all;
+
+use super::gate::{GateUrl, Protocol};
+use super::via::{NoReport, Question, printable};
+use super::{LOST, Plan, Stop};
+
+/// Fails if the job is known to be unprotected.
+pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
+    let stop = |why: &str| Stop::failed(format!("the command was not started, because of --strict: {why}"));
+    if plan.options.strict && plan.gates().next().is_none() {
+        return Err(stop(NO_WAY));
+    }
+    for (label, gate) in plan.gates().filter(|_| plan.options.strict) {
+        if let Some(why) = gap(gate).await.unwrap_or_else(Some) {
+            return Err(stop(&format!("at {label}, {why}")));
+        }
+    }
+    Ok(())
+}
+
+/// A session learns only at its start that it is fenced, and a reload may have changed that.
+pub(super) async fn after_job(plan: &Plan<'_>, code: u8) -> Result<u8, Stop> {
+    for (label, gate) in plan.gates() {
+        if plan.options.strict
+            && code == 0
+            && !matches!(gate.protocol, Protocol::Http | Protocol::Redis)
+            && let Ok(Some(why)) = gap(gate).await
+        {
+            return Err(unprotected(&format!("at {label}, {why}")));
+        }
+    }
+    Ok(code)
+}
+
+pub(super) fn unprotected(why: &str) -> Stop {
+    Stop::new(
+        LOST,
+        format!("the command has reported success, but --strict counts it as unprotected: {why}"),
+    )
+}
+
+/// Why a host of this URL can't protect the job. An error says that none of them is available.
+async fn gap(gate: &GateUrl) -> Result<Option<String>, String> {
+    let login = gate.login();
+    // A path or a key is known only when the job writes it.
+    let (name, is_exact) = match gate.protocol {
+        Protocol::Http => (format!("/{}", gate.resource()), false),
+        Protocol::Redis => ("key".into(), false),
+        Protocol::Postgres | Protocol::Mysql => (
+            login.place.clone(),
+            login.user.is_some() && !login.place.is_empty(),
+        ),
+        Protocol::Tcp => (String::new(), true),
+    };
+    let question = Question {
+        name: &name,
+        deletes: false,
+        host: None,
+    };
+    let hosts = gate.for_each_host();
+    let mut unavailable = Vec::new();
+    for answer in join_all(hosts.iter().map(|host| question.ask(host))).await {
+        let why = match answer {
+            Ok(report) if is_exact && let Some(why) = report.fencing.gap() => {
+                let nearest = report.nearest.map(|rule| format!(". {}", printable(&rule)));
+                format!(
+                    "the gate lets the session pass without a fence: {why}{}",
+                    nearest.unwrap_or_default()
+                )
+            }
+            Ok(report) if !report.has_fences => {
+                "no rule of the gate enforces a fence; remove mode: observe, or add a rule".into()
+            }
+            Ok(_) => continue,
+            Err(NoReport::Unavailable(why)) => {
+                unavailable.push(printable(&why));
+                continue;
+            }
+            Err(no_gate) => no_gate.to_string(),
+        };
+        return Ok(Some(why));
+    }
+    match unavailable.len() == hosts.len() {
+        true => Err(unavailable.join("; ")),
+        false => Ok(None),
+    }
+}
+
+pub(super) const NO_WAY: &str =
+    "the job has no way to a gate, so nothing stops its late writes; add --via NAME=URL or --catch";

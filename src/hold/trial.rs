@@ -1,0 +1,127 @@
+//! The parts of `hold` for `fencegate verify`: the gates that its arguments name, and two tokens of the real lock.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+
+use super::gate::GateUrl;
+use super::presented::{Held, Presented};
+use super::signals::Signals;
+use super::term::Term;
+use super::via::{OwnPort, claim_over_tcp};
+use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
+use crate::wire::destination::Answer;
+
+/// The checked arguments.
+pub(crate) struct Trial<'o> {
+    plan: Plan<'o>,
+    /// The names that the gate gets.
+    pub(crate) lock_names: Vec<String>,
+    /// False for an election or a barrier. Others decide there when the number grows.
+    pub(crate) has_tokens: bool,
+}
+
+/// What one holder of the lock presents.
+pub(crate) struct Token {
+    term: Arc<Term>,
+    header: String,
+}
+
+impl Trial<'_> {
+    pub(crate) fn new(options: &Options) -> Result<Trial<'_>, String> {
+        say::begin(&options.locks);
+        let plan = Plan::new(options)?;
+        let (lock_names, has_tokens) = match &options.identity {
+            Some(pattern) => (
+                choice::follow(options, pattern)
+                    .map_err(say::hidden)?
+                    .0
+                    .name
+                    .into_iter()
+                    .collect(),
+                false,
+            ),
+            None => {
+                let (locks, _told_later) = choice::open(options).map_err(say::hidden)?;
+                let has_tokens = options.parties.is_none() && !locks.iter().any(|lock| lock.is_command());
+                (
+                    locks.into_iter().filter_map(|lock| lock.name).collect(),
+                    has_tokens,
+                )
+            }
+        };
+        Ok(Trial {
+            plan,
+            lock_names,
+            has_tokens,
+        })
+    }
+
+    /// The gates of `--via` and `--catch`. The latter come with the name that the job has for the store.
+    pub(crate) fn gates(&self) -> impl Iterator<Item = (&GateUrl, Option<String>)> {
+        let vias = self.plan.vias.iter().map(|via| (&via.gate, None));
+        vias.chain(
+            self.plan
+                .catches
+                .iter()
+                .map(|catch| (&catch.gate, Some(catch.addresses[0].to_string()))),
+        )
+    }
+
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &GateUrl> {
+        self.plan.claims.iter().map(|claim| &claim.gate)
+    }
+
+    /// Takes the lock twice, and runs `work` with both tokens while it has the second. `work` must poll its last
+    /// argument, which renews the lock, and which ends at a signal or when the lock is lost.
+    ///
+    /// # Errors
+    /// The exit code that `hold` would have, and the reason.
+    pub(crate) async fn with_two_tokens(
+        &self,
+        work: impl AsyncFnOnce([Token; 2], LocalBoxFuture<'_, ()>),
+    ) -> Result<(), (u8, String)> {
+        let options = self.plan.options;
+        let token = |held: &[Held]| Token {
+            term: Arc::new(Term::of(Presented::new(held, options), &options.command[0])),
+            header: options.header.clone(),
+        };
+        let taking = async {
+            let signals = &mut Signals::new().map_err(|error| Stop::failed(error.to_string()))?;
+            let first = under_locks(&self.plan, signals, async |_, held, _| Ok(token(held))).await?;
+            under_locks(&self.plan, signals, async |mut renewals, held, signals| {
+                let mut outcome = Ok(());
+                let interrupted = async {
+                    outcome = Err(tokio::select! {
+                        loss = renewals.loss() => Stop::new(LOST, loss.to_string()),
+                        signal = signals.ending() => Stop::by_signal(signal, "before the last check"),
+                    });
+                };
+                work([first, token(held)], interrupted.boxed_local()).await;
+                outcome
+            })
+            .await
+        };
+        let ended = taking.await;
+        say::finish();
+        ended.map_err(|stop| (stop.exit_code, say::hidden(stop.message)))
+    }
+}
+
+impl Token {
+    /// The number, or the list of numbers.
+    pub(crate) fn shown(&self) -> &str {
+        self.term.mark()
+    }
+
+    /// A port that adds this token, as that of `--via` does.
+    pub(crate) fn port(&self, gate: &GateUrl) -> io::Result<OwnPort> {
+        OwnPort::open(gate, &self.term, &self.header)
+    }
+
+    pub(crate) async fn claim_over_tcp(&self, gate: &GateUrl) -> io::Result<Answer> {
+        claim_over_tcp(gate, self.term.presented().expect("the lock was taken")).await
+    }
+}

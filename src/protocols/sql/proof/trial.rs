@@ -1,0 +1,63 @@
+//! Tries the rights for proof, for `fencegate verify`: the gate ends the session that asks, as it would end a lost one.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered, identify};
+use crate::decide::proof::{Case, Finding, Session};
+use crate::gate::report::{PROOF_IS_OFF, proof_of};
+use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::link::End;
+use crate::wire::report::Proof;
+
+/// The text of the report for a client that has just logged in. Its session is of no use afterwards.
+pub(crate) async fn try_rights<D: SessionQueries>(
+    holder: &mut Holder<'_, D>,
+    conn: &mut impl SqlConnection,
+    obstacle: Option<&str>,
+) -> Result<String, End> {
+    identify(holder, conn, obstacle).await?;
+    let mut report = holder.report_for(&holder.login().user);
+    report.proof = Some(match (&holder.proof_state.own, holder.gap()) {
+        (None, _) => Proof::Unused(PROOF_IS_OFF.into()),
+        (Some(Err(why)), _) if why.contains(POOLER) => Proof::Unused(why.to_string()),
+        (Some(Err(why)), _) => Proof::Fails(format!("the job's user can't tell who its session is: {why}")),
+        (_, Some(why)) => Proof::Unused(why.to_string()),
+        _ if D::has_user(&holder.gate().settings.options) => by_own_user(holder).await,
+        (Some(Ok(own)), _) => {
+            holder
+                .in_time(async { Ok(by_client::<D>(conn, own).await) })
+                .await?
+        }
+    });
+    Ok(report.text())
+}
+
+async fn by_own_user<D: SessionQueries>(holder: &Holder<'_, D>) -> Proof {
+    let cases = [Case::unregistered(Session {
+        upstream: holder.gate().listener.upstream.to_string(),
+        identity: holder.identity(),
+    })];
+    let mut finding = D::prove(holder.gate(), &cases).await.pop();
+    // A session needs a moment to end.
+    for pause in [20, 100, 500, 2000] {
+        if finding == Some(Finding::Alive) {
+            sleep(Duration::from_millis(pause)).await;
+            finding = D::prove(holder.gate(), &cases).await.pop();
+        }
+    }
+    proof_of(
+        finding,
+        "upstream.username has ended a session of the job's user",
+        D::RIGHTS,
+    )
+}
+
+async fn by_client<D: SessionQueries>(conn: &mut impl SqlConnection, own: &Identity) -> Proof {
+    let is_ended = matches!(D::end(conn, &[own]).await, Err(Unanswered::Broken(_)))
+        || conn.ask("SELECT 1").await.is_err();
+    let works =
+        "the job's user may end its own sessions. That is enough while all holders log in as this user";
+    proof_of(is_ended.then_some(Finding::Gone), works, D::RIGHTS)
+}
