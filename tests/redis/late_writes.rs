@@ -70,6 +70,31 @@ fn each_refusal_says_what_it_is_and_leaves_the_connection_usable() {
 }
 
 #[test]
+fn a_refusal_names_the_key_that_has_caused_it_and_no_value() {
+    let locked = r#"      - { name: locked, match: { keys: "locked:*" }, action: deny }"#;
+    let (_server, gate) = start_with(setup(&format!("{RULES}{locked}\n")));
+    let mut client = Client::of(gate.port);
+    let (long, cut) = ("k".repeat(9000), "k".repeat(200) + "...");
+    for (key, reason, shown) in [
+        (&b"other"[..], "unmatched write", "other"),
+        (b"locked:1", "not allowed", "locked:1"),
+        (b"orders:1:paid", "missing token", "orders:1:paid"),
+        (b"a\r\n\"\x1b\xff", "unmatched write", r#"a\r\n\"\x1b\xff"#),
+        (long.as_bytes(), "unmatched write", &cut),
+    ] {
+        client.send_bytes(&written(&[b"MSET", b"free:1", b"hunter2", key, b"hunter2"]));
+        let reply = client.reply();
+        assert!(reply.starts_with(&format!("-FENCED {reason}")), "{reply}");
+        assert!(
+            reply.ends_with(&format!("; refused: MSET \"{shown}\"")),
+            "{reply}"
+        );
+    }
+    gate.wait_for_log("orders:1:paid");
+    assert!(!gate.log().contains("hunter2"));
+}
+
+#[test]
 fn a_malformed_token_takes_the_one_before_away() {
     let (_server, gate) = start();
     let mut client = Client::holder(&gate, 5);

@@ -14,6 +14,7 @@ mod lock_names;
 mod pipelines;
 mod plain;
 mod proof;
+mod queues;
 mod random_holders;
 mod several_rules;
 mod transactions;

@@ -19,7 +19,7 @@ pub struct ErrorReply {
     pub rule: Option<usize>,
     /// The command's name, if it is known.
     pub command: Option<String>,
-    /// The start of the command's first key, if it is known.
+    /// The start of the refused key, if it is known.
     pub key: Option<Box<str>>,
     /// The command would have changed the refusal's resource.
     pub write: bool,
@@ -54,12 +54,30 @@ impl ErrorReply {
         self
     }
 
-    /// Adds the command's first key.
+    /// Adds the refused key. If the rules object to it, the text names it too, with the command.
     #[must_use]
     pub fn for_key(mut self, key: Option<&[u8]>) -> ErrorReply {
         // One byte more than is shown, so that a longer key gets its `…`.
         let start = key.map(|key| &key[..key.len().min(TEXT_BYTES_MAX + 1)]);
         self.key = start.map(|start| String::from_utf8_lossy(start).into());
+        let is_by_rules = matches!(
+            self.refusal.reason,
+            Reason::UnmatchedWrite
+                | Reason::NotAllowed
+                | Reason::MissingToken
+                | Reason::MalformedToken
+                | Reason::WrongLock
+        );
+        if let (true, Some(command), Some(key)) = (is_by_rules, &self.command, key) {
+            let mut escaped = key.escape_ascii().map(char::from);
+            let shown: String = escaped.by_ref().take(NAME_CHARS_MAX).collect();
+            let more = escaped.next().map_or("", |_| "...");
+            let _ = write!(
+                self.refusal.detail,
+                "; refused: {} \"{shown}{more}\"",
+                command.escape_debug()
+            );
+        }
         self
     }
 

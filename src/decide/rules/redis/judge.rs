@@ -4,7 +4,7 @@ use super::identity::{Identity, Presented};
 use super::keys::Captured;
 use super::notes::{Claimed, Notes, Verdict};
 use super::{RedisRule, RedisRules};
-use crate::base::{Labels, TokenFormat};
+use crate::base::{Labels, Reason, TokenFormat};
 use crate::decide::rules::index::{Field, Seen};
 use crate::decide::rules::sent::malformed;
 use crate::decide::rules::verdict::Extracted;
@@ -68,6 +68,27 @@ impl RedisRules {
         if !self.former.is_empty() {
             self.add_former_names(act, keys, notes);
         }
+    }
+
+    /// The key that has caused a refusal with this reason, rule and resource. Failing that, the first key.
+    pub(crate) fn refused_key<'k>(
+        &self,
+        act: &Act<'_>,
+        mut keys: impl Iterator<Item = Key<'k>> + Clone,
+        (reason, rule, resource): (Reason, Option<usize>, Option<&str>),
+    ) -> Option<&'k [u8]> {
+        let mut notes = Notes::default();
+        let cause = keys.clone().find(|key| {
+            self.extract(act, std::iter::once(*key), &mut notes);
+            match resource {
+                Some(resource) => notes.claims.all().any(|claim| claim.resource == resource),
+                None => notes
+                    .claims
+                    .objection()
+                    .is_some_and(|own| (own.reason(), own.rule) == (reason, rule)),
+            }
+        });
+        cause.or_else(|| keys.next()).map(|key| key.name)
     }
 
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.

@@ -13,6 +13,7 @@ use super::background::is_built_in;
 use super::client::Transaction;
 use super::commands::{Decision, NotSent};
 use super::pending::ReplyKind;
+use super::pop::Pop;
 use super::resource::{Resource, Resources, asks, error_reply};
 use super::wait::WakeOn;
 use super::{RULES_CHANGED, Session};
@@ -98,7 +99,14 @@ impl<'a> Session<'a> {
         {
             self.need_place().await?;
         }
+        let is_pop = may_block && is_whole && self.notes.claims.writes_without_token();
+        self.pop = is_pop.then(|| Pop::of(name, words)).flatten();
         let compared = self.carry_out_verdict(name, write, behind).await;
+        if let Err(not_sent) = &compared
+            && Box::pin(self.pop_waits_on(not_sent)).await?
+        {
+            return Ok(Decision::Again);
+        }
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
             self.note_observed(name);
         }
@@ -108,7 +116,19 @@ impl<'a> Session<'a> {
                 if (error.refusal.reason, scope) == (Reason::MissingToken, Some(Scope::Transaction)) {
                     error.refusal.detail = NEEDS_FENCE.into();
                 }
-                let key = keys.of(words, write).next().map(|key| key.name);
+                let act = Act {
+                    name,
+                    write,
+                    undeclared,
+                    identity: &self.profile.identity,
+                    from: self.peer.sender(),
+                };
+                let refused = (
+                    error.refusal.reason,
+                    error.rule,
+                    error.refusal.resource.as_deref(),
+                );
+                let key = rules.refused_key(&act, keys.of(words, write), refused);
                 error.for_command(name).for_key(key).into()
             }
             not_sent => not_sent,
@@ -158,7 +178,9 @@ impl<'a> Session<'a> {
             Verdict::Compare => {
                 let resources = Resource::all_of(claims);
                 if self.profile.transaction.is_none() {
-                    return self.admit(resources, write, claims.drain_timeout(), behind).await;
+                    let time_left = self.pop.as_ref().and_then(Pop::time_left);
+                    let patience = claims.drain_timeout().min(time_left.unwrap_or(Duration::MAX));
+                    return self.admit(resources, write, patience, behind).await;
                 }
                 if let Some(refused) = self.keeper.look(&asks(&resources)) {
                     return Err(self.not_admitted(refused, &resources).into());
@@ -352,7 +374,7 @@ impl<'a> Session<'a> {
 fn objected(objection: Objection, claims: &Claims, command: &str) -> ErrorReply {
     let mut refusal = Refusal::objected(objection, claims);
     if refusal.resource.is_none() {
-        refusal.detail = format!("{command}: {}", refusal.detail);
+        refusal.detail = format!("{}: {}", command.escape_debug(), refusal.detail);
     }
     ErrorReply::by(objection.rule, refusal)
 }

@@ -25,6 +25,8 @@ pub(super) enum Decision<'a> {
     Answer(Vec<u8>),
     /// Nothing: it has no reply.
     Done,
+    /// It is a blocking pop that waits on, and is decided again.
+    Again,
 }
 
 /// Why a command is not sent, or not yet.
@@ -112,6 +114,7 @@ impl<'a> Session<'a> {
         let words = command.words();
         let decided = self.decide(&words, command.count(), command.behind()).await;
         drop(words);
+        let comes_again = matches!(decided, Ok(Decision::Again));
         let disposition = match decided {
             Ok(decision) => self.carry_out(decision, &command),
             Err(not_sent) => self.hold_back(not_sent, &command)?,
@@ -120,6 +123,9 @@ impl<'a> Session<'a> {
             self.notes = Notes::default();
         }
         self.client.input.take_back(command, disposition);
+        if comes_again {
+            self.resume_pop();
+        }
         if disposition == Disposition::Postponed {
             self.ask_for_auth().await?;
         }
@@ -240,7 +246,7 @@ impl<'a> Session<'a> {
                 self.answer(answer);
                 return Disposition::Answered;
             }
-            Decision::Done => return Disposition::Answered,
+            Decision::Done | Decision::Again => return Disposition::Answered,
         };
         let muted = self.profile.mutes(&kind);
         // The reply to the PING shows that all confirmations have come.

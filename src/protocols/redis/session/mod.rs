@@ -6,7 +6,7 @@
 //! reply, and `cut.rs` takes back a command that may not be sent any more. `fast_path.rs` does all of that in
 //! one step for the usual commands, and `steady.rs` is the loop around that step. `ahead.rs` starts the
 //! raises of a pipeline together. `room.rs` lets a new holder in while all connections are in use.
-//! `record.rs` records the connection before its first fenced write.
+//! `record.rs` records the connection before its first fenced write. `pop.rs` keeps the workers of queues waiting.
 
 mod admit;
 mod ahead;
@@ -20,6 +20,7 @@ mod fast_path;
 mod fence;
 mod login;
 mod pending;
+mod pop;
 mod record;
 mod replies;
 mod report;
@@ -39,6 +40,7 @@ use std::time::Instant;
 use self::ahead::RaisedAhead;
 use self::client::{Client, Profile, Progress};
 use self::pending::{PendingReplies, PendingReply, ReplyKind};
+use self::pop::Pop;
 use self::record::Record;
 pub use self::resource::Resource;
 use self::room::Room;
@@ -90,6 +92,8 @@ pub struct Session<'a> {
     writes_by_lock: bool,
     /// The last blocking command may belong to a module that goes on with it after `CLIENT UNBLOCK`.
     blocks_in_module: bool,
+    /// The last blocking command, if it writes without a token.
+    pop: Option<Pop>,
 }
 
 /// The parts of a session that stay when there is a new configuration.
@@ -170,6 +174,7 @@ impl<'a> Session<'a> {
             writes_without_token: false,
             writes_by_lock: false,
             blocks_in_module: false,
+            pop: None,
         }
     }
 
@@ -238,6 +243,8 @@ impl<'a> Session<'a> {
             let took_commands = !waits && self.take_commands().await?;
             if self.pending.is_unblocking() {
                 self.unblock().await?;
+            } else if self.server.is_paused {
+                Box::pin(self.admit_again()).await?;
             } else if !(took_commands || relayed && self.may_go_on()) {
                 match self.is_steady() {
                     true => self.serve_steady().await?,

@@ -196,6 +196,16 @@ impl<'a> PendingReplies<'a> {
         len
     }
 
+    /// Gives the first request that was not sent whole another flight.
+    pub fn renew_next(&mut self, mut flight: Flight<'a>) {
+        if let Some(index) = self.next_unsent_index() {
+            if matches!(self.row[index].kind, ReplyKind::Blocking { .. }) {
+                flight.count_as(Work::IdleWrite);
+            }
+            self.row[index].request.flight = flight;
+        }
+    }
+
     /// Drops the first entry whose request was not sent whole, and all entries behind it. Returns the first
     /// one.
     pub fn drop_unsent(&mut self) -> Option<PendingReply<'a>> {
@@ -349,9 +359,11 @@ impl<'a> PendingReplies<'a> {
 
     /// Watches the fences for which this client may delay a raise: those of a command that can still be cut,
     /// or else of one that blocks. If the client takes no replies, also those of the commands that were sent,
-    /// once for each resource.
-    pub fn watches(&self, takes_replies: bool) -> SmallVec<[Watch<'a>; 1]> {
-        let next = self.next_unsent().filter(|reply| reply.is_fenced_write());
+    /// once for each resource. With `is_paused`, the next command has been cut already.
+    pub fn watches(&self, takes_replies: bool, is_paused: bool) -> SmallVec<[Watch<'a>; 1]> {
+        let next = self
+            .next_unsent()
+            .filter(|reply| reply.is_fenced_write() && !is_paused);
         let blocked = || {
             self.first()
                 .filter(|reply| self.is_blocked() && reply.is_fenced_write())

@@ -63,6 +63,11 @@ impl Resource {
         self.token.is_some()
     }
 
+    /// Whether its rule lets the command pass whatever the mark is.
+    pub fn needs_no_token(&self) -> bool {
+        self.token.is_none() && self.missing == Missing::Pass
+    }
+
     /// The question to its fence.
     pub fn ask(&self) -> Ask<'_> {
         let name = std::str::from_utf8(&self.name).expect("it was copied from a str");

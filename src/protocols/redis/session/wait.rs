@@ -128,7 +128,11 @@ impl Session<'_> {
             if !self.pending.awaits_server() {
                 return Ok(());
             }
-            self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
+            if self.server.is_paused {
+                Box::pin(self.admit_again()).await?;
+            } else {
+                self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
+            }
         }
     }
 
@@ -144,7 +148,7 @@ impl Session<'_> {
         let spare_until = self.room.spare_until();
         let deadline = reply_deadline.into_iter().chain(until).chain(spare_until).min();
         let takes_replies = self.client.takes_replies();
-        let mut watches = self.pending.watches(takes_replies);
+        let mut watches = self.pending.watches(takes_replies, self.server.is_paused);
         let reads = wake_on == WakeOn::Input && !self.is_ending;
         let (mut is_shut, mut has_left) = (false, false);
         let woken = {
@@ -211,7 +215,7 @@ impl Session<'_> {
     pub(super) fn reply_deadline(&self) -> Option<Instant> {
         let first = self.pending.first()?;
         let since = match (first.sent, &first.kind) {
-            (None, _) if self.server.has_requests() => self.server.taken_at?,
+            (None, _) if self.server.has_requests() && !self.server.is_paused => self.server.taken_at?,
             // The rest of the command has to come from the client first.
             (None, _) => return None,
             (Some(_), ReplyKind::Blocking { unblocking }) => (*unblocking)?,

@@ -294,6 +294,15 @@ impl Input {
         Ok((&self.bytes.filled()[..passed.len], passed.ends))
     }
 
+    /// Puts a command in front of those that have not been taken yet.
+    pub fn put_first(&mut self, command: &[u8]) {
+        debug_assert!(!self.is_deciding && self.progress == Progress::Commands);
+        let all = [command, self.bytes.filled()].concat();
+        self.bytes.clear();
+        self.bytes.end().extend_from_slice(&all);
+        (self.parser, self.needs_more) = (Requests::default(), false);
+    }
+
     /// The rest of the large command is discarded as it comes.
     pub fn skip_rest(&mut self) {
         debug_assert_eq!(self.progress, Progress::Streaming);

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use crate::decide::rules::redis::Change;
 use crate::gate::upstream::QueuedRequest;
-use crate::marks::keeper::{Lost, Recorded};
+use crate::marks::keeper::{Cut, Lost, Recorded};
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::protocols::redis::session::resource::Resources;
+use crate::protocols::redis::session::resource::{Resource, Resources};
 use crate::protocols::redis::{Gate, User};
 use crate::wire::resp::addresses::{Awaited, Listing};
 
@@ -152,6 +152,16 @@ impl PendingReply<'_> {
         match session {
             Some(session) => self.request.flight.lose_in(session, &lost),
             None => self.request.flight.lose_known(&lost),
+        }
+    }
+
+    /// Whether the same command may be admitted again after this cut.
+    pub fn may_pass_after(&self, cut: Cut) -> bool {
+        match cut {
+            Cut::Fenced { index } => self.resources.get(index).is_some_and(Resource::needs_no_token),
+            // A token would raise the mark that an operator has just lowered.
+            Cut::Reset => !self.resources.iter().any(Resource::has_token),
+            Cut::Stale { .. } | Cut::NotOwner => false,
         }
     }
 

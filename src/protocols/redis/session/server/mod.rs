@@ -31,6 +31,8 @@ pub struct Server {
     outbox: Buf,
     /// No request can be queued any more.
     has_ended: bool,
+    /// Nothing is sent, because the next request has to be admitted again.
+    pub is_paused: bool,
     parser: Replies,
     extractor: Extractor,
     /// The recipient of the reply that is being read.
@@ -183,7 +185,10 @@ impl Server {
         &mut self,
         unsent: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
     ) -> Option<Sent> {
-        let conn = self.conn.as_mut().filter(|_| !self.outbox.is_empty())?;
+        let conn = self
+            .conn
+            .as_mut()
+            .filter(|_| !self.outbox.is_empty() && !self.is_paused)?;
         let sent = conn.send_queued(unsent, &mut self.outbox);
         self.outbox.release_unless_grown();
         Some(sent)
@@ -316,7 +321,7 @@ impl Server {
     /// task is woken once that changes.
     pub fn is_ready(&self, reads: bool, cx: &mut Context<'_>) -> bool {
         self.conn.as_ref().map(Conn::stream).is_some_and(|stream| {
-            (!self.outbox.is_empty() && stream.poll_write_ready(cx).is_ready())
+            (!self.outbox.is_empty() && !self.is_paused && stream.poll_write_ready(cx).is_ready())
                 || (reads && stream.poll_read_ready(cx).is_ready())
         })
     }
