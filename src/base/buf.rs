@@ -34,6 +34,11 @@ impl Buf {
         &self.data[self.start..]
     }
 
+    /// The same bytes, to change them in place.
+    pub(crate) fn filled_mut(&mut self) -> &mut [u8] {
+        &mut self.data[self.start..]
+    }
+
     /// The number of these bytes.
     #[must_use]
     pub fn len(&self) -> usize {

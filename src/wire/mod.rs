@@ -9,6 +9,7 @@ pub mod delete_objects;
 pub(crate) mod destination;
 pub mod http1;
 pub mod mysql;
+mod outline;
 pub mod postgres;
 pub mod preface;
 pub mod proxy;

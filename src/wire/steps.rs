@@ -110,6 +110,8 @@ pub(crate) enum Kind {
     /// MySQL's `@name`.
     Variable,
     Sign,
+    /// A string of which only the start is kept.
+    LongText,
     /// Its value is not known exactly.
     Odd,
 }
@@ -181,6 +183,28 @@ pub(super) fn each_statement(
     None
 }
 
+/// The text with spaces in place of each *guard*: words in a token's statement that make a server refuse it, so that
+/// it fails without a gate. `guard_len` gets the lexemes from the one before a possible guard on, and counts those of
+/// the guard. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
+pub(super) fn blank_guards(
+    sql: &[u8],
+    mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
+    guard_len: impl Fn(&[Item]) -> Option<usize>,
+    work_len: impl FnOnce(&[u8]) -> usize,
+) -> Option<Vec<u8>> {
+    let mut rest = sql;
+    let lexemes = std::iter::from_fn(|| Some((next(&mut rest)?, sql.len() - rest.len())));
+    let (items, ends): (Vec<_>, Vec<_>) = lexemes.take(ITEMS_MAX).unzip();
+    let (mut plain, mut last_end) = (sql.to_vec(), None);
+    for at in 0..items.len() {
+        if let Some(len) = guard_len(&items[at..]) {
+            plain[ends[at]..ends[at + len]].fill(b' ');
+            last_end = Some(ends[at + len]);
+        }
+    }
+    (last_end? + work_len(&plain) <= sql.len()).then_some(plain)
+}
+
 /// Whole statements that need no token.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Listed(Vec<Vec<Item>>);
@@ -207,8 +231,11 @@ impl Listed {
     /// A parameter in a listed statement stands for any string, number or parameter.
     pub(super) fn has(&self, items: &[Item]) -> bool {
         let fits = |(listed, item): (&Item, &Item)| match listed.kind {
-            Kind::Parameter => matches!(item.kind, Kind::Text | Kind::Number | Kind::Parameter),
-            kind => listed == item && kind != Kind::Odd,
+            Kind::Parameter => matches!(
+                item.kind,
+                Kind::Text | Kind::LongText | Kind::Number | Kind::Parameter
+            ),
+            kind => listed == item && !matches!(kind, Kind::LongText | Kind::Odd),
         };
         let items = without_alias(items);
         let mut all = self.0.iter();

@@ -1,4 +1,4 @@
-//! Runs the suite in `tests/pools`: the recipes of `docs/pools.md`, and a bank on each store.
+//! Runs the suite in `tests/pools`: the recipes of `docs/pools.md`, a bank on each store, drivers and queues.
 
 use std::process::Command;
 
@@ -10,10 +10,22 @@ const SKIPPED: i32 = 77;
 
 #[test]
 fn services_keep_their_pools_and_lose_no_update_when_workers_pause() {
+    run_suite(&[]);
+}
+
+#[test]
+#[ignore = "needs Go and Maven, and installs further drivers"]
+fn further_drivers_need_no_list_of_their_own_queries() {
+    run_suite(&["drivers"]);
+}
+
+fn run_suite(names: &[&str]) {
     let mut suite = Command::new(python());
     suite
         .arg("-B")
         .arg(pages::at("tests/pools/run.py"))
+        .args(names)
+        .env("CLUSTERS_PROGRAMS", env!("CARGO_TARGET_TMPDIR"))
         .env("FENCEGATE_BIN", gate::program())
         .env("POOLS_PROGRAMS", env!("CARGO_TARGET_TMPDIR"));
     let printed = run(&mut suite);

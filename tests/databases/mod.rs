@@ -35,6 +35,7 @@ mod postgres;
 mod programs;
 mod proof;
 mod random_holders;
+mod refused_statements;
 mod rules;
 mod set_mysql;
 mod set_postgres;

@@ -242,10 +242,10 @@ fn mistakes_in_the_configuration_are_named() {
 
 #[test]
 fn rule_for_transactions_is_checked_and_explained() {
-    let documented = blocks(&page("docs/transactions.md")).remove(0).text;
+    let documented = blocks(&page("docs/pools.md")).remove(0).text;
     let told = run(
         &documented,
-        "explain --listener shop --resource order/7 --token 34 user=app",
+        "explain --listener mysql --resource order/7 --token 34 user=app",
     )
     .unwrap();
     assert!(

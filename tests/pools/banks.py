@@ -41,10 +41,11 @@ def run(site, recipe, port, payments, is_fenced):
     """Returns the amount that each account lacks, and how the payments have ended."""
     accounts = list(site.new_orders(recipe.store, 100))
     module = recipe.file.removesuffix(".py")
-    if recipe.store == "redis" and not is_fenced:
-        # Redis itself doesn't know FENCE.
+    if not is_fenced:
+        # The recipes themselves fail without a gate.
         text = (site.folder / recipe.file).read_text().replace('"FENCE"', '"ECHO"')
-        module = "without_fence"
+        text = text.replace("fencegate.set_config", "set_config").replace("fencegate = ON, ", "")
+        module = f"without_fence_{recipe.store}"
         (site.folder / f"{module}.py").write_text(text.replace(str(site.ports[servers.GATE_PORTS["redis"]]), str(port)))
     plan = {"module": module, "port": port, "accounts": accounts, "points": page.points(recipe.file)}
     plan |= {"payments": payments, "seed": SEED, "is_fenced": is_fenced}

@@ -9,6 +9,7 @@ The answers are `paused`, `done`, `refused` for the error that the page document
 """
 
 import os
+import re
 import subprocess
 import sys
 import time
@@ -48,6 +49,23 @@ RECIPES = {
     # The driver then sends nothing between two transactions that it can leave out.
     "hikari-no-autocommit": Recipe("mysql", "Orders.java", "JDBC with MariaDB", "jdbc:mariadb", "no-autocommit"),
 }
+# One for each statement of the page.
+WITHOUT_GATE = ["sqlalchemy-psycopg", "sqlalchemy-pymysql", "django-postgres", "django-mysql", "redis-py"]
+WITHOUT_GATE += ["pg", "mysql2", "ioredis", "hikari-postgres", "hikari-mariadb"]
+
+
+def check_needs_gate(site, recipe):
+    """At the store's own address, the recipe fails and writes nothing."""
+    site.need("redis", recipe.store, *["zookeeper"] * recipe.file.endswith(".java"))
+    [order] = site.new_orders(recipe.store, 1)
+    if recipe.store == "redis":
+        text = (site.folder / recipe.file).read_text()
+        recipe = recipe._replace(file=f"direct_{recipe.file}")
+        (site.folder / recipe.file).write_text(text.replace(str(site.ports[6380]), str(site.ports[6379])))
+    with ExitStack() as stack:
+        workers = Workers(stack, site, recipe, servers.STORE_PORTS)
+        workers.expect(f"a {order} 1 never", "failed: .*(fencegate|unknown command 'FENCE'|EXECABORT).*")
+    assert site.paid(recipe.store, [order]) == [0]
 
 
 def check(site, recipe):
@@ -64,7 +82,7 @@ def check(site, recipe):
             workers.expect(f"a {order} 1 {point}", "paused")
             end_lease(order)
             workers.expect(f"b {order} 10 never", "done")
-            workers.expect("resume", "NOTHELD" if point == "locked" else "refused")
+            workers.expect("resume", ".*NOTHELD.*" if point == "locked" else "refused")
             assert site.paid(recipe.store, [order]) == [10], f"the worker that paused at `{point}` has written"
             workers.expect(f"a {order} 100 never", "done")
             assert site.paid(recipe.store, [order]) == [110], f"the second try after `{point}` is lost"
@@ -75,9 +93,9 @@ def check(site, recipe):
 
 
 class Workers:
-    def __init__(self, stack, site, recipe):
+    def __init__(self, stack, site, recipe, ports=servers.GATE_PORTS):
         self.site, self.store = site, recipe.store
-        self.port = site.ports[servers.GATE_PORTS[recipe.store]]
+        self.port = site.ports[ports[recipe.store]]
         variables = environment(site, recipe.scheme, self.port, recipe.client)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.process = servers.start(stack, [*command(site, recipe), recipe.variant], cwd=site.folder, env=variables, **pipes)
@@ -89,7 +107,7 @@ class Workers:
         try:
             answer = self.process.stdout.readline().strip()
             self.said[-1] += answer
-            assert answer == wanted or (wanted == "NOTHELD" and wanted in answer), f"expected `{wanted}`"
+            assert re.fullmatch(wanted, answer), f"expected `{wanted}`"
         except Exception as error:
             error.add_note("\n".join(self.said[-4:]))
             raise

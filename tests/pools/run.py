@@ -2,7 +2,8 @@
 
     FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
 
-A name is that of a check or a store. `.ci/setup` installs what the checks need. If something is missing, the exit code
+A name is that of a check or a store. The name `drivers` runs further drivers, which it installs with Go, Maven, npm and pip.
+`.ci/setup` installs what the checks need. If something is missing, the exit code
 is 77. FENCEGATE_LONG=1 makes the checks run longer, and FENCEGATE_SEED chooses other payments and pauses.
 """
 
@@ -32,6 +33,7 @@ def main():
         print(f"{', '.join(missing)}: missing. `.ci/setup` installs it")
         return SKIPPED
     sys.path.insert(0, str(programs.PYTHON_PACKAGES))
+    sys.path.append(str(programs.HERE.with_name("clusters")))
     import servers
 
     checks = choose(sys.argv[1:])
@@ -47,15 +49,24 @@ def main():
 
 def choose(names):
     import banks
+    import drivers
+    import queues
     import recipes
 
     checks = [("numbers", "redis", recipes.check_numbers)]
     checks += [(name, recipe.store, partial(recipes.check, recipe=recipe)) for name, recipe in recipes.RECIPES.items()]
+    for name in recipes.WITHOUT_GATE:
+        recipe = recipes.RECIPES[name]
+        checks.append((f"{name}-needs-gate", recipe.store, partial(recipes.check_needs_gate, recipe=recipe)))
     for name, recipe in banks.BANKS.items():
         store = recipes.RECIPES[recipe].store
         if name == store:
             checks.append((f"bank-{name}-without-gate", store, partial(banks.check_unfenced, name=name)))
         checks.append((f"bank-{name}", store, partial(banks.check_fenced, name=name)))
+    checks += [(name, "redis", partial(queues.check, name=name)) for name in queues.QUEUES]
+    checks.append(("postgres.js", "postgres", partial(drivers.check, name="postgres.js")))
+    if names:
+        checks += [(name, "drivers", partial(drivers.check, name=name)) for name in drivers.DRIVERS]
     known = sorted({word for name, store, _ in checks for word in (name, store)})
     if unknown := [name for name in names if name not in known]:
         sys.exit(f"pools: unknown name {unknown[0]!r}. Use {', '.join(known)}")

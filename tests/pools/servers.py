@@ -112,7 +112,7 @@ class Site:
 
     def start_gate(self):
         admin = f"127.0.0.1:{self.ports[ADMIN]}"
-        (self.folder / "fence.yaml").write_text(page.configuration(self.ports) + f'admin: {{ bind: "{admin}" }}\n')
+        (self.folder / "fence.yaml").write_text(page.configuration(self.ports) + QUEUES + f'admin: {{ bind: "{admin}" }}\n')
         web = build_opener(ProxyHandler({}))
         command = [self.program, "serve", "-c", "fence.yaml"]
         self.serve("gate", command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
@@ -139,6 +139,8 @@ class Site:
         return (self.folder / f"{name}.log").read_text()
 
 
+# A further rule of the last listener.
+QUEUES = '      - { name: queues, match: { keys: "*" }, resource: queues, token: { connection: true }, missing: pass }\n'
 TABLE = "CREATE TABLE orders (id integer PRIMARY KEY, paid integer NOT NULL)"
 
 

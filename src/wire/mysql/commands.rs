@@ -5,13 +5,14 @@ use std::collections::HashMap;
 
 use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA};
 use super::statements::{COM_RESET_CONNECTION, take_value};
-use super::steps::recognise;
+use super::steps::{outline_of_work, recognise, unguarded};
 use super::{
     COM_QUERY, HEADER, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Payload, Reading,
     header, packet,
 };
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::outline::PreparedTexts;
 use crate::wire::sql::Names;
 use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
 
@@ -24,6 +25,8 @@ pub(crate) struct MysqlCommands {
     /// The steps of the statement that the last command prepares.
     preparing: Option<Vec<Step>>,
     latest: u32,
+    /// A text has no name until the server has given it a number.
+    texts: PreparedTexts,
 }
 
 #[derive(Clone, Debug)]
@@ -113,6 +116,7 @@ impl MysqlCommands {
             (COM_STMT_PREPARE, _) => {
                 if let Message::Prepares(steps) = message {
                     self.preparing = Some(steps.clone());
+                    self.texts.keep(b"", &payload[1..]);
                 }
             }
             (COM_STMT_CLOSE, Some(id)) => drop(self.prepared.remove(&id)),
@@ -121,6 +125,44 @@ impl MysqlCommands {
             }
             _ => {}
         }
+    }
+
+    /// Removes the guards from the command that begins with `piece`. Its length stays.
+    pub fn remove_guards(
+        statements: &mut MysqlStatements,
+        piece: &mut [u8],
+        conversation: &MysqlConversation,
+        known: (&Names, &Listed),
+    ) {
+        if header(piece).is_some_and(|(len, _)| HEADER + len == piece.len())
+            && matches!(piece.get(HEADER), Some(&(COM_QUERY | COM_STMT_PREPARE)))
+            && let Ok(sql) = statements.text(&piece[HEADER..], known.0)
+            && let Some(plain) = unguarded(sql, statements.lexer(conversation), known)
+        {
+            let start = piece.len() - plain.len();
+            piece[start..].copy_from_slice(&plain);
+        }
+    }
+
+    /// For a refusal: the statement of the command that begins with `piece`, if it is known.
+    pub fn outline(
+        &self,
+        statements: &mut MysqlStatements,
+        piece: &[u8],
+        conversation: &MysqlConversation,
+        (names, more): (&Names, &Listed),
+    ) -> Option<String> {
+        let payload = piece
+            .get(HEADER..)
+            .filter(|_| conversation.activity() == Activity::Idle)?;
+        let sql = match *payload.first()? {
+            COM_QUERY | COM_STMT_PREPARE => statements.text(payload, names).ok()?,
+            COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => {
+                self.texts.get(&self.statement(payload)?.to_le_bytes())?
+            }
+            _ => return None,
+        };
+        Some(outline_of_work(sql, statements.lexer(conversation), more))
     }
 
     /// The gate answers the command that begins with `piece`. Returns a command for the server, after which the
@@ -179,7 +221,10 @@ impl MysqlCommands {
                 has_long_data: false,
             };
             // If the gate has refused the command, this is the number of an earlier statement.
-            self.prepared.entry(id).or_insert(prepared);
+            self.prepared.entry(id).or_insert_with(|| {
+                self.texts.rename(b"", &id.to_le_bytes());
+                prepared
+            });
             self.latest = id;
         }
     }

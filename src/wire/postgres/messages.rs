@@ -1,16 +1,18 @@
 //! Finds the steps of a client's messages. The steps of a Parse count with each Bind, so they are remembered.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use memchr::memchr;
 
 use super::scanner::{Finding, Scanner};
 use super::statements::{SET_CONFIG, take_name};
-use super::steps::recognise;
+use super::steps::{outline_of_work, recognise, unguarded};
 use super::{HEADER, PostgresConversation, header};
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::outline::PreparedTexts;
 use crate::wire::sql::{Names, contains};
 use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
 
@@ -20,6 +22,7 @@ pub(crate) struct PostgresMessages {
     /// The statements at the server that are more than plain work.
     prepared: HashMap<Vec<u8>, Kept>,
     uses: u64,
+    texts: PreparedTexts,
     /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
     unconfirmed: Vec<(Vec<u8>, Option<Arc<Prepared>>)>,
     /// How many had succeeded before these.
@@ -107,6 +110,11 @@ impl PostgresMessages {
         let Some(name) = take_name(&mut body).filter(|_| closes || matches!(kind, b'P' | b'B')) else {
             return;
         };
+        if kind == b'P'
+            && let Some(text) = text_in(piece)
+        {
+            self.texts.keep(name, &piece[text]);
+        }
         match (kind, message) {
             (b'P', Message::Prepares(steps)) if *steps != [Step::Work] => {
                 let types = memchr(0, body).and_then(|end| body.get(end + 3..));
@@ -124,6 +132,32 @@ impl PostgresMessages {
                 closed.for_each(|(_, prepared)| *prepared = None);
             }
         }
+    }
+
+    /// Removes the guards from the message that begins with `piece`. Its length stays.
+    pub fn remove_guards(piece: &mut [u8], conversation: &PostgresConversation, known: (&Names, &Listed)) {
+        if let Some(text) = text_in(piece).filter(|text| text.end < piece.len())
+            && let Some(plain) = unguarded(&piece[text.clone()], conversation.syntax(), known)
+        {
+            piece[text].copy_from_slice(&plain);
+        }
+    }
+
+    /// For a refusal: the statement of the message that begins with `piece`, if it is known.
+    pub fn outline(
+        &self,
+        piece: &[u8],
+        conversation: &PostgresConversation,
+        more: &Listed,
+    ) -> Option<String> {
+        let mut body = piece.get(HEADER..)?;
+        let sql = match piece[0] {
+            b'B' => self
+                .texts
+                .get(take_name(&mut body).and_then(|_portal| take_name(&mut body))?)?,
+            _ => &piece[text_in(piece)?],
+        };
+        Some(outline_of_work(sql, conversation.syntax(), more))
     }
 
     /// Whether the server has to answer before another Parse can be remembered.
@@ -296,6 +330,17 @@ impl Prepared {
             .iter()
             .any(|step| matches!(step, Step::Sets(_) | Step::Work))
     }
+}
+
+/// Where a Query or a Parse has its text, as far as it has come.
+fn text_in(piece: &[u8]) -> Option<Range<usize>> {
+    let body = piece.get(HEADER..)?;
+    let start = match piece[0] {
+        b'Q' => HEADER,
+        b'P' => HEADER + memchr(0, body)? + 1,
+        _ => return None,
+    };
+    Some(start..memchr(0, &piece[start..]).map_or(piece.len(), |len| start + len))
 }
 
 /// The parameters of a Bind as far as they have come, each with whether it is binary. `body` begins with their formats.

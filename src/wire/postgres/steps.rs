@@ -4,8 +4,11 @@
 use std::sync::LazyLock;
 
 use super::lexer::{Lexeme, Lexer};
-use crate::wire::sql::Syntax;
-use crate::wire::steps::{Item, Kind, Listed, Operand, Set, Step, each_statement, eat, eat_alias};
+use crate::wire::outline::outline;
+use crate::wire::sql::{Names, Syntax, contains};
+use crate::wire::steps::{
+    Item, Kind, Listed, Operand, Set, Step, blank_guards, each_statement, eat, eat_alias,
+};
 
 /// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
 pub(super) fn recognise<'a>(sql: &'a [u8], syntax: Syntax, more: &Listed) -> (Vec<Step>, Option<&'a [u8]>) {
@@ -16,6 +19,24 @@ pub(super) fn recognise<'a>(sql: &'a [u8], syntax: Syntax, more: &Listed) -> (Ve
     });
     steps.extend(work.map(|_| Step::Work));
     (steps, work)
+}
+
+/// See [`blank_guards`]. The guard is the schema in `fencegate.set_config('NAME', …)`, with one of the gate's names.
+pub(super) fn unguarded(sql: &[u8], syntax: Syntax, (names, more): (&Names, &Listed)) -> Option<Vec<u8>> {
+    contains(sql, b"fencegate.set_config").then_some(())?;
+    let guard_len = |mut items: &[Item]| {
+        let fits = items.split_off_first()?.is_any(&["select", ","])
+            && eat(&mut items, &["fencegate", ".", "set_config", "("]);
+        (fits && names.has(operand(&mut items)?.text()?)).then_some(2)
+    };
+    blank_guards(sql, lexer(syntax), guard_len, |plain| {
+        recognise(plain, syntax, more).1.map_or(0, <[u8]>::len)
+    })
+}
+
+/// The [`outline`] of a text, from its first [`Step::Work`] on.
+pub(super) fn outline_of_work(sql: &[u8], syntax: Syntax, more: &Listed) -> String {
+    outline(recognise(sql, syntax, more).1.unwrap_or(sql), lexer(syntax))
 }
 
 /// See [`Listed::of`].
@@ -31,6 +52,7 @@ fn lexer(syntax: Syntax) -> impl FnMut(&mut &[u8]) -> Option<Item> {
         is_lost |= lexeme.is_err();
         let kind = match lexeme.ok().filter(|_| !is_lost)?? {
             Lexeme::Sign(sign) => return Some(Item::new(Kind::Sign, &[sign])),
+            Lexeme::String if !lexer.text.is_whole() => Kind::LongText,
             _ if !lexer.text.is_whole() => Kind::Odd,
             Lexeme::Word => Kind::Word,
             Lexeme::Name => Kind::Name,

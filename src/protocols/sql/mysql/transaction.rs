@@ -15,9 +15,11 @@ use crate::protocols::sql::transaction::{
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::mysql::{
-    COM_CHANGE_USER, COM_PING, ERR, HEADER, MysqlConversation, OK, PAYLOAD_MAX, error, header, packet,
+    COM_CHANGE_USER, COM_PING, ERR, HEADER, MysqlCommands, MysqlConversation, OK, PAYLOAD_MAX, error, header,
+    packet,
 };
-use crate::wire::steps::{Message, Step};
+use crate::wire::sql::Names;
+use crate::wire::steps::{Listed, Message, Step};
 
 type Server<'a> = Aside<'a, MysqlConversation>;
 
@@ -53,15 +55,18 @@ impl Transactional for Mysql {
         link: &mut Link<MysqlConversation>,
         len: usize,
     ) -> Result<Move<Task>, End> {
-        let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
+        let (conversation, piece) = (&link.conversation, &mut link.client.inbox.filled_mut()[..len]);
         let known = transaction.known(holder);
+        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        if is_start && holder.is_enforced() {
+            MysqlCommands::remove_guards(&mut self.statements, piece, conversation, known);
+        }
         let Some(read) = self
             .commands
             .read(&mut self.statements, piece, conversation, known)?
         else {
             return Ok(Move::Incomplete);
         };
-        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
         if is_start && let Some(longer) = self.commands.completed(piece) {
             link.client.inbox.consume(len);
             put_before(&mut link.client.inbox, &longer);
@@ -91,6 +96,16 @@ impl Transactional for Mysql {
             self.commands.note_sent(piece, &read);
         }
         Ok(goes)
+    }
+
+    fn outline(
+        &mut self,
+        piece: &[u8],
+        conversation: &MysqlConversation,
+        known: (&Names, &Listed),
+    ) -> Option<String> {
+        self.commands
+            .outline(&mut self.statements, piece, conversation, known)
     }
 
     async fn perform(

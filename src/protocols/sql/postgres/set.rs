@@ -8,11 +8,14 @@ use regex::bytes::Regex;
 use super::Postgres;
 use crate::base::Reason;
 use crate::decide::rules::database::{DatabaseRule, Label, Login, LoginField, LoginSource};
-use crate::decide::rules::{BY_LOCK, FieldValue, Sent};
+use crate::decide::rules::{BY_LOCK, FieldValue, Missing, Sent};
 use crate::gate::admission::Refusal;
 use crate::protocols::sql::{End, Holder, Screened, SessionNames, not_read, shown};
 use crate::wire::conversation::{Activity, Conversation};
-use crate::wire::postgres::{Assignment, Effect, PostgresConversation, PostgresStatements, Value, Way};
+use crate::wire::postgres::{
+    Assignment, Effect, PostgresConversation, PostgresMessages, PostgresStatements, Value, Way,
+};
+use crate::wire::steps::Listed;
 
 /// What one session can set.
 #[derive(Debug)]
@@ -64,6 +67,9 @@ impl SessionSettings {
             if self.assign(holder, &reading.assignments, conversation, is_fenced)? {
                 reading.effect = Effect::Any;
             }
+        }
+        if reading.effect == Effect::Any && !is_fenced && !conversation.is_sending() {
+            check_has_token(holder, conversation, piece)?;
         }
         Ok(match reading.effect {
             Effect::Any => Screened::Fenced,
@@ -227,6 +233,25 @@ impl SessionSettings {
         login.settings.extend(values);
         Ok(label == Label::Tokens && set.value != Value::Default)
     }
+}
+
+/// Refuses a statement that comes before the session's token, and names it: a driver may have sent it by itself.
+fn check_has_token(
+    holder: &Holder<'_, Postgres>,
+    conversation: &PostgresConversation,
+    piece: &[u8],
+) -> Result<(), End> {
+    if !holder.has_token()
+        && holder.rule().is_some_and(|rule| rule.missing == Missing::Deny)
+        && let Some(mut refusal) = holder
+            .look()
+            .filter(|refusal| refusal.reason == Reason::MissingToken)
+        && let Some(outline) = PostgresMessages::default().outline(piece, conversation, &Listed::default())
+    {
+        refusal.detail += &format!("; refused: {outline}");
+        return Err(refusal.into());
+    }
+    Ok(())
 }
 
 /// Whether a message has the words with which drivers leave the read-only default for one transaction. The server

@@ -16,6 +16,8 @@ use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::postgres::{
     HEADER, PostgresConversation, PostgresMessages, error, header, is_async_message, message,
 };
+use crate::wire::sql::Names;
+use crate::wire::steps::Listed;
 
 type Server<'a> = Aside<'a, PostgresConversation>;
 
@@ -60,6 +62,10 @@ impl Transactional for Postgres {
         link: &mut Link<PostgresConversation>,
         len: usize,
     ) -> Result<Move<Task>, End> {
+        if holder.is_enforced() && !link.conversation.is_sending() {
+            let piece = &mut link.client.inbox.filled_mut()[..len];
+            PostgresMessages::remove_guards(piece, &link.conversation, transaction.known(holder));
+        }
         let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
         let Pooled {
             messages,
@@ -108,6 +114,15 @@ impl Transactional for Postgres {
             messages.note_sent(piece, &read);
         }
         Ok(goes)
+    }
+
+    fn outline(
+        &mut self,
+        piece: &[u8],
+        conversation: &PostgresConversation,
+        (_, more): (&Names, &Listed),
+    ) -> Option<String> {
+        self.pooled.messages.outline(piece, conversation, more)
     }
 
     async fn perform(

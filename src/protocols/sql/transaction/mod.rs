@@ -21,6 +21,8 @@ use super::proof::ProofState;
 use super::session::{Relay, Session};
 use crate::marks::keeper::{Flight, LapseWaiter};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::wire::sql::Names;
+use crate::wire::steps::Listed;
 
 /// What a dialect needs for `scope: transaction`.
 pub(crate) trait Transactional: Dialect {
@@ -46,6 +48,14 @@ pub(crate) trait Transactional: Dialect {
         link: &mut Link<Self::Conversation>,
         len: usize,
     ) -> Result<Move<Self::Task>, End>;
+
+    /// For a refusal: the statement of the message that begins with `piece`, without its literals.
+    fn outline(
+        &mut self,
+        piece: &[u8],
+        conversation: &Self::Conversation,
+        known: (&Names, &Listed),
+    ) -> Option<String>;
 
     /// Does a task. Returns how many of the client's next bytes it has dealt with.
     fn perform(
@@ -286,7 +296,10 @@ impl<C: Conversation> Transactions<C> {
                                 .admit_as(&session.link.client.stream, false)
                                 .await?
                         }
-                        false => D::admit(session, &self.transaction).await?,
+                        false => {
+                            let admitted = D::admit(session, &self.transaction).await;
+                            admitted.map_err(|end| self.name_statement(session, end, len))?
+                        }
                     };
                     session.holder.record(&flight, &mut session.record).await?;
                     session.begin_flight(flight, false);

@@ -90,6 +90,32 @@ impl<C: Conversation> Transactions<C> {
         Ok(())
     }
 
+    /// Adds the statement in the client's next `len` bytes to a refusal for a missing token. A driver may have sent it
+    /// by itself.
+    #[cold]
+    pub(super) fn name_statement<D: Transactional<Conversation = C>>(
+        &mut self,
+        session: &mut Session<'_, D>,
+        mut end: End,
+        len: usize,
+    ) -> End {
+        let (piece, conversation) = (
+            &session.link.client.inbox.filled()[..len],
+            &session.link.conversation,
+        );
+        if let End::Refused(refusal) = &mut end
+            && refusal.reason == Reason::MissingToken
+            && !conversation.is_sending()
+            && let Some(outline) =
+                session
+                    .dialect
+                    .outline(piece, conversation, self.transaction.known(&session.holder))
+        {
+            refusal.detail += &format!("; {NEEDS_TOKEN}; refused: {outline}");
+        }
+        end
+    }
+
     /// Gives the messages in the outbox back to the client's inbox. False if the server has a part of a message.
     fn take_back<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
         if let Some(before) = self.before_outbox.take() {
@@ -161,3 +187,5 @@ fn is_ordinary(refusal: &Refusal) -> bool {
         | Reason::UpgradeRefused => false,
     }
 }
+
+const NEEDS_TOKEN: &str = "present the token first in the transaction, or list a statement that changes no data under harmless_statements";

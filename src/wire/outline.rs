@@ -1,0 +1,96 @@
+//! Shows an SQL statement in a refusal: short, on one line, and without its literals and comments, which may be secret.
+
+use std::collections::VecDeque;
+
+use super::sql::is_space;
+use super::steps::{Item, Kind};
+
+/// The start of a text with `?` for each literal. `next` is a lexer that takes bytes up to the end of its next lexeme.
+pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Item>) -> String {
+    // Behind a backslash, the session's settings decide where a string ends.
+    let len = memchr::memchr(b'\\', sql).unwrap_or(sql.len());
+    let text = [&sql[..len], b"\n;"].concat();
+    let (mut rest, mut shown, mut start) = (&text[..], String::new(), 0);
+    while let Some(item) = next(&mut rest) {
+        if rest.is_empty() {
+            return if len < sql.len() { shown + " ..." } else { shown };
+        }
+        let (before, taken) = text[..text.len() - rest.len()].split_at(start);
+        start += taken.len();
+        let is_apart = before
+            .last()
+            .into_iter()
+            .chain(taken.first())
+            .any(|byte| is_space(*byte))
+            || item.kind == Kind::Word && taken.len() > item.text.len();
+        let part = lexeme(&item, taken);
+        // A word right behind a string is the rest of a value whose quote was not escaped.
+        if shown.len() + part.len() >= SHOWN_MAX
+            || !is_apart && item.kind == Kind::Word && shown.ends_with('?')
+        {
+            break;
+        }
+        shown.extend((is_apart && !shown.is_empty()).then_some(' '));
+        shown += &part;
+        if item.is_any(&["password", "identified"]) {
+            break;
+        }
+    }
+    shown + " ..."
+}
+
+/// `taken` are the bytes from the end of the lexeme before to the end of this one.
+fn lexeme(item: &Item, taken: &[u8]) -> String {
+    let text = item.text.escape_ascii();
+    match item.kind {
+        // In MySQL, `0x1f` and `1e9` are words.
+        Kind::Word if !item.text.first().is_some_and(u8::is_ascii_digit) => taken
+            [taken.len().saturating_sub(item.text.len())..]
+            .escape_ascii()
+            .to_string(),
+        Kind::Name => format!("\"{text}\""),
+        Kind::Text if taken.ends_with(b"`") => format!("`{text}`"),
+        Kind::Variable => format!("@{text}"),
+        Kind::Sign if taken.ends_with(b"@@") => "@@".into(),
+        Kind::Sign => text.to_string(),
+        Kind::Parameter if !item.text.is_empty() => format!("${text}"),
+        Kind::Word | Kind::Text | Kind::LongText | Kind::Number | Kind::Parameter | Kind::Odd => "?".into(),
+    }
+}
+
+/// The starts of the statements that a session has prepared last, each with its name or number.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PreparedTexts(VecDeque<(Vec<u8>, Vec<u8>)>);
+
+impl PreparedTexts {
+    pub fn keep(&mut self, name: &[u8], sql: &[u8]) {
+        let same = self.0.iter().rposition(|(other, _)| other == name);
+        let replaced = same.or((self.0.len() == TEXTS_MAX).then_some(0));
+        let (mut key, mut text) = replaced.and_then(|at| self.0.remove(at)).unwrap_or_default();
+        name.clone_into(&mut key);
+        sql[..sql.len().min(TEXT_BYTES_MAX)].clone_into(&mut text);
+        if let Some(last) = text.get_mut(TEXT_BYTES_MAX - 1) {
+            // `outline` stops there, and shows that something is missing.
+            *last = b'\\';
+        }
+        self.0.push_back((key, text));
+    }
+
+    pub fn rename(&mut self, old: &[u8], new: &[u8]) {
+        if let Some((name, _)) = self.0.iter_mut().rfind(|(name, _)| name == old) {
+            new.clone_into(name);
+        }
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
+        self.0
+            .iter()
+            .rfind(|(other, _)| other == name)
+            .map(|(_, text)| &text[..])
+    }
+}
+
+/// MySQL's clients keep 512 bytes of an error.
+const SHOWN_MAX: usize = 240;
+const TEXTS_MAX: usize = 128;
+const TEXT_BYTES_MAX: usize = 512;
