@@ -9,6 +9,7 @@ mod fuzz;
 mod harness;
 mod http;
 mod locks;
+mod protection;
 mod redis;
 mod stores;
 mod tcp;

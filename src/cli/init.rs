@@ -47,6 +47,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         let (url, service) =
             read(text.trim()).map_err(|why| Failed::wrong(format!("store {}: {why}", at + 1)))?;
         let looking = async {
+            draft.check_reach(&url).await?;
             match url.protocol {
                 Protocol::Redis => redis::add(&mut draft, &url, service).await,
                 Protocol::Postgres | Protocol::Mysql => sql::add(&mut draft, &url).await,

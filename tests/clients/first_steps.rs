@@ -1,5 +1,4 @@
-//! Runs the first steps in the README and in `docs/getting-started.md` as they are written there, with real
-//! stores.
+//! Runs the first steps in `docs/getting-started.md` as they are written there, with real stores.
 //!
 //! A comment after a command says what the command does. `# 412: …` is the status of the answer, `# prints:
 //! …` is the output, and `# fails: …` means an exit code other than 0.
@@ -10,24 +9,22 @@ use std::path::Path;
 use regex::Regex;
 use tempfile::TempDir;
 
-use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY, free_port, program, run};
+use crate::harness::backends::{free_port, program, run};
 use crate::harness::etcd::Etcd;
-use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::pages::{blocks, page, section};
-use crate::harness::redis::Server;
 
 #[test]
-fn the_readmes_steps_protect_a_folder_and_run_a_job_under_a_lock() {
-    let readme = page("README.md");
+fn the_first_steps_protect_a_folder_and_run_a_job_under_a_lock() {
+    let text = page("docs/getting-started.md");
     let steps = Steps::new(&[
-        section(&readme, "## Protect your own store"),
-        section(&readme, "## Run a job under a lock"),
+        section(&text, "## By hand, on one machine"),
+        section(&text, "## With a real lock"),
     ]);
     let etcd = free_port();
     let mut steps = steps
         .with("127.0.0.1:9000", free_port())
         .with("127.0.0.1:2379", etcd);
-    // The README's command starts etcd at its usual ports. These variables move it.
+    // The page's command starts etcd at its usual ports. These variables move it.
     let (clients, peers) = (
         format!("http://127.0.0.1:{etcd}"),
         format!("http://127.0.0.1:{}", free_port()),
@@ -43,8 +40,11 @@ fn the_readmes_steps_protect_a_folder_and_run_a_job_under_a_lock() {
 }
 
 #[test]
-fn with_the_readmes_gate_a_new_holder_waits_for_half_an_upload_that_rclone_may_still_write() {
-    let mut steps = Steps::new(&[section(&page("README.md"), "## Protect your own store")]);
+fn with_the_first_gate_a_new_holder_waits_for_half_an_upload_that_rclone_may_still_write() {
+    let mut steps = Steps::new(&[section(
+        &page("docs/getting-started.md"),
+        "## By hand, on one machine",
+    )]);
     steps.script += "kill -STOP %rclone
 curl -m 1 -X PUT -d half -H 'Content-Length: 9' -H 'Fencing-Token: 34' $URL # fails
 curl -m 1 -fI -H 'Fencegate-Claim: PUT' -H 'Fencing-Token: 35' $URL # fails
@@ -53,15 +53,18 @@ kill -KILL %rclone %fencegate
     steps.with("127.0.0.1:9000", free_port()).run();
 }
 
-/// The content of a file in the store that the README starts.
+/// The content of a file in the store that the page starts.
 fn stored(folder: &TempDir, path: &str) -> String {
     fs::read_to_string(folder.path().join("files").join(path)).unwrap()
 }
 
 #[test]
-fn the_commands_of_the_other_pages_work_with_the_readmes_gate() {
+fn the_commands_of_the_other_pages_work_with_the_first_gate() {
     let etcd = Etcd::one();
-    let mut steps = Steps::new(&[section(&page("README.md"), "## Protect your own store")]);
+    let mut steps = Steps::new(&[section(
+        &page("docs/getting-started.md"),
+        "## By hand, on one machine",
+    )]);
     let block = |name: &str, start: &str| {
         let mut all = blocks(&page(&format!("docs/{name}.md"))).into_iter();
         all.find(|block| block.text.starts_with(start)).expect(start).text
@@ -78,7 +81,6 @@ fn the_commands_of_the_other_pages_work_with_the_readmes_gate() {
         block("http", "curl -I"),
         block("events", "curl") + " --max-time 2 | cat # prints: ownership",
         block("operating", "fencegate check") + " # prints: nothing differs",
-        block("getting-started", "fencegate explain") + " # prints: 34",
         block("troubleshooting", "fencegate explain") + " # prints: folder/scratch\n",
     ];
     let bind = Regex::new(r#"bind: "(.*?)""#).unwrap();
@@ -108,34 +110,6 @@ fn the_python_example_for_redis_writes_with_its_token() {
     );
 }
 
-#[test]
-fn the_first_steps_with_s3_protect_a_bucket() {
-    let store = S3::start();
-    first_steps("## S3").with("127.0.0.1:9000", store.port).run();
-}
-
-#[test]
-fn the_first_steps_with_redis_protect_a_key() {
-    let server = Server::start();
-    first_steps("## Redis").with("127.0.0.1:6379", server.port).run();
-}
-
-#[test]
-fn the_first_steps_with_a_database_protect_its_sessions() {
-    let server = Service::postgres();
-    let from_elsewhere = "\n```sh\nPGOPTIONS='-c fencegate.token=33' psql -h 127.0.0.1 -p 5433 -d postgres \
-        -c 'DROP DATABASE app WITH (FORCE)' # fails\n```\n";
-    let page = page("docs/getting-started.md");
-    let steps = Steps::new(&[section(&page, "## PostgreSQL and MySQL"), from_elsewhere]);
-    let mut steps = steps.with("127.0.0.1:5432", server.port);
-    steps.config = steps.config.replace("database: scratch", "database: app");
-    steps.with_text("/scratch --", "/app --").run();
-}
-
-fn first_steps(heading: &str) -> Steps {
-    Steps::new(&[section(&page("docs/getting-started.md"), heading)])
-}
-
 /// The configuration and the commands of some sections of a page.
 struct Steps {
     folder: TempDir,
@@ -161,30 +135,9 @@ impl Steps {
             config,
             script,
         };
-        steps.ready_at(admin).listening_at(free_port())
-    }
-
-    /// Lets the script wait until the gate is ready, unless it does that by itself.
-    fn ready_at(mut self, admin: u16) -> Steps {
-        if self.script.contains("/readyz") {
-            self.script = self
-                .script
-                .replace("127.0.0.1:9901", &format!("127.0.0.1:{admin}"));
-            return self;
-        }
-        let wait = format!("until curl -sf http://127.0.0.1:{admin}/readyz; do sleep 0.05; done");
-        let (before, start) = self.script.split_once("fencegate serve").unwrap();
-        let (start, after) = start.split_once('\n').unwrap();
-        self.script = format!("{before}fencegate serve{start}\n{wait}\n{after}");
-        self
-    }
-
-    /// Moves the listener to a free port. This also changes the port in `redis-cli -p PORT`.
-    fn listening_at(mut self, free: u16) -> Steps {
-        let bind = Regex::new(r#"bind: "127\.0\.0\.1:(\d+)""#).unwrap();
-        let port = bind.captures(&self.config).unwrap()[1].to_owned();
-        self.script = self.script.replace(&format!("-p {port}"), &format!("-p {free}"));
-        self.with(&format!("127.0.0.1:{port}"), free)
+        steps
+            .with("127.0.0.1:9901", admin)
+            .with("127.0.0.1:8080", free_port())
     }
 
     /// Replaces an address of the page by that of a server that runs in this test.
@@ -233,19 +186,8 @@ impl Steps {
 
     fn shell(&self) -> std::process::Command {
         let built = Path::new(env!("CARGO_BIN_EXE_fencegate")).parent().unwrap();
-        let psql = postgres_program("psql");
-        let psql = Path::new(&psql).parent().unwrap();
         let mut shell = program("/bin/bash", self.folder.path());
-        shell.env(
-            "PATH",
-            format!("{}:{}:/usr/bin:/bin", built.display(), psql.display()),
-        );
-        shell.envs([
-            ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
-            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
-            ("PGUSER", "me"),
-            ("PGPASSWORD", PASSWORD),
-        ]);
+        shell.env("PATH", format!("{}:/usr/bin:/bin", built.display()));
         shell
     }
 }

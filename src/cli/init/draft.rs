@@ -63,6 +63,18 @@ impl Draft {
         })
     }
 
+    /// The printed commands have the store's address, and run on the hosts of the job.
+    pub async fn check_reach(&self, url: &GateUrl) -> io::Result<()> {
+        let mut addresses = tokio::net::lookup_host(url.address()).await?;
+        if !self.ip.is_loopback() && addresses.all(|address| address.ip().is_loopback()) {
+            return Err(io::Error::other(format!(
+                "the hosts of --jobs can't use this address; name the store as they reach it, such as {}",
+                self.ip
+            )));
+        }
+        Ok(())
+    }
+
     /// This name, with a number if it is given out already.
     pub fn unique(&mut self, name: &str) -> String {
         let mut names = [name.to_owned()]

@@ -160,6 +160,11 @@ fn files(draft: &mut Draft, url: &GateUrl, is_dav: bool, server: &str, gate: &st
         format!("  - {{ name: move, match: {{ path: {below}, methods: [MOVE, COPY] }}{fold},"),
         format!("      fences: [{{ {fence} }}, {{ {fence}, path_from: {{ header: Destination }} }}] }}"),
         format!("  - {{ name: job, match: {{ path: {below} }}, {fence}{fold} }}"),
+        // Clients make sure that the folder exists.
+        format!(
+            "  - {{ name: folder, match: {{ path: {}, methods: [MKCOL] }}, {fence}{fold} }}",
+            yaml(&format!("/{pattern}"))
+        ),
     ];
     let bind = draft.listener(&name, 8080, &lines);
     let (folder, one_host) = (

@@ -126,7 +126,7 @@ async fn late_write(scratch: &mut Scratch<'_>, first: &Token, second: &Token) ->
     let (old, new) = (first.shown(), second.shown());
     if let Err(error) = scratch.create(second).await {
         let cure = match &error {
-            error if is_refusal(error, &["draining", "overloaded"]) => {
+            error if is_refusal(error, &["draining", "overloaded", "not-owner"]) => {
                 return Outcome::NotChecked(format!("{error}. Try again later"));
             }
             error if is_refusal(error, &["stale-token"]) => {

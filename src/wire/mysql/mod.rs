@@ -56,7 +56,12 @@ pub fn packet(sequence: u8, payload: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn error(sequence: u8, text: &str) -> Vec<u8> {
     // Clients have room for 512 bytes.
-    let text = &text[..text.floor_char_boundary(500)];
+    long_error(sequence, &text[..text.floor_char_boundary(500)])
+}
+
+/// The same for our own client, which has room for more.
+pub(crate) fn long_error(sequence: u8, text: &str) -> Vec<u8> {
+    let text = &text[..text.floor_char_boundary(60_000)];
     packet(
         sequence,
         &[&[ERR][..], &1644_u16.to_le_bytes(), b"#45000", text.as_bytes()].concat(),

@@ -14,7 +14,8 @@ use crate::gate::upstream::Conn;
 use crate::protocols::sql::{ClientLink, End, Holder, Link, check_login, proof, room, send_server};
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
-    ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, switched_nonce,
+    ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, long_error,
+    switched_nonce,
 };
 use crate::wire::report::{FENCING, PROOF, QUESTION_ATTRIBUTE};
 
@@ -121,7 +122,7 @@ pub async fn authenticate(
     if let Some(report) = holder.asked_report(QUESTION_ATTRIBUTE) {
         holder.in_time(end_password_check(packets, server)).await?;
         return client
-            .send(&error(packets.to_client, &report.text()))
+            .send(&long_error(packets.to_client, &report.text()))
             .await
             .and(Err(End::Over));
     }
@@ -139,7 +140,7 @@ pub async fn authenticate(
         };
         let report = Box::pin(proof::try_rights(holder, line, None)).await?;
         return client
-            .send(&error(packets.to_client, &report))
+            .send(&long_error(packets.to_client, &report))
             .await
             .and(Err(End::Over));
     }

@@ -1,0 +1,113 @@
+//! `fencegate init`. `hosts.py` follows what it prints on several hosts, up to a passing `verify`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::Job;
+use crate::harness::backends::{free_port, run};
+use crate::harness::gate::{self, Setup, start_with};
+use crate::harness::locks::{PASSWORD, Service};
+use crate::harness::{pages, skip};
+
+#[test]
+fn the_readme_protects_a_job_on_two_hosts_with_postgres_and_minio() {
+    if !Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join("minio-client/bin/mc")
+        .exists()
+    {
+        return skip("MinIO is missing. `.ci/setup` installs it with micromamba");
+    }
+    on_several_hosts("readme");
+}
+
+#[test]
+fn the_printed_steps_protect_mariadb_and_webdav() {
+    on_several_hosts("mariadb_and_webdav");
+}
+
+#[test]
+fn the_printed_steps_protect_redis_alone_with_sentinel_and_as_a_cluster() {
+    on_several_hosts("redis");
+}
+
+fn on_several_hosts(scene: &str) {
+    let output = run(Command::new("python3")
+        .arg("-B")
+        .arg(pages::at("tests/protection/hosts.py"))
+        .args([scene, env!("CARGO_TARGET_TMPDIR")])
+        .arg(gate::program())
+        .env("PYTHONPATH", pages::at("tests/chaos")));
+    match output.code {
+        Some(77) => skip(output.out.trim()),
+        _ => _ = output.is_fine(),
+    }
+}
+
+#[test]
+fn it_only_reads_and_overwrites_nothing() {
+    let (job, (store, gate)) = (Job::new(), start_with(Setup::default()));
+    let file = job.locks.folder.path().join("fence.yaml");
+    let init = |urls: &str| run(&mut job.command(&format!("init {urls}")));
+    let good = format!("http://127.0.0.1:{}/orders", store.port);
+    let wrong = [
+        (format!("http://127.0.0.1:{}/orders", gate.port), "this is a gate"),
+        (
+            format!("redis://:{PASSWORD}@127.0.0.1:{}", free_port()),
+            "refused",
+        ),
+        (format!("postgres://me:{PASSWORD}/x@127.0.0.1/app"), "%2F"),
+        (format!("{good}/{{a}}"), "by hand"),
+        ("orders".into(), "no URL"),
+    ];
+    for (url, cure) in wrong {
+        let output = init(&format!("{good} {url}"));
+        assert!(
+            output.failed().err.contains(cure) && !output.err.contains(PASSWORD),
+            "{output:?}"
+        );
+        assert!(!file.exists());
+    }
+    init(&good).is_fine();
+    fs::write(&file, "mine").unwrap();
+    assert!(init(&good).failed().err.contains("-o"));
+    assert_eq!(fs::read_to_string(&file).unwrap(), "mine");
+    assert!(store.look(|seen| {
+        seen.arrived
+            .iter()
+            .all(|request| ["GET", "HEAD", "OPTIONS"].contains(&&*request.method))
+    }));
+}
+
+#[test]
+fn an_applications_url_is_taken_and_its_password_stays_out() {
+    let (job, store) = (Job::new(), Service::postgres());
+    let urls = [
+        format!(
+            "postgresql+psycopg://me:{PASSWORD}@localhost:{}/app?sslmode=disable",
+            store.port
+        ),
+        format!(
+            "jdbc:postgresql://127.0.0.1:{}/app?user=me&password={PASSWORD}",
+            store.port
+        ),
+    ];
+    for (at, url) in urls.iter().enumerate() {
+        let output = run(job
+            .command(&format!("init {url} -o {at}.yaml"))
+            .env_remove("PGPASSWORD"));
+        let printed = &output.is_fine().out;
+        assert!(
+            printed.contains(&format!("DATABASE_URL={}", url.split("//").next().unwrap())),
+            "{printed}"
+        );
+        let file = fs::read_to_string(job.locks.folder.path().join(format!("{at}.yaml"))).unwrap();
+        assert!(!format!("{output:?}{file}").contains(PASSWORD), "{printed}{file}");
+        assert_eq!(
+            run(&mut job.command(&format!("check -c {at}.yaml")))
+                .is_fine()
+                .err,
+            ""
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Seeing that a job is protected: the warnings of `hold`, `--strict`, `verify` and `init`, with real stores.
+
+mod init;
+mod strict;
+mod verify_http;
+mod verify_lock;
+mod verify_sessions;
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::harness::backends::{ACCESS_KEY, ProgramOutput, SECRET_KEY, program, run};
+use crate::harness::locks::PASSWORD;
+use crate::harness::{gate, redis};
+
+/// A job's lock service and its environment.
+struct Job {
+    locks: redis::Server,
+}
+
+/// The output of `verify --json` for one place.
+#[derive(Debug)]
+struct Verified {
+    output: ProgramOutput,
+    place: Value,
+}
+
+impl Job {
+    fn new() -> Job {
+        Job {
+            locks: redis::Server::with(&["appendonly yes", "appendfsync always"]),
+        }
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = program(gate::program().to_str().unwrap(), self.locks.folder.path());
+        command.args(words.split_whitespace()).envs([
+            ("PGPASSWORD", PASSWORD),
+            ("MYSQL_PWD", PASSWORD),
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+        ]);
+        command
+    }
+
+    fn lock(&self) -> String {
+        format!("--lock redis://127.0.0.1:{} --name nightly", self.locks.port)
+    }
+
+    fn hold(&self, words: &str, script: &str) -> ProgramOutput {
+        run(self
+            .command(&format!("hold {} {words} -- sh -c", self.lock()))
+            .arg(script))
+    }
+
+    fn verify(&self, words: &str) -> Verified {
+        self.verify_only(&format!("{} --yes {words}", self.lock()))
+    }
+
+    fn verify_only(&self, words: &str) -> Verified {
+        let output = run(&mut self.command(&format!("verify --json {words}")));
+        assert!(!format!("{output:?}").contains(PASSWORD), "{output:?}");
+        let json: Value = serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{output:?}"));
+        assert_eq!(json["ok"], output.code == Some(0), "{output:?}");
+        assert_eq!(json["places"].as_array().unwrap().len(), 1, "{output:?}");
+        Verified {
+            output,
+            place: json["places"][0].clone(),
+        }
+    }
+}
+
+impl Verified {
+    #[track_caller]
+    fn has(&self, check: &str, result: &str, words: &str) -> &Self {
+        let mut all = self.place["checks"].as_array().unwrap().iter();
+        let found = all.find(|one| one["check"] == check).unwrap();
+        assert!(
+            found["result"] == result && found["detail"].as_str().unwrap().contains(words),
+            "{found}\n{}",
+            self.output.out
+        );
+        self
+    }
+
+    #[track_caller]
+    fn fails(&self, check: &str, cure: &str) {
+        self.has(check, "fails", cure);
+        assert_eq!(self.output.code, Some(1));
+    }
+
+    #[track_caller]
+    fn passes(&self, check: &str) -> &Self {
+        self.output.is_fine();
+        assert_eq!(self.place["left"], serde_json::json!([]));
+        self.has(check, "ok", "")
+    }
+}
+
+/// The `--via` for the folder or the bucket `orders`.
+fn orders(port: u16) -> String {
+    format!("--via STORE=http://127.0.0.1:{port}/orders")
+}
