@@ -258,7 +258,7 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
 }
 
 /// Each scheme, whether it has TLS, and its usual port.
-const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
+pub(crate) const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
     ("http", Protocol::Http, false, Some(80)),
     ("https", Protocol::Http, true, Some(443)),
     ("redis", Protocol::Redis, false, Some(6379)),

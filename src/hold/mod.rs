@@ -38,7 +38,7 @@ use self::catch::{Catch, Catcher};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
-pub(crate) use self::gate::{GateUrl, Protocol};
+pub(crate) use self::gate::{GateUrl, Protocol, SCHEMES};
 use self::keeping::{Loss, Renewals};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
