@@ -69,7 +69,7 @@ section! {
 section! {
     /// The server.
     pub struct RedisUpstreamKeys = "an upstream" {
-        /// The server's address: tcp://HOST:PORT or unix:/PATH. For the primary that Sentinels name:
+        /// The server's address: redis://HOST, rediss://HOST, tcp://HOST:PORT or unix:/PATH. For Sentinels:
         /// redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME.
         url: RedisUrl => "tcp://127.0.0.1:6379",
         /// How long the server may take from a command's last byte to its reply. Commands that block are

@@ -49,8 +49,8 @@ section! {
 section! {
     /// The database server.
     pub struct ServerKeys = "an upstream" {
-        /// The server's address: tcp://HOST:PORT or unix:/PATH. For several servers of which one takes writes:
-        /// postgres://HOST:PORT,HOST:PORT or mysql://HOST:PORT,HOST:PORT, with a username.
+        /// The server's address: postgres://HOST, mysql://HOST, tcp://HOST:PORT or unix:/PATH. For several servers
+        /// of which one takes writes: HOST:PORT,HOST:PORT, with a username.
         url: DatabaseUrl => "tcp://127.0.0.1:5432",
         /// How long statements may still take effect after their connection is lost, where the server gives no
         /// proof. It must cover your longest statement.
