@@ -138,8 +138,8 @@ listeners:
       # How many connections to the backend may be open at the same time.
       #max_connections: 1024
 
-      # TLS between fencegate and the backend. A URL with https:// always uses TLS. A URL with tcp:// uses TLS if this
-      # key is there; `tls: {}` is enough.
+      # TLS between fencegate and the backend. It is on if the URL asks for it, or if this key is there; `tls: {}` is
+      # enough. HTTP needs https://.
       #tls: { ca_file: /etc/fencegate/store-ca.pem, cert_file: /etc/fencegate/gate.pem, key_file: /etc/fencegate/gate.key, server_name: store.internal }
 
     # The backend is an S3 store. Rules then see each request as the objects that it touches, as /BUCKET/KEY. With this

@@ -113,7 +113,7 @@ fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Resul
             let end = paired
                 .or_else(|| inside.find('}'))
                 .ok_or("${ is not closed; write ${NAME}, or $$ for a dollar sign")?;
-            out.push_str(&variable(&inside[..end], environment)?);
+            out.push_str(&variable(&inside[..end], text.contains("://"), environment)?);
             rest = &inside[end + 1..];
         } else {
             out.push('$');
@@ -132,7 +132,7 @@ fn closing_brace(inside: &str) -> Option<usize> {
     })
 }
 
-fn variable(inside: &str, environment: Environment<'_>) -> Result<String, String> {
+fn variable(inside: &str, is_in_url: bool, environment: Environment<'_>) -> Result<String, String> {
     let (name, default) = match inside.split_once(":-") {
         Some((name, default)) => (name, Some(default)),
         None => (inside, None),
@@ -140,6 +140,8 @@ fn variable(inside: &str, environment: Environment<'_>) -> Result<String, String
     let sound = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !sound {
+        // It may be a piece of a password.
+        let inside = if is_in_url { "…" } else { inside };
         return Err(format!(
             "${{{inside}}} is not a variable; write ${{NAME}} or ${{NAME:-default}}, or $$ for a dollar sign"
         ));

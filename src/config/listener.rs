@@ -15,6 +15,7 @@ use super::shape::{Key, Shape};
 use super::tls::{self, Alpn, ClientTlsKeys, ServerTlsKeys};
 use super::tree::Value;
 use super::url::{Target, Url};
+use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
 use crate::decide::rules::Fenced;
 use crate::net::{ClientTls, ServerTls};
@@ -142,8 +143,8 @@ section! {
         connect_timeout: Positive = "2s",
         /// How many connections to the backend may be open at the same time.
         max_connections: Count = "1024",
-        /// TLS between fencegate and the backend. A URL with https:// always uses TLS. A URL with tcp:// uses
-        /// TLS if this key is there; `tls: {}` is enough.
+        /// TLS between fencegate and the backend. It is on if the URL asks for it, or if this key is there;
+        /// `tls: {}` is enough. HTTP needs https://.
         tls: Optional<ClientTlsKeys>,
     }
 }
@@ -296,6 +297,7 @@ pub(super) fn read<S>(
         }
         listeners.extend(read_one(reader, item, protocols));
         reader.protocols.present = None;
+        reader.url_tls = UrlTls::default();
     }
     check_names(reader, &listeners);
     check_addresses(reader, &listeners, admin);

@@ -37,6 +37,7 @@ mod tls;
 mod tree;
 mod units;
 mod url;
+mod url_options;
 mod values;
 mod warnings;
 

@@ -14,6 +14,7 @@ use super::hint::{self, Protocols};
 use super::problem::At;
 use super::shape::Key;
 use super::tree::{Entry, Node, Value};
+use super::url_options::UrlTls;
 use crate::decide::rules::Guards;
 
 /// What stands behind a key, or one entry of a list.
@@ -133,6 +134,8 @@ pub struct Reader {
     /// The clean spellings of the values behind the key that is being read, by the addresses of their nodes.
     pub(super) respelled: HashMap<usize, String>,
     pub(super) expressions: Expressions,
+    /// What the backend's URL says about TLS, in the listener that is being read.
+    pub(super) url_tls: UrlTls,
     /// The configuration's file.
     pub(super) file: PathBuf,
     /// The value of `HOME`.
@@ -270,10 +273,20 @@ impl Reader {
             at: item.at,
             keys: entries.iter().map(place).collect(),
         };
+        let mut follows_url = false;
         for entry in entries.iter() {
             let is_known = keys.iter().any(|key| *key.name == *entry.key);
             let is_anchor = item.path.is_empty() && entry.key.starts_with("x-");
-            if !is_known && !is_anchor && !self.problems.is_cut() {
+            // Such a key may be a piece of a password.
+            let is_from_url =
+                follows_url && is_bare_key(entry) || entry.key.contains('@') || entry.key.contains("://");
+            follows_url =
+                is_from_url || matches!(&entry.node.value, Value::Text(text) if text.contains("://"));
+            if !is_known && !is_anchor && is_from_url {
+                let cure =
+                    "if it is part of a URL, put the URL in quotes, with a space after its key's colon";
+                self.problem(entry.at, format!("unknown key in {}; {cure}", places.name()));
+            } else if !is_known && !is_anchor && !self.problems.is_cut() {
                 let hint = hint::of_key(&self.protocols, what, &keys, &entry.key);
                 let path = places.path(&entry.key);
                 self.problem(entry.at, format!("unknown key {path:?}{hint}"));

@@ -1,19 +1,26 @@
-//! Upstreams of several servers, of which one is the primary: Sentinels, or the hosts of a database. Their
-//! URLs are spelled like those of locks, but have no login, because a listener's URL is shown in many places.
+//! The URLs of Redis and of databases: one server, or several of which one is the primary. They are spelled as
+//! applications spell them, but have no login, because a listener's URL is shown in many places.
+//!
+//! One server always becomes `tcp://HOST:PORT`: reloads, other gates and the records for proof know it by that text.
 
-use super::key::Scalar;
+use std::net::IpAddr;
+
 use super::reader::{Item, Reader};
 use super::shape::Form;
-use super::url::{Target, TcpUrl, Url, at_home, target};
+use super::url::{Target, TcpUrl, Url, at_home, scheme_of, target, wrong_scheme};
+use super::url_options::{UrlTls, refusal, without_login};
+use crate::base::percent::encoded;
 use crate::base::url::Parts;
+use crate::clients::options::{Options, Setting, plain};
+use crate::clients::tls::Mode;
 use crate::locks::sentinel_service;
 use crate::scalars;
 
 scalars! {
     /// The URL of one Redis server, or of Sentinels.
-    RedisUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:|[a-z+-]*sentinel[a-z+-]*://|(redis|valkey)s?://.*\\?).+"), redis => in_redis_listener;
+    RedisUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:|[a-z+-]*(redis|valkey|sentinel)[a-z+-]*://).+"), TcpUrl::parse => in_listener;
     /// The URL of one database server, or of several.
-    DatabaseUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:|(jdbc:)?(postgres|postgresql|mysql|mariadb)(\\+[a-z0-9_]+)?://).+"), TcpUrl::parse => in_database_listener;
+    DatabaseUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:|(jdbc:)?(postgres|postgresql|postgis|mysql2?|mariadb)(\\+[a-z0-9_]+)?://).+"), TcpUrl::parse => in_listener;
 }
 
 /// The parts of a URL that names several servers.
@@ -71,82 +78,127 @@ impl Url {
     }
 }
 
-fn in_redis_listener(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<Url, String> {
-    match text.starts_with("unix:") {
-        true => at_home::<TcpUrl>(reader, item, text),
-        false => redis(text).inspect(|url| respell(reader, item, url)),
+fn in_listener(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<Url, String> {
+    if text.starts_with("unix:") {
+        return at_home::<TcpUrl>(reader, item, text);
     }
+    let (url, tls) = read(text, reader.protocol())?;
+    reader.respell(item, url.to_string());
+    reader.url_tls = tls;
+    Ok(url)
 }
 
-fn in_database_listener(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<Url, String> {
-    match text.starts_with("unix:") {
-        true => at_home::<TcpUrl>(reader, item, text),
-        false => database(text, reader.protocol()).inspect(|url| respell(reader, item, url)),
-    }
-}
-
-fn respell(reader: &mut Reader, item: &Item<'_>, url: &Url) {
-    if url.names_several() {
-        reader.respell(item, url.to_string());
-    }
-}
-
-fn redis(text: &str) -> Result<Url, String> {
-    const RIGHT: &str = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
-    let names_sentinels = |parts: &Parts<'_>| {
-        let is_name = |option: &str| option.to_ascii_lowercase().contains("master");
-        parts.scheme.to_ascii_lowercase().contains("sentinel")
-            || parts.options().any(|(name, _)| is_name(name))
+fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), String> {
+    let (own, usual_port) = match protocol {
+        "redis" => ("redis", 6379),
+        "mysql" => ("mysql", 3306),
+        _ => ("postgres", 5432),
     };
-    let Some(parts) = Parts::split(text).filter(names_sentinels) else {
-        return TcpUrl::parse(text).map_err(|wrong| format!("{wrong}, or for Sentinel as {RIGHT}"));
+    let (for_several, keys) = match own {
+        "redis" => (
+            FOR_SENTINELS.into(),
+            "username and password_file, credentials, or sentinel_password_file",
+        ),
+        _ => (
+            format!("{own}://HOST:PORT,HOST:PORT"),
+            "username and password_file",
+        ),
     };
-    if text.contains('@') {
-        return Err(
-            "the backend's URL can't have a user or a password; use the keys sentinel_password_file for the \
-             Sentinels, and password_file for the servers"
-                .into(),
-        );
+    let right = format!("write it as tcp://HOST:PORT, {own}://HOST, unix:/PATH or {for_several}");
+    let (scheme, after) = text.split_at(text.find("://").unwrap_or(0));
+    let text = scheme.to_ascii_lowercase() + after;
+    let mut parts = Parts::split(&text).ok_or_else(|| wrong_scheme(&text, own, &right))?;
+    without_login(&parts, keys)?;
+    let fragment;
+    (parts.rest, fragment) = parts
+        .rest
+        .split_at(parts.rest.find('#').unwrap_or(parts.rest.len()));
+    let mut options = without_login(&parts, keys)?;
+    let mut tls = UrlTls::take(&mut options)?;
+    let by_scheme = (Mode::Require, "the scheme".to_owned());
+    if own == "redis" && (parts.scheme.contains("sentinel") || options.find(MASTER).is_some()) {
+        let url = sentinels(parts, &options, fragment)?;
+        tls.modes
+            .extend((url.scheme == SENTINELS_WITH_TLS).then_some(by_scheme));
+        return Ok((url, tls));
     }
-    let Some((has_tls, hosts, name)) = sentinel_service(parts) else {
+    let (driver, is_list) = (
+        parts.scheme.split_once('+').map(|(_, driver)| driver),
+        parts.hosts.contains(','),
+    );
+    if own == "redis" && (is_list || driver == Some("cluster")) {
         return Err(format!(
-            "the URL must name the Sentinels and their master, and neither a database nor other options; write it as {RIGHT}"
+            "the URL names several hosts or a cluster; give each node a listener of its own, or name Sentinels as {for_several}"
         ));
+    }
+    let asks_for_tls = matches!(driver, Some("ssl" | "tls"));
+    let knows_driver = asks_for_tls || driver.is_none_or(|driver| own != "redis" && driver != "srv");
+    let known = scheme_of(&parts).filter(|(protocol, ..)| knows_driver && [own, "tcp"].contains(protocol));
+    let (_, has_tls, port) = known.ok_or_else(|| wrong_scheme(&text, own, &right))?;
+    tls.modes.extend((has_tls || asks_for_tls).then_some(by_scheme));
+    if !fragment.is_empty() {
+        return Err("the backend's URL can't have a fragment; remove the # and what follows it".into());
+    }
+    let ip = if is_list {
+        None
+    } else {
+        options.take_one("hostaddr")?
     };
+    let asks_for_primary = |one: &Setting| {
+        one.is_named("targetsessionattrs targetservertype")
+            && ["readwrite", "primary"].contains(&&*plain(&one.value))
+    };
+    if let Some(option) = options.0.iter().find(|one| !(is_list && asks_for_primary(one))) {
+        return Err(refusal(option));
+    }
+    let name = parts.path().strip_prefix('/').unwrap_or_default();
+    if is_list {
+        if name.contains(['/', '%']) {
+            return Err(format!(
+                "after the hosts, only the name of a database can stand; write it as {for_several}/DATABASE"
+            ));
+        }
+        let hosts = parts.each_host().unwrap_or_default();
+        let addresses = hosts.iter().map(|host| host.address(usual_port)).collect();
+        return Ok((several(own, addresses, name, &for_several)?, tls));
+    }
+    if !matches!((own, name), (_, "") | ("redis", "0")) {
+        return Err("the backend's URL names a database, but each client chooses its own; remove the path here, and keep it \
+            in the URL with which the application reaches the gate".into());
+    }
+    let mut target =
+        target(parts.hosts, port).ok_or_else(|| format!("this is not the URL of a backend; {right}"))?;
+    if let (Some(ip), Target::Tcp { host, .. }) = (ip, &mut target) {
+        ip.parse::<IpAddr>()
+            .map_err(|_| "the option hostaddr must be one IP address")?;
+        tls.server_name = Some(std::mem::replace(host, ip));
+    }
+    let scheme = "tcp";
+    Ok((Url { scheme, target }, tls))
+}
+
+/// `options` are those that are not about TLS.
+fn sentinels(parts: Parts<'_>, options: &Options, fragment: &str) -> Result<Url, String> {
+    let mut query = Vec::new();
+    for option in &options.0 {
+        if !option.is_named(MASTER) && !option.is_named("addr db database") {
+            return Err(refusal(option));
+        }
+        query.push(format!("{}={}", option.name, encoded(&option.value)));
+    }
+    let mark = if query.is_empty() { "" } else { "?" };
+    let rest = &format!("{}{mark}{}{fragment}", parts.path(), query.join("&"));
+    let (has_tls, hosts, name) = sentinel_service(Parts { rest, ..parts }).ok_or_else(|| {
+        format!(
+            "the URL must name the Sentinels and their master, and no database; write it as {FOR_SENTINELS}"
+        )
+    })?;
     let scheme = if has_tls {
         SENTINELS_WITH_TLS
     } else {
         "redis+sentinel"
     };
-    several(scheme, hosts, &name, RIGHT)
-}
-
-fn database(text: &str, protocol: &str) -> Result<Url, String> {
-    let (scheme, other, port) = match protocol {
-        "mysql" => ("mysql", "mariadb", 3306),
-        _ => ("postgres", "postgresql", 5432),
-    };
-    let right = format!("{scheme}://HOST:PORT,HOST:PORT");
-    let lists_hosts =
-        |parts: &Parts<'_>| parts.hosts.contains(',') && [scheme, other, "tcp"].contains(&&*parts.family());
-    let Some(parts) = Parts::split(text).filter(lists_hosts) else {
-        return TcpUrl::parse(text).map_err(|wrong| format!("{wrong}, or for several servers as {right}"));
-    };
-    if text.contains('@') {
-        return Err(
-            "the backend's URL can't have a user or a password; use the keys username and password_file"
-                .into(),
-        );
-    }
-    let name = parts.rest.strip_prefix('/').unwrap_or(parts.rest);
-    if name.contains(['?', '#', '/', '%']) {
-        return Err(format!(
-            "after the hosts, only the name of a database can stand; TLS has the key tls. Write it as {right}/DATABASE"
-        ));
-    }
-    let hosts = parts.each_host().unwrap_or_default();
-    let addresses = hosts.iter().map(|host| host.address(port)).collect();
-    several(scheme, addresses, name, &right)
+    several(scheme, hosts, &name, FOR_SENTINELS)
 }
 
 /// The hosts are sorted, because their order means nothing, and a reload compares URLs.
@@ -171,6 +223,9 @@ fn several(scheme: &'static str, mut hosts: Vec<String>, name: &str, right: &str
     Ok(Url { scheme, target })
 }
 
+const FOR_SENTINELS: &str = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
+/// The options that name the Sentinels' master.
+const MASTER: &str = "sentinelmasterid mastername servicename master";
 /// The scheme of Sentinels and servers that speak TLS.
 pub(super) const SENTINELS_WITH_TLS: &str = "rediss+sentinel";
 /// The gate has a connection to each, and asks several times a second.
@@ -178,7 +233,15 @@ const HOSTS_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {
-    use super::{database, redis};
+    use super::{Url, read};
+
+    fn database(text: &str, protocol: &str) -> Result<Url, String> {
+        read(text, protocol).map(|(url, _)| url)
+    }
+
+    fn redis(text: &str) -> Result<Url, String> {
+        database(text, "redis")
+    }
 
     #[test]
     fn sentinels_are_spelled_as_for_a_lock() {
@@ -233,7 +296,6 @@ mod tests {
             "postgres://a,b/app?password=hush",
             "postgres://a,",
             "postgres://a,b:x",
-            "postgres://a",
             "mysql://a,b",
         ];
         let refused = of_redis.map(redis).into_iter();

@@ -83,8 +83,10 @@ impl ClientTlsKeys {
             alpn: alpn.last().and_then(|name| str::from_utf8(name).ok()),
         };
         let loaded = match ClientTls::load(files, self.server_name.as_deref().unwrap_or(host)) {
-            // The name comes from the URL, so the problem is reported there.
-            Err(unfit) if unfit.key == "server_name" && self.server_name.is_none() => {
+            // The name or the file comes from the URL, so the problem is reported there.
+            Err(unfit)
+                if !self.places.has(unfit.key) && (unfit.key != "ca_file" || self.ca_file.is_some()) =>
+            {
                 reader.problem_at_value(above, "url", &unfit.what);
                 return None;
             }
@@ -96,8 +98,8 @@ impl ClientTlsKeys {
     }
 }
 
-/// TLS towards the backend at `url`: always for `https://`, and for `tcp://` if the key `tls` is there, even
-/// as `tls: {}`. The map `above` has both keys. The outer `None` means that a problem was reported.
+/// TLS towards the backend at `url`: always for `https://`, and for `tcp://` if the written URL asks for it, or
+/// the key `tls` is there. The map `above` has both keys. The outer `None` means that a problem was reported.
 #[allow(clippy::option_option)]
 pub(super) fn towards(
     reader: &mut Reader,
@@ -106,6 +108,9 @@ pub(super) fn towards(
     keys: Option<&ClientTlsKeys>,
     alpn: Alpn,
 ) -> Option<Option<Arc<ClientTls>>> {
+    let keys = std::mem::take(&mut reader.url_tls).keys(reader, above, keys);
+    let keys = reader.made(above, "url", keys)?;
+    let keys = keys.as_ref();
     let by_default = ClientTlsKeys::none(above);
     if url.names_several() {
         return match keys.or((url.scheme == SENTINELS_WITH_TLS).then_some(&by_default)) {

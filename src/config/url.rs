@@ -7,7 +7,8 @@ use super::key::Scalar;
 use super::reader::{Item, Reader};
 use super::shape::Form;
 use crate::base::home;
-use crate::base::url::{Host, Parts};
+use crate::base::url::{Host, Parts, has_secret_inside};
+use crate::hold::{Protocol, SCHEMES};
 use crate::scalars;
 
 /// Where a backend is.
@@ -71,8 +72,7 @@ pub(super) fn at_home<S: Scalar>(
 
 fn http(text: &str) -> Result<Url, String> {
     const RIGHT: &str = "write it as http://HOST:PORT, https://HOST:PORT or unix:/PATH";
-    const SCHEMES: &[(&str, u16)] = &[("http", 80), ("https", 443)];
-    read(text, SCHEMES, RIGHT)
+    read(text, &[("http", 80), ("https", 443)], RIGHT)
 }
 
 fn tcp(text: &str) -> Result<Url, String> {
@@ -83,6 +83,11 @@ fn tcp(text: &str) -> Result<Url, String> {
 /// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url, String> {
     if let Some(path) = text.strip_prefix("unix:") {
+        if path.contains('?') && path.contains('=') || has_secret_inside(path) {
+            return Err(format!(
+                "the URL of a Unix socket can't have options or a password; {right}"
+            ));
+        }
         let path = socket_path(path).ok_or_else(|| {
             format!(
                 "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
@@ -91,7 +96,7 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
         let (scheme, target) = ("unix", Target::Unix { path });
         return Ok(Url { scheme, target });
     }
-    let unknown = || format!("the backend's URL must start with a known scheme; {right}");
+    let unknown = || wrong_scheme(text, schemes[0].0, right);
     let parts = Parts::split(text).ok_or_else(unknown)?;
     let is_named = |(scheme, _): &(&str, u16)| scheme.eq_ignore_ascii_case(parts.scheme);
     let (scheme, default_port) = schemes.iter().copied().find(is_named).ok_or_else(unknown)?;
@@ -108,6 +113,34 @@ fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url,
     let target = target(parts.hosts, default_port)
         .ok_or_else(|| format!("this is not the URL of a backend; {right}"))?;
     Ok(Url { scheme, target })
+}
+
+/// The listener's protocol for this scheme, whether it has TLS, and its usual port or 0.
+pub(super) fn scheme_of(parts: &Parts<'_>) -> Option<(&'static str, bool, u16)> {
+    let family = parts.family();
+    let (_, protocol, has_tls, port) = SCHEMES
+        .into_iter()
+        .find(|(name, ..)| *name == family && *name != "unix")?;
+    let word = match protocol {
+        Protocol::Http => "http",
+        Protocol::Redis => "redis",
+        Protocol::Postgres => "postgres",
+        Protocol::Mysql => "mysql",
+        Protocol::Tcp => "tcp",
+    };
+    Some((word, has_tls, port.unwrap_or(0)))
+}
+
+/// The problem of a URL whose scheme is not for the protocol `own`.
+pub(super) fn wrong_scheme(text: &str, own: &str, right: &str) -> String {
+    match Parts::split(text).as_ref().and_then(scheme_of) {
+        Some((other, ..)) if other != own => {
+            format!(
+                "the URL's scheme is for another protocol; give the listener protocol: {other}, or {right}"
+            )
+        }
+        _ => format!("the backend's URL must start with a known scheme; {right}"),
+    }
 }
 
 /// The kernel's bound on the path of a socket, without the NUL at its end.

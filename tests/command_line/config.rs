@@ -1381,7 +1381,7 @@ fn what_is_wrong_with_a_redis_listener_is_said() {
     for (from, to, says) in [
         (
             "tcp://127.0.0.1:6379",
-            "redis://127.0.0.1:6379",
+            "mysql://127.0.0.1:6379",
             "write it as tcp://HOST:PORT",
         ),
         (

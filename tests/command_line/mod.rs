@@ -8,6 +8,7 @@ mod compose;
 mod config;
 mod config_limits;
 mod config_tcp;
+mod config_urls;
 mod demo;
 mod documents;
 mod examples;
