@@ -28,6 +28,7 @@
 //!  3 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
 //!  2 clients/                  our own connections to Redis, etcd, PostgreSQL and MySQL
+//!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them
 //!    decide/crew/              pure: how several active gates share the fences
 //!  1 decide/owner/             pure: which instance may admit writes where several share the marks
@@ -78,6 +79,7 @@ pub mod net;
 pub mod observe;
 pub mod protocols;
 mod released;
+mod report;
 pub mod server;
 pub mod wire;
 

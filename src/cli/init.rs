@@ -6,6 +6,7 @@ mod http;
 mod redis;
 mod sql;
 
+use std::collections::VecDeque;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -43,15 +44,27 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let mut draft = Draft::new(output, arguments.name.clone(), arguments.jobs.concat())
         .map_err(|error| Failed::now(format!("--jobs can't be reached from this host: {error}")))?;
     let runtime = super::runtime()?;
-    for (at, text) in arguments.stores.iter().enumerate() {
-        let (url, service) =
-            read(text.trim()).map_err(|why| Failed::wrong(format!("store {}: {why}", at + 1)))?;
+    let mut stores = VecDeque::new();
+    for (number, text) in (1..).zip(&arguments.stores) {
+        stores.push_back(read(text.trim()).map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+    }
+    refuse_overlaps(stores.make_contiguous())?;
+    while let Some((url, service)) = stores.pop_front() {
         let looking = async {
             draft.check_reach(&url).await?;
             match url.protocol {
                 Protocol::Redis => redis::add(&mut draft, &url, service).await,
                 Protocol::Postgres | Protocol::Mysql => sql::add(&mut draft, &url).await,
-                Protocol::Http | Protocol::Tcp => http::add(&mut draft, &url).await,
+                Protocol::Http | Protocol::Tcp => {
+                    let is_beside = |(other, _): &(GateUrl, _)| other.address() == url.address();
+                    let (beside, rest): (VecDeque<_>, _) = stores.drain(..).partition(is_beside);
+                    stores = rest;
+                    let urls: Vec<_> = [url.clone()]
+                        .into_iter()
+                        .chain(beside.into_iter().map(|(url, _)| url))
+                        .collect();
+                    http::add(&mut draft, &urls).await
+                }
             }
         };
         let added = runtime.block_on(in_time(looking)).flatten();
@@ -100,6 +113,25 @@ fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
         true => Err("name the store's host and port, and no socket".into()),
         false => Ok((url, None)),
     }
+}
+
+/// The same data would get two fences, and neither would know the other's tokens.
+fn refuse_overlaps(stores: &[(GateUrl, Option<String>)]) -> Result<(), Failed> {
+    let data = |(url, service): &(GateUrl, Option<String>)| match url.protocol {
+        Protocol::Redis => Path::new(&url.address()).join(service.as_deref().unwrap_or_default()),
+        _ => Path::new(&url.address()).join(url.login().place),
+    };
+    for (at, one) in stores.iter().map(data).enumerate() {
+        let overlaps = |other: PathBuf| one.starts_with(&other) || other.starts_with(&one);
+        if let Some(earlier) = stores[..at].iter().map(data).position(overlaps) {
+            return Err(Failed::wrong(format!(
+                "one fence covers the stores {} and {}; name only one, the larger",
+                earlier + 1,
+                at + 1
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Writes the files, and checks them.

@@ -5,7 +5,8 @@ use crate::config::Url;
 use crate::decide::proof::{Finding, NoProof};
 use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
 use crate::decide::rules::{Action, Miss, Mode, Rules};
-use crate::wire::report::{Fencing, Proof, Report, Resource, server_id};
+use crate::report::{Proof, Report, Resource, server_id};
+use crate::wire::report::Fencing;
 
 /// Whether the token of a write with these claims is compared for all that it changes.
 pub(crate) fn fencing(claims: &Claims) -> Fencing {

@@ -231,12 +231,12 @@ pub fn busy_machine() -> &'static [&'static str] {
 
 pub fn hold(options: &[&str]) -> Command {
     let mut command = Command::new(program());
-    command.arg("hold").args(options).args(busy_machine()).args([
-        "--",
-        "sh",
-        "-c",
-        "echo $FENCING_TOKEN; cat",
-    ]);
+    command
+        .arg("hold")
+        .args(options)
+        .args(super::hold::no_via(options))
+        .args(busy_machine())
+        .args(["--", "sh", "-c", "echo $FENCING_TOKEN; cat"]);
     command
 }
 

@@ -27,9 +27,18 @@ pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
         .arg(program())
         .args(["hold", "--lock", lock])
         .args(options)
+        .args(no_via(options))
         .args(["--", "sh", "-c", script])
         .stdin(Stdio::null());
     command
+}
+
+/// The flag for a test of the lock alone, which wants no warning about the missing gate.
+pub fn no_via(options: &[&str]) -> Option<&'static str> {
+    let has_way = options
+        .iter()
+        .any(|word| word.starts_with("--via") || word.starts_with("--catch"));
+    (!has_way).then_some("--no-via")
 }
 
 fn nightly(etcd: &Etcd) -> String {

@@ -143,7 +143,7 @@ fn the_name_and_the_holder_replace_those_of_the_job() {
             let script = format!("curl -sf {version} {own} $V/a && echo $PPID # hunter2");
             let ([fields @ .., holder], pid) = sent("exec:echo 7", options, &script);
             assert_eq!(fields, wanted);
-            let end = format!(",pid={},program=sh", pid.trim());
+            let end = format!(",pid={},program=sh", pid.lines().next().unwrap());
             assert!(holder.starts_with("host=") && holder.ends_with(&end), "{holder}");
         }
     }

@@ -81,7 +81,7 @@ fn a_worker_in_its_own_session_gets_the_signal_and_is_waited_for() {
 fn neither_the_job_nor_the_command_of_an_election_has_blocked_signals() {
     let blocked = "exec awk '/^SigBlk/ { print $2 ~ /^0+$/ ? 7 : 8 }' /proc/self/status";
     let mut command = Command::new(program());
-    command.args(["hold", "--lock", &format!("exec:{blocked}"), "--"]);
+    command.args(["hold", "--no-via", "--lock", &format!("exec:{blocked}"), "--"]);
     command.args([
         "awk",
         "/^SigBlk/ { print ENVIRON[\"FENCING_TOKEN\"], $2 + 0 }",

@@ -67,6 +67,15 @@ def readme():
     assert sh(STORE, administer, "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == "runs\n"
     assert sh(GATE, "mc find store/reports") == "store/reports/today\n"
 
+    # A second gate on that host, for two buckets.
+    os.environ.update(AWS_ACCESS_KEY_ID="shop", LOCK_URL="postgres://job@store/app_locks")
+    sh(GATE, "mc mb store/logs")
+    init = "fencegate init -o shop.yaml --name shop --jobs job1,job2 http://store:9000/photos http://store:9000/logs/shop"
+    upload = job.splitlines()[1]
+    steps = Steps(init, upload.replace("reports", "photos") + "\n" + upload.replace("reports", "logs/shop"))
+    sh(GATE, steps.lines("echo", "KEY=", "mc "))
+    steps.assert_closed()
+
 
 def mariadb_and_webdav():
     here = DATA / "store"
@@ -161,10 +170,11 @@ class Steps:
         parts = [re.findall(r"^    (.*)", part, re.MULTILINE) for part in re.split(r"\n\d\. ", self.text)]
         _, [self.serve], preparation, [self.hold], self.lock_down, [self.verify] = parts
         self.preparation = "\n".join(preparation)
-        assert PASSWORD not in self.text + sh(GATE, "cat fence.yaml")
-        assert "warning" not in sh(GATE, "fencegate check -c fence.yaml 2>&1")
+        file = self.serve.split()[-1]
+        assert PASSWORD not in self.text + sh(GATE, f"cat {file}")
+        assert "warning" not in sh(GATE, f"fencegate check -c {file} 2>&1")
         start(GATE, self.serve)
-        until(GATE, "fencegate health --ready --upstreams")
+        until(GATE, f"fencegate health -c {file} --ready --upstreams")
         for host in [JOB1, JOB2]:
             sh(host, "cat > job && chmod +x job", f"#!/bin/sh -e\n{job}\n")
 

@@ -57,7 +57,8 @@ fn it_only_reads_and_overwrites_nothing() {
             "refused",
         ),
         (format!("postgres://me:{PASSWORD}/x@127.0.0.1/app"), "%2F"),
-        (format!("{good}/{{a}}"), "by hand"),
+        (format!("{good}{{a}}"), "by hand"),
+        (format!("{good}/inner/"), "name only one"),
         ("orders".into(), "no URL"),
     ];
     for (url, cure) in wrong {

@@ -186,12 +186,8 @@ fn a_claim_at_the_gate_does_not_cover_writes_to_the_store() {
 #[test]
 fn a_token_that_the_rule_does_not_read_fails_only_a_job_that_writes_and_succeeds() {
     let (job, store) = (Job::new(), Apache::start());
-    let gate = Setup::rules(&rule_with(
-        &RULE.replace("Fencing-Token", "Epoch"),
-        "missing: pass",
-    ))
-    .start(store.port);
-    let words = format!("--strict --no-lock-name {}", orders(gate.port));
+    let gate = Setup::rules(&rule_with(RULE, "missing: pass")).start(store.port);
+    let words = format!("--strict --no-lock-name --header Epoch {}", orders(gate.port));
     says(&job.hold(&words, PUT), 76, "PUT /orders/a");
     says(&job.hold(&words, &format!("{PUT}; exit 3")), 3, "--header");
     assert_eq!(job.hold(&words, "curl -sf $STORE/a").is_fine().err, "");

@@ -61,7 +61,7 @@ fn a_typo_in_a_rule_and_an_observing_rule_are_found() {
             .fails(check, cure);
     }
     let gate = Setup::rules(&rule_with(&in_header, "missing: pass")).start(store.port);
-    job.verify(&format!("{} --no-lock-name", orders(gate.port)))
+    job.verify(&format!("{} --no-lock-name --header Epoch", orders(gate.port)))
         .fails("late-write", "passed after");
     let gate = Setup::rules(&in_header).start(store.port);
     job.verify(&format!("{} --header Fencing-Tokn", orders(gate.port)))

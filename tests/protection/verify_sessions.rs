@@ -67,7 +67,7 @@ fn mistakes_before_mariadb_are_found() {
     assert_finds_mistakes_in_sql(
         Kind::Mysql,
         &user,
-        "GRANT PROCESS, CONNECTION ADMIN ON *.* TO prover",
+        "GRANT CONNECTION ADMIN, PROCESS ON *.* TO prover",
     );
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Part {
     /// `NAME=URL`
     pub via: String,
     /// For `verify`.
-    pub store: String,
+    pub stores: Vec<String>,
     pub lock_down: String,
 }
 
@@ -191,7 +191,11 @@ impl Draft {
              \n4. Lock down, so that the job can't write past the gate.{}\n\
              \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify {common}{}",
             each(&|part| format!("\n{}", part.lock_down)),
-            each(&|part| format!(" --store {}", shell(&part.store))),
+            each(&|part| part
+                .stores
+                .iter()
+                .map(|url| format!(" --store {}", shell(url)))
+                .collect()),
         );
         text.lines().map(plain).collect::<Vec<_>>().join("\n")
     }

@@ -11,36 +11,38 @@ use crate::cli::stores::aws::Keys;
 use crate::cli::stores::http::{Head, Login, field, is_of_s3, s3_code, target};
 use crate::hold::GateUrl;
 
-pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
-    let login = url.login();
-    let (path, folder) = (&login.place, target(&login.place) + "/");
-    check_store(url, &folder).await?;
-    // A file that doesn't exist has a short answer, and in S3 one that nothing else has.
-    let missing = target(&format!("{path}/fencegate-init"));
-    let first = ask(url, &Login::Anonymous, "GET", &missing).await?;
-    let own = Login::after(&first, login.user.as_deref(), login.password).unwrap_or(Login::Anonymous);
-    let part = if is_of_s3(&first) {
+/// The URLs have the same server. A job has one address for all its buckets, so these share a listener.
+pub(super) async fn add(draft: &mut Draft, urls: &[GateUrl]) -> io::Result<()> {
+    let (mut buckets, mut of_s3) = (Vec::new(), None);
+    let gate = &source_for_store(&urls[0]).await?;
+    for url in urls {
+        let login = url.login();
+        let (path, folder) = (login.place.clone(), target(&login.place) + "/");
+        check_store(url, &folder).await?;
+        // A file that doesn't exist has a short answer, and in S3 one that nothing else has.
+        let missing = target(&format!("{path}/fencegate-init"));
+        let first = ask(url, &Login::Anonymous, "GET", &missing).await?;
+        let own = Login::after(&first, login.user.as_deref(), login.password).unwrap_or(Login::Anonymous);
+        let server = field(&first, "server").unwrap_or_default();
+        if !is_of_s3(&first) {
+            let is_dav = field(&ask(url, &own, "OPTIONS", &folder).await?, "dav").is_some();
+            let part = files(draft, url, is_dav, server, gate);
+            draft.parts.push(part);
+            continue;
+        }
         let answer = ask(url, &own, "GET", &missing).await?;
         if let Some(code) =
             s3_code(&answer).filter(|code| !matches!(*code, "NoSuchKey" | "AccessDenied") && !path.is_empty())
         {
             return Err(io::Error::other(format!(
-                "the store answers {code}; check the bucket in the URL's path, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION"
+                "the store answers {code} for {path}; check the bucket's name, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION"
             )));
         }
-        let is_minio = field(&first, "server").is_some_and(|server| server.starts_with("MinIO"));
-        bucket(draft, url, &own, is_minio, &source_for_store(url).await?)
-    } else {
-        let is_dav = field(&ask(url, &own, "OPTIONS", &folder).await?, "dav").is_some();
-        files(
-            draft,
-            url,
-            is_dav,
-            field(&first, "server").unwrap_or_default(),
-            &source_for_store(url).await?,
-        )
-    };
-    draft.parts.push(part);
+        buckets.push(path);
+        of_s3 = Some((own, server.starts_with("MinIO")));
+    }
+    let part = of_s3.map(|(login, is_minio)| s3(draft, &urls[0], &buckets, &login, is_minio, gate));
+    draft.parts.extend(part);
     Ok(())
 }
 
@@ -54,16 +56,15 @@ async fn ask(url: &GateUrl, login: &Login, method: &str, target: &str) -> io::Re
     login.ask(url.connect().await?, head, b"").await
 }
 
-fn bucket(draft: &mut Draft, url: &GateUrl, login: &Login, is_minio: bool, gate: &str) -> Part {
-    let (path, name) = (url.login().place, draft.unique("s3"));
-    let pattern = if path.is_empty() { "{bucket}" } else { &path };
+fn s3(draft: &mut Draft, url: &GateUrl, paths: &[String], login: &Login, is_minio: bool, gate: &str) -> Part {
+    let name = draft.unique("s3");
     let mut lines = vec![
         "s3: {}".into(),
         "upstream:".into(),
         format!("  url: {}", yaml(&url.with_parts("", ""))),
     ];
     let lock_down = match login {
-        Login::S3(keys) if !path.is_empty() => {
+        Login::S3(keys) if !paths[0].is_empty() => {
             let mut keys_of_s3 = format!("region: {}, host: {}", yaml(&keys.region), yaml(url.host()));
             let mut files = Vec::new();
             for (key, secret) in keys.secrets() {
@@ -78,47 +79,57 @@ fn bucket(draft: &mut Draft, url: &GateUrl, login: &Login, is_minio: bool, gate:
             } else {
                 ""
             };
-            with_own_user(&path, keys, &files, is_minio) + temporary
+            with_own_user(paths, keys, &files, is_minio)
+                + "\nIf the job reads other buckets, let the gate's user read them too."
+                + temporary
         }
         _ => {
             firewall(draft, url, gate)
                 + "\nWith a bucket in the URL and the job's keys in the environment, init gives a lock-down that spares other users."
         }
     };
-    let resource = draft.resource(&format!("{name}/{pattern}"));
-    lines.extend([
-        "rules:".into(),
-        format!(
-            "  - {{ name: job, match: {{ path: {} }}, resource: {resource}, {TOKEN} }}",
-            yaml(&format!("/{pattern}/{{*key}}"))
-        ),
-    ]);
+    lines.push("rules:".into());
+    for path in paths {
+        let pattern = if path.is_empty() { "{bucket}" } else { path };
+        lines.push(format!(
+            "  - {{ name: {}, match: {{ path: {} }}, resource: {}, {TOKEN} }}",
+            draft.unique("job"),
+            yaml(&format!("/{pattern}/{{*key}}")),
+            draft.resource(&format!("{name}/{pattern}"))
+        ));
+    }
+    let store = |path: &String| url.with_parts("", if path.is_empty() { "BUCKET" } else { path });
     let bind = draft.listener(&name, 8080, &lines);
     Part {
         found: format!(
             "S3{} at {}, with {}",
             if is_minio { " (MinIO)" } else { "" },
             url.address(),
-            place("bucket", &path)
+            place("bucket", &paths.join(" and "))
         ),
         via: format!("{}=http://{bind}", draft.unique("AWS_ENDPOINT_URL")),
-        store: url.with_parts("", if path.is_empty() { "BUCKET" } else { &path }),
+        stores: paths.iter().map(store).collect(),
         lock_down,
     }
 }
 
 /// The gate gets a user of its own, and the job's user loses the right to write. `files` have the gate's keys.
-fn with_own_user(path: &str, keys: &Keys, files: &[String], is_minio: bool) -> String {
-    let bucket = path.split('/').next().unwrap_or_default();
-    let policy = |effect: &str, actions: &str, objects: &str| {
+fn with_own_user(paths: &[String], keys: &Keys, files: &[String], is_minio: bool) -> String {
+    let policy = |effect: &str, actions: &str| {
         let actions: Vec<String> = actions.split(' ').map(|action| format!("s3:{action}")).collect();
-        let resources = [
-            format!("arn:aws:s3:::{bucket}"),
-            format!("arn:aws:s3:::{objects}/*"),
-        ];
+        let resources = paths.iter().flat_map(|path| {
+            let bucket = path.split('/').next().unwrap_or_default();
+            // The job may read the rest of its bucket through the gate.
+            let objects = if effect == "Allow" { bucket } else { path };
+            [
+                format!("arn:aws:s3:::{bucket}"),
+                format!("arn:aws:s3:::{objects}/*"),
+            ]
+        });
+        let resources: std::collections::BTreeSet<String> = resources.collect();
         shell(&json!({ "Version": "2012-10-17", "Statement": [{ "Effect": effect, "Action": actions, "Resource": resources }] }).to_string())
     };
-    let (allow, deny) = (policy("Allow", OF_GATE, bucket), policy("Deny", NOT_OF_JOB, path));
+    let (allow, deny) = (policy("Allow", OF_GATE), policy("Deny", NOT_OF_JOB));
     let user = format!("fencegate-{}", &crate::locks::random_id()[..8]);
     let (access, secret, job) = (&files[0], &files[1], shell(keys.secrets()[0].1));
     match is_minio {
@@ -179,7 +190,7 @@ fn files(draft: &mut Draft, url: &GateUrl, is_dav: bool, server: &str, gate: &st
             place("folder", &path)
         ),
         via: format!("{}={}", draft.unique("STORE_URL"), url.for_listener(bind, &user)),
-        store: url.with_parts(&user, if path.is_empty() { "FOLDER" } else { &path }),
+        stores: vec![url.with_parts(&user, if path.is_empty() { "FOLDER" } else { &path })],
         lock_down: match server.split('/').next() {
             Some("nginx") => format!(
                 "nginx: add this to the location for {folder}, and reload:\n    limit_except GET OPTIONS PROPFIND {{ allow {gate}; deny all; }}{one_host}"
@@ -214,7 +225,7 @@ fn place(kind: &str, path: &str) -> String {
 }
 
 const TOKEN: &str = "token: { header: Fencing-Token }";
-const OF_GATE: &str = "GetObject PutObject DeleteObject DeleteObjectVersion ListBucket GetBucketLocation AbortMultipartUpload \
-    ListMultipartUploadParts ListBucketMultipartUploads";
+/// rclone and others create their bucket before each write, and stop if that is forbidden.
+const OF_GATE: &str = "Get* List* PutObject PutObjectTagging DeleteObject* AbortMultipartUpload CreateBucket";
 const NOT_OF_JOB: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
     PutBucketPolicy PutLifecycleConfiguration DeleteBucket";

@@ -112,7 +112,7 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl, service: Option<String
             draft.unique("REDIS_URL"),
             url.for_listener(binds[0], login.user.as_deref().unwrap_or_default())
         ),
-        store: format!("{scheme}://{}", layout.servers.join(",")),
+        stores: vec![format!("{scheme}://{}", layout.servers.join(","))],
         lock_down: layout.lock_down(scheme, &user, &file),
     };
     draft.parts.push(part);

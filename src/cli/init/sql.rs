@@ -100,7 +100,7 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
             draft.unique("DATABASE_URL"),
             url.for_listener(bind, &user)
         ),
-        store: url.with_parts(&user, &database),
+        stores: vec![url.with_parts(&user, &database)],
         lock_down: format!(
             "{lock_down}\nOther users keep their access. If another application logs in as {user}, give it a user of its own first.{}",
             draft.warning_of_one_host()

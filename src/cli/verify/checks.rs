@@ -9,7 +9,8 @@ use super::{direct, spellings, uploads};
 use crate::cli::stores::in_time;
 use crate::cli::stores::sql::Sql;
 use crate::hold::{OwnPort, Protocol, Token};
-use crate::wire::report::{PROOF, Proof, Report};
+use crate::report::{Proof, Report};
+use crate::wire::report::PROOF;
 
 /// Whether each address is a gate, and fences the place for these locks.
 pub(super) fn gate(place: &Place, locks: &[String]) -> Outcome {

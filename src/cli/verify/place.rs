@@ -8,7 +8,7 @@ use crate::base::url::Parts;
 use crate::cli::stores::{aws, http, sql};
 use crate::hold::{GateUrl, NoReport, Protocol, Question, Trial};
 use crate::locks::random_id;
-use crate::wire::report::{Report, Resource, server_id};
+use crate::report::{Report, Resource, server_id};
 
 /// A folder, a bucket, a database or a resource of plain TCP.
 #[derive(Clone)]

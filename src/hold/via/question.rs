@@ -17,7 +17,8 @@ use crate::hold::DEFAULT_HEADER;
 use crate::hold::gate::{GateUrl, Protocol};
 use crate::hold::term::Term;
 use crate::net::{Stream, ask, dial};
-use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, Report, WRITE};
+use crate::report::Report;
+use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE};
 use crate::wire::resp::Value;
 
 /// A write.

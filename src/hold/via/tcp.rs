@@ -11,7 +11,7 @@ use super::relay::{Dialect, Session, relay};
 use super::tcp_node::question;
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
-use crate::wire::report::Report;
+use crate::report::Report;
 
 struct Tcp<'p>(Option<&'p Presented>);
 

@@ -21,9 +21,9 @@ use crate::net::{Alarm, Stream, linger};
 use crate::observe::events::Actor;
 use crate::observe::paced;
 use crate::observe::statement::Stated;
+use crate::report::server_id;
 use crate::wire::destination::{Answer, Destination};
 use crate::wire::proxy;
-use crate::wire::report::server_id;
 
 impl Subject<'_> {
     /// Serves the session until it ends.

@@ -21,7 +21,7 @@ fn hold(url: &str, name: &str) -> Command {
 
 /// The exit code and the messages.
 fn run(hold: &mut Command) -> (i32, String) {
-    let output = hold.args(["--", "true"]).output().unwrap();
+    let output = hold.args(["--no-via", "--", "true"]).output().unwrap();
     (
         output.status.code().unwrap(),
         String::from_utf8(output.stderr).unwrap(),

@@ -117,7 +117,7 @@ impl Hold {
 
     fn spawn(&self, options: &[&str]) -> Running {
         let mut hold = Command::new(program());
-        hold.arg("hold")
+        hold.args(["hold", "--no-via"])
             .args(&self.arguments)
             .args(["--ttl", self.ttl])
             .args(options);

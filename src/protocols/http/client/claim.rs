@@ -12,8 +12,9 @@ use crate::protocols::http::Gate;
 use crate::protocols::http::answer::Reply;
 use crate::protocols::http::request::Facts;
 use crate::protocols::http::side::{ClientSide, Next};
+use crate::report::Report;
 use crate::wire::http1::RequestHead;
-use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD, Report};
+use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD};
 
 /// The method that a request claims a resource for; `None` if the request is no claim.
 pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, &'static str> {

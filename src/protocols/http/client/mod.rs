@@ -39,8 +39,8 @@ use crate::gate::upstream::{Conn, Use};
 use crate::marks::keeper::Work;
 use crate::net::Alarm;
 use crate::observe::Uncompared;
+use crate::report::Report;
 use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
-use crate::wire::report::Report;
 
 /// A client with one request, and the gate that the request began with.
 pub struct Client<'a, S> {

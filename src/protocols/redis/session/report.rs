@@ -7,7 +7,8 @@ use super::commands::{Decision, NotSent};
 use crate::decide::rules::redis::{Act, Identity, Key, Notes};
 use crate::gate::report::{PROOF_IS_OFF, fencing, proof_of};
 use crate::protocols::redis::proof::try_rights;
-use crate::wire::report::{FENCING_PUSH, Fencing, PROOF, Proof, Report};
+use crate::report::{Proof, Report};
+use crate::wire::report::{FENCING_PUSH, Fencing, PROOF};
 
 impl<'a> Session<'a> {
     /// `arguments` are the words behind `FENCE REPORT`.

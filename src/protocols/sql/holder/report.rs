@@ -5,7 +5,8 @@ use crate::decide::rules::Scope;
 use crate::decide::rules::database::Login;
 use crate::gate::report::fencing;
 use crate::protocols::sql::Dialect;
-use crate::wire::report::{FENCING_PARAMETER, Fencing, Report, WRITE};
+use crate::report::Report;
+use crate::wire::report::{FENCING_PARAMETER, Fencing, WRITE};
 
 impl<D: Dialect> Holder<'_, D> {
     /// Whether the login's setting of this name has this question.

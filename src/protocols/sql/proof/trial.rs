@@ -9,7 +9,7 @@ use crate::decide::proof::{Case, Finding, Session};
 use crate::gate::report::{PROOF_IS_OFF, proof_of};
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
-use crate::wire::report::Proof;
+use crate::report::Proof;
 
 /// The text of the report for a client that has just logged in. Its session is of no use afterwards.
 pub(crate) async fn try_rights<D: SessionQueries>(

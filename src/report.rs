@@ -1,0 +1,81 @@
+//! A gate's answer to a question of `hold` or `verify`. `wire/report.rs` says how each protocol carries it.
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::base::percent;
+use crate::wire::report::Fencing;
+
+/// What a gate would do with a write.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    #[serde(with = "FencingWord")]
+    pub(crate) fencing: Fencing,
+    /// `REASON: DETAIL`, if the write is refused whatever its token is.
+    pub(crate) refusal: Option<String>,
+    /// If no rule matches: the nearest one, and why it doesn't.
+    pub(crate) nearest: Option<String>,
+    /// The resources whose marks its token would raise.
+    pub(crate) resources: Vec<Resource>,
+    /// Some rule of the listener enforces a fence.
+    pub(crate) has_fences: bool,
+    pub(crate) is_standby: bool,
+    /// The [`server_id`] of each server behind the listener.
+    pub(crate) servers: Vec<String>,
+    /// The listener has the key `s3`.
+    pub(crate) knows_s3: bool,
+    /// The listener relies on the store to drop an upload that is cut.
+    pub(crate) cuts_uploads: bool,
+    /// Only for the question about proof.
+    pub(crate) proof: Option<Proof>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Resource {
+    pub(crate) name: String,
+    /// The lock that guards it, if the gate knows one.
+    pub(crate) lock: Option<String>,
+    pub(crate) passes_without_token: bool,
+}
+
+/// Whether the gate could end the session that asks, with the reason.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Proof {
+    Works(String),
+    Fails(String),
+    /// The gate waits by time here, whatever its rights are.
+    Unused(String),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Fencing", rename_all = "kebab-case")]
+enum FencingWord {
+    Ok,
+    Unmatched,
+    Observed,
+    Unread,
+}
+
+impl Report {
+    /// One word of ASCII, so that every protocol can carry it.
+    pub(crate) fn text(&self) -> String {
+        let json = serde_json::to_string(self).expect("texts and flags can be written");
+        format!("{START}{}", percent::encoded(&json))
+    }
+
+    pub(crate) fn read(text: &str) -> Option<Report> {
+        serde_json::from_slice(&percent::decoded(text.strip_prefix(START)?)?).ok()
+    }
+}
+
+/// Stands for `HOST:PORT`. A client can recognise an address that it has, but a report doesn't spell one out.
+pub(crate) fn server_id(address: &str) -> String {
+    let hash = digest(&SHA256, address.to_ascii_lowercase().as_bytes());
+    hash.as_ref()[..8]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+const START: &str = "fencegate-report:";
