@@ -100,6 +100,19 @@ fn two_gates_must_share_their_marks() {
 }
 
 #[test]
+fn a_gate_with_its_own_folder_is_found_behind_a_load_balancer() {
+    let store = Apache::start();
+    let [one, two] = [(); 2].map(|()| Setup::default().start(store.port));
+    let balancer = Nginx::with(&format!(
+        "location / {{ proxy_pass http://gates; }} }} upstream gates {{ server 127.0.0.1:{} weight=9; server 127.0.0.1:{};",
+        one.port, two.port
+    ));
+    Job::new()
+        .verify(&orders(balancer.port))
+        .fails("late-write", "a folder each");
+}
+
+#[test]
 fn an_open_store_fails_and_an_unknown_address_is_not_checked() {
     let job = Job::new();
     let with = |store: &Nginx, named: u16| {

@@ -131,7 +131,7 @@ async fn late_write(scratch: &mut Scratch<'_>, first: &Token, second: &Token) ->
                 return Outcome::NotChecked(format!("{error}. Try again later"));
             }
             error if is_refusal(error, &["stale-token"]) => {
-                ". Is this the job's own lock? If its numbers have begun anew, see `fencegate fences reset`"
+                ". Is this the job's own lock? If its numbers have begun anew, see `fencegate fences --help`"
             }
             error if is_refusal(error, &["missing-token", "malformed-token"]) => {
                 ". Correct the rule's token and its format, or give --header"
@@ -141,7 +141,17 @@ async fn late_write(scratch: &mut Scratch<'_>, first: &Token, second: &Token) ->
         return Outcome::Fails(format!("the second token, {new}, can't write: {error}{cure}"));
     }
     let seen = format!("token {new} passed, then token {old} was refused");
-    match scratch.write(&scratch.place.gates[0], first, true).await {
+    let mut late = Ok(());
+    for _ in 0..LATE_WRITES {
+        late = scratch.write(&scratch.place.gates[0], first, true).await;
+        if !late
+            .as_ref()
+            .is_err_and(|error| is_refusal(error, &["stale-token"]))
+        {
+            break;
+        }
+    }
+    match late {
         Ok(()) => Outcome::Fails(format!(
             "token {old} passed after token {new}. The rule reads the token in another place: correct its token, or give \
              --header. Or the address leads to several gates with a folder each: {SHARE}"
@@ -213,4 +223,6 @@ fn not_checked(error: io::Error) -> Outcome {
     Outcome::NotChecked(error.to_string())
 }
 
+/// Each has a connection of its own, which a load balancer may give to another gate.
+const LATE_WRITES: usize = 8;
 const SHARE: &str = "give all gates the same rules and the same store: { kind: etcd }, or run only one";
