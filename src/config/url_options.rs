@@ -1,11 +1,6 @@
 //! The login and the options in the URL of Redis or of a database. Those for TLS stand for the keys under
 //! `upstream.tls`. All others are refused by their names. No problem quotes a value, which may be a password.
 
-use std::path::PathBuf;
-
-use super::paths::file_named;
-use super::reader::{Places, Reader};
-use super::tls::ClientTlsKeys;
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 use crate::clients::options::{Options, Setting, flag, plain};
@@ -17,13 +12,13 @@ pub(super) struct UrlTls {
     /// Each mode, with the part of the URL that asks for it.
     pub(super) modes: Vec<(Mode, String)>,
     /// In the order of [`FILES`].
-    files: [Option<String>; 3],
+    pub(super) files: [Option<String>; 3],
     /// The host, if `hostaddr` has taken its place.
     pub(super) server_name: Option<String>,
 }
 
 /// Each key under `tls`, and the options that stand for it.
-const FILES: [(&str, &str); 3] = [
+pub(super) const FILES: [(&str, &str); 3] = [
     ("ca_file", "sslrootcert sslca sslcacerts sslcafile serversslcert"),
     ("cert_file", "sslcert sslcertfile"),
     ("key_file", "sslkey sslkeyfile"),
@@ -91,65 +86,6 @@ impl UrlTls {
             *file = options.take_one(names)?;
         }
         Ok(tls)
-    }
-
-    /// The keys under `tls`, with what the URL adds. `None` without TLS. The map `above` has both.
-    pub(super) fn keys(
-        self,
-        reader: &mut Reader,
-        above: &Places,
-        written: Option<&ClientTlsKeys>,
-    ) -> Result<Option<ClientTlsKeys>, String> {
-        let part = |is: fn(Mode) -> bool| {
-            self.modes
-                .iter()
-                .find(|(mode, _)| is(*mode))
-                .map(|(_, part)| &**part)
-        };
-        let Some(on) = part(|mode| mode >= Mode::Require).or(written.map(|_| "the key tls")) else {
-            let warning = part(|mode| mode != Mode::Disable).map(|part| {
-                format!("{part} leaves TLS open, so fencegate uses none; write sslmode=verify-full or sslmode=disable")
-            });
-            reader.warn_at_value(above, "url", warning);
-            return Ok(None);
-        };
-        if let Some(off) = part(|mode| mode == Mode::Disable) {
-            return Err(format!(
-                "{off} turns TLS off, and {on} turns it on; leave one out"
-            ));
-        }
-        reader.imply(above, "tls", serde_json::Map::new());
-        let mut keys = written.cloned().unwrap_or_else(|| ClientTlsKeys::none(above));
-        let [ca, cert, key] = self.files;
-        // One file may have both.
-        let key = key.or(cert.clone().filter(|_| keys.key_file.is_none()));
-        let slots = [
-            (&mut keys.ca_file, ca),
-            (&mut keys.cert_file, cert),
-            (&mut keys.key_file, key),
-        ];
-        for ((slot, file), (key, _)) in slots.into_iter().zip(FILES) {
-            match file {
-                Some(_) if slot.is_some() => {
-                    return Err(format!(
-                        "an option names the file that tls.{key} names too; leave one out"
-                    ));
-                }
-                Some(file) if (key, &*file) != ("ca_file", "system") => {
-                    let path = slot.insert(file_named(PathBuf::from(file), reader.home.as_deref())?);
-                    reader.imply(above, &format!("tls.{key}"), path.display().to_string());
-                }
-                Some(_) | None => {}
-            }
-        }
-        if keys.cert_file.is_none() && keys.key_file.is_some() && !keys.places.has("key_file") {
-            return Err("the option sslkey needs sslcert too".into());
-        }
-        if let (None, Some(name)) = (&keys.server_name, self.server_name) {
-            reader.imply(above, "tls.server_name", &*name);
-            keys.server_name = Some(name);
-        }
-        Ok(Some(keys))
     }
 }
 

@@ -5,7 +5,7 @@ use fencegate::gate::Config;
 
 fn parse(protocol: &str, upstream: &str) -> Result<(Config, Vec<Problem>), String> {
     let rule = match protocol {
-        "redis" => "match: { keys: 'a:*' }",
+        "redis" => "match: { keys: 'a:*' }, token: { connection: true }",
         "http" => "match: { path: /a }, token: { header: T }",
         "mysql" => "match: { database: a }, token: { connection_attribute: t }",
         _ => "match: { database: a }, token: { startup_option: fencegate.token }",

@@ -13,6 +13,7 @@ use crate::harness::locks::postgres_program;
 for_both!(
     listener_with_tls_refuses_plain_clients,
     server_with_an_unknown_certificate_gets_no_login,
+    url_alone_turns_tls_on_and_its_spelling_ends_no_session,
     old_holder_is_stopped_over_tls_to_the_server,
 );
 
@@ -26,6 +27,29 @@ fn server_with_an_unknown_certificate_gets_no_login(db: &Database) {
     let strangers = Pki::new();
     let gate = db.setup("").upstream(&strangers.upstream()).start(db.port);
     fails(db.login(gate.port).token(1).try_open(), "fencegate: upstream-");
+}
+
+fn url_alone_turns_tls_on_and_its_spelling_ends_no_session(db: &Database) {
+    let is_postgres = db.setup("").listener.iter().any(|line| line.contains("postgres"));
+    let url = |pki: &Pki| match is_postgres {
+        true => format!(
+            "postgresql://{{host}}:{{port}}?sslmode=require&sslrootcert={}",
+            pki.show("ca.pem")
+        ),
+        false => format!("jdbc:mysql://{{host}}:{{port}}?ssl-ca={}", pki.show("ca.pem")),
+    };
+    let mut gate = with_tls(db.setup(""), None, true).start(db.port);
+    let mut holder = db.holder(&gate, 33);
+    gate.setup.upstream.retain(|line| !line.starts_with("tls"));
+    gate.setup.url = url(&PKI);
+    gate.reload();
+    assert!(holder.run("SELECT 1") == ["1"]);
+    db.holder(&gate, 34);
+    db.refuses(holder.ask("SELECT 1"), "stale-token");
+    let strangers = Pki::new();
+    gate.setup.url = url(&strangers);
+    gate.reload();
+    fails(db.login(gate.port).token(34).try_open(), "fencegate: upstream-");
 }
 
 fn old_holder_is_stopped_over_tls_to_the_server(db: &Database) {
