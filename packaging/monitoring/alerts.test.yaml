@@ -26,6 +26,8 @@ tests:
         values: 0x20 60+60x20
       - series: 'fencegate_lock_service_up{job="fencegate",instance="a"}'
         values: 1x20 0x20
+      - series: 'fencegate_lock_service_went_back{job="fencegate",instance="a"}'
+        values: 0x20 1x20
       - series: 'fencegate_config_last_reload_successful{job="fencegate",instance="a"}'
         values: 1x20 0x20
       - series: 'fencegate_credentials_last_reload_successful{job="fencegate",instance="a"}'
@@ -49,6 +51,7 @@ tests:
           - { labels: '{alertname="FencegateWritesInDoubt"}', value: 1 }
           - { labels: '{alertname="FencegateSlowCommits"}', value: 1 }
           - { labels: '{alertname="FencegateLockServiceDown"}', value: 1 }
+          - { labels: '{alertname="FencegateTokensWentBack"}', value: 1 }
           - { labels: '{alertname="FencegateReloadRefused"}', value: 1 }
           - { labels: '{alertname="FencegateCredentialsRefused"}', value: 1 }
           - { labels: '{alertname="FencegateCertificateRefused"}', value: 1 }

@@ -74,6 +74,13 @@ groups:
           summary: "{{ $labels.instance }} can't ask the lock service {{ $labels.service }}."
           description: "New tokens can't be confirmed. The log has the error."
 
+      - alert: FencegateTokensWentBack
+        expr: fencegate_lock_service_went_back == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The tokens of the lock service {{ $labels.service }} went back, and {{ $labels.instance }} refuses its holders."
+          description: "If it was restored, stop all holders from before that, and run `fencegate fences reset-service`."
+
       - alert: FencegateReloadRefused
         expr: fencegate_config_last_reload_successful == 0
         for: 5m

@@ -1,6 +1,10 @@
 //! All reasons for which the gate refuses a request or fails to answer it. Match them without a catch-all, so
 //! that a new reason gets its status, its metric and its reply in each protocol.
 
+/// How the detail of a stale token begins if the mark is above the tokens of its lock service. `hold` and the page
+/// look for these words.
+pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
+
 /// The value of `Fencegate-Reason`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Reason {

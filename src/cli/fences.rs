@@ -5,6 +5,7 @@ mod change;
 mod floors;
 mod history;
 mod list;
+mod service;
 
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ enum Verb {
     Floors,
     /// Set a floor, also to a lower token.
     ResetFloor(floors::Reset),
+    /// Lower the marks and floors of a lock service that was restored or replaced. It lists them, and asks first.
+    ResetService(service::Reset),
     /// List the latest resets. The newest is the first.
     Audit {
         /// At most this many.
@@ -78,6 +81,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         Verb::Reset { change, reason } => session()?.reset(change, reason),
         Verb::Floors => floors::list(&session()?),
         Verb::ResetFloor(order) => floors::reset(order, &session()?),
+        Verb::ResetService(order) => service::reset(order, &session()?),
         Verb::Audit { limit } => session()?.audit(*limit),
         Verb::History(history) => history::run(history, json),
     }

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::presented::{Presented, VARIABLES, holder};
 use crate::base::Reason;
+use crate::base::reason::WENT_BACK;
 use crate::locks::random_id;
 
 /// The time in which the command has its number.
@@ -134,6 +135,10 @@ impl Term {
         match self.presented() {
             None if is(Reason::MissingToken) => {
                 ". The command doesn't lead, or --identity doesn't match its name in the election"
+            }
+            Some(_) if is(Reason::StaleToken) && why.contains(WENT_BACK) => {
+                ". If that service was restored or replaced, stop all holders from before that, and run \
+                 `fencegate fences reset-service` at the gate"
             }
             // Without an entry, the gate's text has the cure.
             Some(_) if is(Reason::WrongLock) && !why.contains("no entry of locks") => match self.follower {

@@ -34,6 +34,12 @@ pub trait Observer {
         false
     }
 
+    /// For a service with one counter for all locks: no right mark is above this token, and no later take gets a
+    /// lower one.
+    fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Option<Token>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Whether each token is the present holder's. `None` if [`Observer::read`] tells that.
     fn judge<'a>(&'a mut self, _lock: &'a str, _tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
         None

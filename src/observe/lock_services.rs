@@ -1,4 +1,4 @@
-//! Whether the lock services of the configuration answer.
+//! Whether the lock services of the configuration answer, and whether their tokens went back.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,9 @@ pub struct LockHealth {
     up: Family<Labels<1>, Gauge>,
     /// For each service that was asked: why its last answer failed, if it did.
     troubles: Mutex<BTreeMap<String, Option<String>>>,
+    went_back: Family<Labels<1>, Gauge>,
+    /// For each service whose tokens went back: what shows that.
+    signs: Mutex<BTreeMap<String, String>>,
 }
 
 impl LockHealth {
@@ -27,6 +30,12 @@ impl LockHealth {
         LockHealth {
             up,
             troubles: Mutex::default(),
+            went_back: register(
+                registry,
+                "lock_service_went_back",
+                "1 while marks are above the tokens of the lock service",
+            ),
+            signs: Mutex::default(),
         }
     }
 
@@ -35,6 +44,8 @@ impl LockHealth {
         self.up
             .get_or_create(&[("service", service.to_owned())])
             .set(trouble.is_none().into());
+        // The series exists also while the service has never answered.
+        drop(self.went_back.get_or_create(&[("service", service.to_owned())]));
         let before = self.troubles.lock().insert(service.to_owned(), trouble.clone());
         match (before, trouble) {
             (None | Some(None), Some(error)) => {
@@ -55,9 +66,48 @@ impl LockHealth {
         self.troubles.lock().clone()
     }
 
+    /// Notes what shows that the service's tokens went back, if anything does, and logs a change.
+    pub(crate) fn note_went_back(&self, service: &str, sign: Option<String>) {
+        let is_on = sign.is_some();
+        if let Some(sign) = sign {
+            if self
+                .signs
+                .lock()
+                .insert(service.to_owned(), sign.clone())
+                .is_none()
+            {
+                let advice = format!(
+                    "it was restored or replaced, unless a client has sent a token that it never gave out. Stop all \
+                     holders from before that, then run `fencegate fences reset-service {service} --reason WHY`"
+                );
+                tracing::error!(
+                    service,
+                    sign,
+                    advice,
+                    "the tokens of a lock service went back, so its holders are refused"
+                );
+            }
+        } else if self.signs.lock().remove(service).is_some() {
+            tracing::info!(
+                service,
+                "no mark is known to be above the tokens of a lock service any more"
+            );
+        }
+        self.went_back
+            .get_or_create(&[("service", service.to_owned())])
+            .set(is_on.into());
+    }
+
+    /// What shows that the service's tokens went back.
+    pub(crate) fn went_back(&self, service: &str) -> Option<String> {
+        self.signs.lock().get(service).cloned()
+    }
+
     /// Forgets all services, because the configuration has changed.
     pub fn clear(&self) {
         self.up.clear();
+        self.went_back.clear();
+        self.signs.lock().clear();
         self.troubles.lock().clear();
     }
 }

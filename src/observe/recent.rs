@@ -17,6 +17,7 @@ pub use self::timeline::{Cause, HandOver, Timeline};
 use super::events::{Raise, Refusal, Refused, Text};
 use super::statement::{Raiser, Remarks};
 use crate::base::clock::wall_ms;
+use crate::base::reason::WENT_BACK;
 
 /// How many different refusals are kept.
 const REFUSALS_MAX: usize = 2048;
@@ -145,7 +146,9 @@ impl RecentActivity {
         kept_remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
-        if kept.example.refused.highest.as_deref() != refusal.highest {
+        let has_new_cause =
+            refusal.detail.starts_with(WENT_BACK) && !kept.example.detail.starts_with(WENT_BACK);
+        if has_new_cause || kept.example.refused.highest.as_deref() != refusal.highest {
             kept.example = Example::of(refusal);
         }
     }

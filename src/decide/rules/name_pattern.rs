@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Fenced, ShapePart};
+use super::{Fenced, Shape, ShapePart};
 
 /// A set of resource names.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,6 +61,22 @@ impl NamePattern {
 
     pub(crate) fn as_str(&self) -> &str {
         &self.text
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        Shape::new(&self.text, self.parts.iter().cloned())
+    }
+
+    /// Names that stand for the whole set, with and without a slash for `**`. No template has a NUL in its text.
+    pub(crate) fn samples(&self) -> [String; 2] {
+        ["\0", "\0/\0"].map(|any| {
+            let parts = self.parts.iter().map(|part| match part {
+                ShapePart::Text(text) => &**text,
+                ShapePart::Segment => "\0",
+                ShapePart::Any => any,
+            });
+            parts.collect()
+        })
     }
 
     /// How many bytes of a name the pattern fixes.

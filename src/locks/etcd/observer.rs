@@ -11,6 +11,7 @@ use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
 use super::super::{Doing, Number, Trouble};
 use super::cluster::Cluster;
 use super::{PAUSE, created, oldest};
+use crate::base::Token;
 
 pub(super) struct EtcdObserver {
     etcd: Cluster,
@@ -37,6 +38,14 @@ impl Observer for EtcdObserver {
                 _ => LockState::Unclear,
             });
             Ok(states.collect())
+        })
+    }
+
+    /// The end of a holder takes a revision too, so the watch's mark is not above it.
+    fn ceiling<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Option<Token>> {
+        Box::pin(async move {
+            let (revision, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
+            Ok(Some(Token(revision.unsigned_abs().into())))
         })
     }
 

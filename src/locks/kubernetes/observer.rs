@@ -78,6 +78,10 @@ impl Observer for LeaseObserver {
         })
     }
 
+    fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Option<Token>> {
+        Box::pin(async { Ok(Some(Token(u128::from(self.present_version().await?) + 1))) })
+    }
+
     fn tells_floors(&self) -> bool {
         true
     }

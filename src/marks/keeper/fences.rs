@@ -107,7 +107,7 @@ impl Fences {
     }
 
     /// The highest token that a resource has seen. `None` if it has seen none, or its mark was forgotten.
-    pub(super) fn highest_seen(&self, resource: &str) -> Option<Token> {
+    pub(crate) fn highest_seen(&self, resource: &str) -> Option<Token> {
         let fence = self.get(resource)?;
         highest(&fence, fence.active().as_deref())
     }

@@ -122,6 +122,7 @@ impl FloorWriter {
             },
         });
         let from = format.show(before).to_string();
+        let (pattern, to) = (floor.pattern.as_str(), format.show(token));
         let event = Happening::Reset {
             resource: Text::of(floor.audit_name()),
             token: Text::of(format.show(token)),
@@ -132,6 +133,9 @@ impl FloorWriter {
         change.reset = Some(Audit { from, reason, by });
         change_floors_now(&*self.ledger, change.clone())?;
         fences.floors.store(Arc::new(floors.after(&change)));
+        if let Some(Audit { from, reason, by }) = &change.reset {
+            tracing::warn!(pattern, %from, %to, reason, peer = %by, "an operator has reset a floor");
+        }
         self.metrics.events.tell(|| event);
         Ok(before)
     }

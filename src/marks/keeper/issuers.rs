@@ -3,6 +3,7 @@
 //! A fence is *vacant* while no known holder has its highest token. Requests with that token then leave the
 //! fast path, so that they can be confirmed.
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -36,6 +37,17 @@ pub trait Issuers: Debug + Send + Sync {
     /// Whether the resource's lock was free at the first look, and has had no holder since.
     fn is_unheld(&self, _resource: &str) -> bool {
         false
+    }
+
+    /// A token was below `highest`. Returns the name of the resource's lock service if its tokens went back.
+    fn note_stale(&self, _resource: &str, _token: Token, _highest: Token) -> Option<String> {
+        None
+    }
+
+    /// Lets the watcher find its own services again.
+    #[doc(hidden)]
+    fn as_any(&self) -> &dyn Any {
+        &()
     }
 }
 
@@ -80,6 +92,10 @@ impl CurrentIssuers {
 }
 
 impl Keeper {
+    pub(crate) fn issuers(&self) -> Option<Arc<dyn Issuers>> {
+        self.issuers.get()
+    }
+
     /// Names the lock of a resource, for a refusal.
     #[must_use]
     pub fn describe_lock(&self, resource: &str) -> String {

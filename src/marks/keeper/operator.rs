@@ -225,6 +225,15 @@ impl Keeper {
     /// # Errors
     /// [`OperatorError::ResetUnderWay`] and [`OperatorError::NotOwner`].
     pub async fn reset(self: &Arc<Self>, order: Reset) -> Result<Option<Token>, OperatorError> {
+        self.reset_from(order, None).await
+    }
+
+    /// The same, but it changes nothing if the highest token is no longer `expected`.
+    pub(crate) async fn reset_from(
+        self: &Arc<Self>,
+        order: Reset,
+        expected: Option<Token>,
+    ) -> Result<Option<Token>, OperatorError> {
         if !self.is_owner() {
             return Err(OperatorError::NotOwner);
         }
@@ -241,9 +250,13 @@ impl Keeper {
             if active.core.is_resetting() {
                 return Err(OperatorError::ResetUnderWay);
             }
+            let before = active.core.highest();
+            if expected.is_some() && before != expected {
+                active::rest(&mut slot);
+                return Ok(before);
+            }
             active.is_named(&order.resource, order.format);
             active.format = order.format;
-            let before = active.core.highest();
             let from = before.map_or_else(String::new, |t| order.was.show(t).to_string());
             let audit = Audit {
                 from,

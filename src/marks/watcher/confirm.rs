@@ -64,6 +64,9 @@ async fn answer(
                     LockState::Free(_) => false,
                     LockState::Unclear => continue,
                 };
+                if is_holder {
+                    service.evidence.lock().note_issued(question.token);
+                }
                 if is_holder && service.config.watch {
                     service.confirmed.lock().insert(question.lock, question.token);
                 }

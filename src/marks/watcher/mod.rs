@@ -1,11 +1,15 @@
 //! Connects the lock services of the configuration with the fences. `watch.rs` raises a mark when its holder
-//! is gone, and `confirm.rs` asks whether a new token is the present holder's.
+//! is gone, and `confirm.rs` asks whether a new token is the present holder's. `went_back.rs` notices a
+//! service that was restored, and `survey.rs` plans the reset after that.
 //!
 //! All this runs on one thread of its own, so a slow service delays no request that doesn't need it.
 
 mod confirm;
+mod survey;
 mod watch;
+mod went_back;
 
+use std::any::Any;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -13,14 +17,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::LocalSet;
 
 use self::confirm::Question;
+pub(crate) use self::survey::Plan;
+use self::went_back::Evidence;
 use crate::base::Token;
 use crate::config::LockService;
 use crate::locks::{Observer, Trouble};
-use crate::marks::keeper::{CurrentKeeper, Issuers};
+use crate::marks::keeper::{CurrentKeeper, Issuers, Keeper};
 use crate::net::task;
 use crate::observe::Metrics;
 
@@ -38,8 +44,8 @@ struct Services(Vec<(Arc<Service>, mpsc::Sender<Question>)>);
 
 /// One lock service.
 #[derive(Debug)]
-struct Service {
-    config: LockService,
+pub(crate) struct Service {
+    pub(crate) config: LockService,
     metrics: Arc<Metrics>,
     /// For each lock, the resources that it guards and that have a mark.
     guarded: Mutex<HashMap<String, BTreeMap<Box<str>, Guarded>>>,
@@ -47,6 +53,9 @@ struct Service {
     confirmed: Mutex<HashMap<String, Token>>,
     /// For each [`Task`], why its last question failed.
     troubles: Mutex<[Option<String>; 2]>,
+    evidence: Mutex<Evidence>,
+    /// See [`Service::watch_anew`].
+    anew: Notify,
 }
 
 /// What the watch knows of a resource whose fence may be away.
@@ -83,6 +92,8 @@ impl Watcher {
                 guarded: Mutex::default(),
                 confirmed: Mutex::default(),
                 troubles: Mutex::default(),
+                evidence: Mutex::default(),
+                anew: Notify::new(),
             });
             let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
             services.push((Arc::clone(&service), ask));
@@ -132,6 +143,9 @@ fn spawn(
             LocalSet::new().block_on(&runtime, async {
                 started.recv().await?;
                 for (service, questions) in work {
+                    if service.config.watch || service.config.confirm {
+                        task::spawn_local(went_back::run(Arc::clone(&service), Arc::clone(&current_keeper)));
+                    }
                     if service.config.watch {
                         task::spawn_local(watch::run(Arc::clone(&service), Arc::clone(&current_keeper)));
                     }
@@ -188,6 +202,16 @@ impl Issuers for Services {
         self.of(resource).inspect(|(service, _)| service.forget(resource));
     }
 
+    fn note_stale(&self, resource: &str, token: Token, highest: Token) -> Option<String> {
+        let (service, _) = self.of(resource)?;
+        let went_back = service.evidence.lock().note_stale(resource, token, highest);
+        went_back.then(|| service.config.name.clone())
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+
     fn is_unheld(&self, resource: &str) -> bool {
         self.of(resource).is_some_and(|(service, _)| {
             let (lock, guarded) = (service.config.names.lock_of(resource), service.guarded.lock());
@@ -198,6 +222,25 @@ impl Issuers for Services {
 }
 
 impl Service {
+    /// The services that this keeper uses.
+    pub(crate) fn all_of(keeper: &Keeper) -> Vec<Arc<Service>> {
+        let issuers = keeper.issuers();
+        let services = issuers
+            .iter()
+            .filter_map(|issuers| issuers.as_any().downcast_ref::<Services>());
+        services
+            .flat_map(|all| &all.0)
+            .map(|(service, _)| Arc::clone(service))
+            .collect()
+    }
+
+    /// Makes the watch forget the holders that it has seen. The end of one from before a restore would raise its
+    /// marks again.
+    pub(crate) fn watch_anew(&self) {
+        self.confirmed.lock().clear();
+        self.anew.notify_waiters();
+    }
+
     /// Notes that a resource has a mark. `highest` is its highest token, if that was just read.
     fn remember(&self, resource: &str, highest: Option<Token>) {
         if let Some(lock) = self.config.names.lock_of(resource) {
@@ -240,5 +283,7 @@ impl Service {
     }
 }
 
+/// How many marks are read at a time.
+const PAGE: usize = 10_000;
 /// More than the fences of one request.
 const QUESTIONS_MAX: usize = 16 * 1024;

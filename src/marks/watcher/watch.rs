@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Service, Task};
+use super::{PAGE, Service, Task};
 use crate::base::Token;
 use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
@@ -37,6 +37,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 }
             };
             tokio::select! {
+                () = service.anew.notified() => {}
                 () = watching => {}
                 () = read_marks_again(&service, &keeper), if keeper.fences.is_one_of_several => {}
             }
@@ -157,6 +158,14 @@ impl LockWatch<'_> {
                     is_first: false,
                 };
                 self.tell(lock, news);
+            }
+            // After a restore, the lock's next end must not bring the old token back.
+            let is_settled = match state {
+                LockState::Held(holder) => holder.as_token(self.service.config.format) < Some(token),
+                LockState::Free(_) => true,
+                LockState::Unclear => false,
+            };
+            if is_settled {
                 confirmed
                     .lock()
                     .retain(|other, newer| (other, *newer) != (lock, token));
@@ -173,7 +182,15 @@ impl LockWatch<'_> {
             known.known_to = known.known_to.max(reach);
             known.is_unheld = news.holder.is_none() && (news.is_first || known.is_unheld);
         }
+        let evidence = &self.service.evidence;
+        reach.inspect(|reach| evidence.lock().note_issued(*reach));
         for (resource, may_raise) in resources {
+            if let Some(holder) = news.holder.filter(|_| !self.are_lower_tokens_gone)
+                && let Some(highest) = self.keeper.fences.highest_seen(&resource)
+                && holder < highest
+            {
+                evidence.lock().note_stale(&resource, holder, highest);
+            }
             self.keeper.shut_out(&resource, self.service.config.format, news);
             if may_raise {
                 self.keeper.shut_out_unjoined(&resource, news);
@@ -234,4 +251,3 @@ impl LockWatch<'_> {
 const PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const REREAD_PAUSE_MIN: Duration = Duration::from_secs(30);
-const PAGE: usize = 10_000;

@@ -48,9 +48,8 @@ pub(super) async fn reset(
     let format = floor.mark.format;
     let token = order.token.read(format)?;
     let resetting = blocking(move || {
-        let before = keeper.reset_floor(&floor, token, reason.clone(), peer.to_string())?;
+        let before = keeper.reset_floor(&floor, token, reason, peer.to_string())?;
         let (pattern, from, to) = (floor.pattern.as_str(), format.show(before), format.show(token));
-        tracing::warn!(pattern, %from, %to, reason, %peer, "an operator has reset a floor");
         let (before, after) = (from.to_string(), to.to_string());
         Ok(json!({ "pattern": pattern, "format": format.as_str(), "before": before, "after": after }))
     });
@@ -64,7 +63,7 @@ pub(super) async fn reset(
 }
 
 /// A standby doesn't know the floors, and must not say that there are none.
-fn check_owner(keeper: &Keeper) -> Result<(), Problem> {
+pub(super) fn check_owner(keeper: &Keeper) -> Result<(), Problem> {
     if keeper.is_owner() {
         return Ok(());
     }

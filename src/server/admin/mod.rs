@@ -13,6 +13,7 @@ pub(crate) mod floors;
 mod gates;
 mod guard;
 mod listeners;
+mod lock_services;
 mod older;
 mod operate;
 mod page;
@@ -98,6 +99,8 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/fences/reset", post(operate::reset))
         .route("/api/v1/floors", get(floors::list))
         .route("/api/v1/floors/reset", post(floors::reset))
+        .route("/api/v1/locks/plan", post(lock_services::plan))
+        .route("/api/v1/locks/reset", post(lock_services::reset))
         .route("/api/v1/gates", get(gates::list))
         .route("/api/v1/audit", get(fences::audit))
         .route("/api/v1/config", get(config))
@@ -159,7 +162,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["warnings"] = listeners::warnings(&admin.gates.load());
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
-        .map(|(name, trouble)| json!({ "name": name, "trouble": trouble }))
+        .map(|(name, trouble)| json!({ "name": name, "trouble": trouble, "went_back": metrics.locks.went_back(&name) }))
         .collect();
     Json(body)
 }

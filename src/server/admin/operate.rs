@@ -134,7 +134,7 @@ async fn after(admin: &Admin, resource: String, token: Token, format: TokenForma
 }
 
 /// `is_floor` says that the resource has no mark, and falls under a floor.
-fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor: bool) -> Problem {
+pub(super) fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor: bool) -> Problem {
     let problem = match error {
         OperatorError::Stale { highest } => {
             let highest = format.show(*highest).to_string();
@@ -167,7 +167,7 @@ fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor:
 }
 
 /// The answer when the time of the operator is over. The raise or reset goes on.
-fn still_waits(admin: &Admin, resource: &str) -> Problem {
+pub(super) fn still_waits(admin: &Admin, resource: &str) -> Problem {
     let keeper = admin.keeper();
     let problem = if keeper.store_is_failing() {
         Problem::later(

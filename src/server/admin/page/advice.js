@@ -58,7 +58,7 @@ const LOCK_ENDED = [
   "The job's lock had ended",
   "The lock was released or has expired, for example during a pause. There may be no new holder yet.",
   "Start the job again if work is left, so that it takes the lock and gets a new token.",
-  "Don't lower the mark, even if the lock service never gave out this number. It refuses no later holder.",
+  "Don't lower the mark, even if the lock service never gave out this number. It refuses no later holder, unless the service was restored.",
 ];
 
 const RAISED_BY_READ = [
@@ -69,8 +69,17 @@ const RAISED_BY_READ = [
   "In both cases, start the job again if work is left. It needs a token that is not below the mark.",
 ];
 
-export function advice({ reason, raised_by, raised_by_read }) {
-  const special = raised_by_read ? RAISED_BY_READ : raised_by === "watch" && LOCK_ENDED;
+const WENT_BACK = [
+  "The lock service's tokens went back",
+  "The mark is above the service's tokens, so its present holders are refused. It was restored or replaced, unless a client has sent a token that it never gave out.",
+  "Stop all holders from before that. Then run “fencegate fences reset-service NAME --reason WHY”. It lists the marks and floors that it would lower, and asks first.",
+];
+
+/** @param {string | undefined} detail */
+export const wentBack = (detail) => detail?.startsWith("tokens went back in the lock service");
+
+export function advice({ reason, detail, raised_by, raised_by_read }) {
+  const special = (wentBack(detail) && WENT_BACK) || (raised_by_read ? RAISED_BY_READ : raised_by === "watch" && LOCK_ENDED);
   const known = (reason === "stale-token" && special) || ADVICE[reason];
   const [title, ...steps] = known ?? [reason, "Look for this reason in the log."];
   return { title, steps };

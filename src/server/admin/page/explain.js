@@ -1,6 +1,6 @@
 // The dialogs that explain a refusal, and that try a request against the rules. They change nothing.
 
-import { advice } from "./advice.js";
+import { advice, wentBack } from "./advice.js";
 import { post } from "./api.js";
 import { el, fill } from "./dom.js";
 import { actor, ago, code, counted, facts, fenceLink, field, form, hint, notice, openDialog, says, time } from "./parts.js";
@@ -38,7 +38,7 @@ export function tryRequest(listener) {
 }
 
 function story({ reason, detail, client, token, highest, raised_by, raised_at, raised_by_read }) {
-  if (reason !== "stale-token") return detail ? `The gate said: ${detail}.` : `${advice({ reason }).title}.`;
+  if (reason !== "stale-token" || wentBack(detail)) return detail ? `The gate said: ${detail}.` : `${advice({ reason }).title}.`;
   const raiser = raised_by === "watch" ? "its lock had ended, so the gate" : actor(raised_by);
   const overtaken = raised_by
     ? [raiser, " had raised the mark to ", code(highest), raised_by_read && " by a read", " at ", time(raised_at), ` (${ago(raised_at)}).`]

@@ -65,6 +65,9 @@ export function alerts(status, config) {
     status.listeners.map(({ name, state, trouble }) =>
       trouble && alert(ROLES[state][0] === "bad" ? "bad" : "warn", "The upstream of ", code(name), ` ${ROLES[state][2]}.`)),
     status.locks.map(({ name, trouble }) => trouble && alert("warn", "The lock service ", code(name), " can't be asked.")),
+    status.locks.map(({ name, went_back }) =>
+      went_back && alert("bad", "The tokens of the lock service ", code(name), " went back, so its holders are refused. ",
+        "If it was restored, stop all holders from before that, and run ", code(`fencegate fences reset-service ${name} --reason WHY`), ".")),
     status.warnings.map(({ listener, message, subject, nearest_rule, why, advice }) =>
       notice("warn", "At ", code(listener), `, ${message}: `, code(subject), ". ",
         nearest_rule && ["The nearest rule, ", code(nearest_rule), `, ${why}. `],
@@ -138,6 +141,7 @@ function lockServices(services, asked) {
 
 function health(found) {
   if (!found) return badge("plain", "not asked yet");
+  if (found.went_back && !found.trouble) return [badge("bad", "tokens went back"), small(found.went_back)];
   return found.trouble ? [badge("bad", "failing"), small(found.trouble)] : badge("good", "reachable");
 }
 

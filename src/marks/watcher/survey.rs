@@ -1,0 +1,150 @@
+//! Compares marks and floors with what their lock service says now. A mark is always read before the service is
+//! asked, and no answer is older than its question. So a hand-over in between can't make a mark look too high.
+
+use tokio::task::LocalSet;
+
+use super::Service;
+use crate::base::Token;
+use crate::locks::{Changes, LockState, Observer, Trouble};
+use crate::marks::keeper::Keeper;
+use crate::marks::ledger::{Floor, StoreError};
+use crate::net::task;
+
+/// Resources, each with its highest token.
+pub(crate) type Marks = Vec<(String, Token)>;
+
+/// What a reset of the service would lower, each with its new token. `None` means that it has to stay.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// A mark stays if the service doesn't tell the holder's token.
+    pub(crate) marks: Vec<(String, Token, Option<Token>)>,
+    /// A floor stays if it covers other resources too.
+    pub(crate) floors: Vec<(Floor, Option<Token>)>,
+}
+
+impl Service {
+    /// Visits the marks that this service's locks guard. It blocks the thread.
+    pub(crate) fn each_mark(
+        &self,
+        keeper: &Keeper,
+        mut visit: impl FnMut(String, Token),
+    ) -> Result<(), StoreError> {
+        let (names, mut after) = (&self.config.names, None);
+        loop {
+            let page = keeper.list(names.resource_prefix(), after.as_deref(), super::PAGE)?;
+            for fence in page.fences {
+                if let Some(highest) = fence.highest.filter(|_| names.lock_of(&fence.resource).is_some()) {
+                    visit(fence.resource, highest);
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The marks of those among these resources that this service's locks guard. It blocks the thread.
+    pub(crate) fn marks_of(&self, keeper: &Keeper, resources: Vec<String>) -> Result<Marks, StoreError> {
+        let mut marks = Vec::new();
+        for resource in resources
+            .into_iter()
+            .filter(|name| self.config.names.lock_of(name).is_some())
+        {
+            marks.extend(
+                keeper
+                    .show(&resource)?
+                    .and_then(|fence| Some((resource, fence.highest?))),
+            );
+        }
+        Ok(marks)
+    }
+
+    /// The floors over this service's resources, and for each whether it covers no others.
+    pub(crate) fn floors(&self, keeper: &Keeper) -> Vec<(Floor, bool)> {
+        let (names, floors) = (&self.config.names, keeper.fences.floors());
+        let counts = |floor: &&Floor| {
+            floor.mark.format.same_kind(self.config.format)
+                && floor.pattern.shape().overlaps(&names.shape, false)
+        };
+        let own = floors.all().iter().filter(counts);
+        own.map(|floor| {
+            (
+                floor.clone(),
+                floor.pattern.samples().iter().all(|name| names.guard(name)),
+            )
+        })
+        .collect()
+    }
+
+    /// The state of each mark's lock.
+    pub(super) async fn states(
+        &self,
+        observer: &mut dyn Observer,
+        marks: &Marks,
+    ) -> Result<Vec<LockState>, Trouble> {
+        let locks: Vec<_> = marks
+            .iter()
+            .filter_map(|(name, _)| self.config.names.lock_of(name))
+            .collect();
+        let mut states = Vec::new();
+        for batch in locks.chunks(observer.batch_max()) {
+            let answers = observer.read(batch).await?.into_iter();
+            states.extend(
+                answers
+                    .chain(std::iter::repeat(LockState::Unclear))
+                    .take(batch.len()),
+            );
+        }
+        Ok(states)
+    }
+
+    /// Asks the service how far these marks and floors have to go down. It blocks the thread.
+    pub(crate) fn plan(&self, marks: Marks, floors: Vec<(Floor, bool)>) -> Result<Plan, Trouble> {
+        let runtime = task::runtime().map_err(|error| Trouble::Away(error.to_string()))?;
+        let plan = LocalSet::new().block_on(&runtime, self.ask_for_plan(marks, floors));
+        runtime.shutdown_background();
+        plan
+    }
+
+    async fn ask_for_plan(&self, marks: Marks, floors: Vec<(Floor, bool)>) -> Result<Plan, Trouble> {
+        let (mut slot, mut plan, format) = (None, Plan::default(), self.config.format);
+        let observer = self.observer(&mut slot)?;
+        // Before the locks are read: whoever takes a free one later has at least this token.
+        let ceiling = observer.ceiling(&self.config.names.prefix).await?;
+        let states = self.states(observer, &marks).await?;
+        for ((resource, mark), state) in marks.into_iter().zip(states) {
+            let to = match state {
+                LockState::Held(holder) => holder.as_token(format),
+                LockState::Free(Some(last)) if ceiling.is_none() => last.as_token(format).map(above),
+                LockState::Free(_) => ceiling.or(Some(Token(0))),
+                LockState::Unclear => ceiling.filter(|ceiling| *ceiling < mark).map(|_| Token(0)),
+            };
+            if to < Some(mark) {
+                plan.marks.push((resource, mark, to));
+            }
+        }
+        // A floor must admit the oldest holder of any lock.
+        let mut lowest = Token(0);
+        if let Some(ceiling) = ceiling.filter(|_| !floors.is_empty())
+            && let Changes::All(locks) = observer.changes(&self.config.names.prefix).await?
+        {
+            let tokens = locks.iter().map(|(_, state)| match state {
+                LockState::Held(holder) => holder.as_token(format).unwrap_or(Token(0)),
+                LockState::Free(_) => ceiling,
+                LockState::Unclear => Token(0),
+            });
+            lowest = tokens.fold(ceiling, Token::min);
+        }
+        let high = floors.into_iter().filter(|(floor, _)| floor.mark.token > lowest);
+        plan.floors = high
+            .map(|(floor, is_own)| (floor, is_own.then_some(lowest)))
+            .collect();
+        Ok(plan)
+    }
+}
+
+/// The mark that shuts out the holder of this token.
+pub(super) fn above(token: Token) -> Token {
+    Token(token.0.saturating_add(1))
+}
