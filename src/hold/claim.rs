@@ -93,6 +93,7 @@ impl Claim {
                 Outcome::Refused { why, .. } => why,
             };
             let (exit_code, advice) = match why.split(':').next().unwrap_or_default() {
+                "stale-token" if !term.cure(&why).is_empty() => (LOST, term.cure(&why)),
                 "stale-token" => (
                     LOST,
                     ". Another lock guards this resource too, or its earlier numbers came from another lock service: \

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use crate::base::reason::WENT_BACK;
 use crate::base::{Reason, Token};
 use crate::decide::fence::Claim;
 use crate::decide::rules::Unfit;
@@ -78,9 +79,9 @@ impl Refusal {
     pub fn refused(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
         let refusal = Refusal::of_marks(refused, asks, keeper);
         match refusal.reason {
-            Reason::StaleToken | Reason::MissingToken | Reason::StepTooLarge => {
-                refusal.or_by_floor(asks, keeper)
-            }
+            Reason::StaleToken | Reason::MissingToken | Reason::StepTooLarge => refusal
+                .or_by_floor(asks, keeper)
+                .or_gone_back(refused, asks, keeper),
             _ => refusal,
         }
     }
@@ -210,6 +211,23 @@ impl Refusal {
     /// Whether `highest` is a floor, and not a mark.
     pub(crate) fn is_by_floor(&self) -> bool {
         self.detail.ends_with(FORGOTTEN)
+    }
+
+    /// Whether `highest` is above the tokens of the resource's lock service.
+    pub(crate) fn is_gone_back(&self) -> bool {
+        self.detail.starts_with(WENT_BACK)
+    }
+
+    /// Names the lock service, if its tokens went back.
+    fn or_gone_back(mut self, refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+        if let Refused::Stale { index, highest } = refused
+            && let Some(ask) = asks.get(index)
+            && let (Claim::Token(token), Some(issuers)) = (ask.claim, keeper.issuers())
+            && let Some(service) = issuers.note_stale(ask.name, token, highest)
+        {
+            self.detail = format!("{WENT_BACK} {service}: {}", self.detail);
+        }
+        self
     }
 
     /// Names the floor, if the refusal comes from a floor and not from a mark.

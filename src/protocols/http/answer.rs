@@ -166,7 +166,7 @@ impl Answer {
             fields.push(("Retry-After", "1".to_owned()));
         }
         // `hold` reads no bodies, and tells its user both names.
-        if head_only || refusal.reason == Reason::WrongLock {
+        if head_only || refusal.reason == Reason::WrongLock || refusal.is_gone_back() {
             fields.push(("Fencegate-Detail", one_line(&refusal.detail)));
         }
         Reply {

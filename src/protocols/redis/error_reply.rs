@@ -100,8 +100,10 @@ impl ErrorReply {
         if let Some(rule) = rule {
             let _ = write!(text, " rule={rule}");
         }
-        // For a stale token, the two numbers are enough, unless one is a floor.
-        if !refusal.detail.is_empty() && (refusal.reason != Reason::StaleToken || refusal.is_by_floor()) {
+        // For a stale token, the two numbers are enough, unless one is a floor or the tokens went back.
+        if !refusal.detail.is_empty()
+            && (refusal.reason != Reason::StaleToken || refusal.is_by_floor() || refusal.is_gone_back())
+        {
             let _ = write!(text, ": {}", refusal.detail);
         }
         let mut line = Vec::new();

@@ -5,6 +5,7 @@ use super::head::{Head, in_brackets};
 use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
+use crate::base::reason::WENT_BACK;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
 use crate::hold::via::refusals::Request;
 use crate::hold::via::relay::Session;
@@ -64,6 +65,7 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
             head.field("fencing-token-highest"),
             head.field("fencegate-detail"),
         ) {
+            (_, Some(detail)) if detail.starts_with(WENT_BACK) => format!("{reason}: {detail}"),
             (Some(highest), _) => match (list, own) {
                 (Some(list), _) => {
                     format!("{reason}: the resource is at {highest}, and the tokens are {list}")
