@@ -22,4 +22,5 @@ mod sql;
 mod urls;
 mod via;
 mod watch_and_confirm;
+mod went_back;
 mod zookeeper;

@@ -20,6 +20,7 @@ admin: { bind: "127.0.0.1:%(admin)d", token_file: %(folder)s/token }
 log: { level: error }
 locks:
   - { name: jobs, url: "etcd://127.0.0.1:1", lock: "locks/{id}", resource: "backup/{id}" }
+  - { name: terms, url: "exec:echo 5", lock: term, resource: share/restored }
   - { name: tables, lock: "tables/{id}", resource: "share/table-{id}" }
 listeners:
   - name: files

@@ -176,6 +176,18 @@ def the_system_shows_what_is_down(page, stage):
     page.see("tr", "cache", "failing")
 
 
+def tokens_that_went_back_are_named_with_their_cure(page, stage):
+    assert [stage.put(61, "/restored/a", token) for token in (9, 5)] == [204, 412]
+    page.see("#alerts", "went back", "reset-service terms")
+    page.see("tr", "terms", "the mark of share/restored is 9")
+    assert stage.put(61, "/restored/a", 5) == 412
+    page.press("nav a", "Refusals")
+    page.see("tr", "/restored/a", "2 times")
+    page.press(action("Explain", 61))
+    page.see("dialog", "tokens went back", "reset-service")
+    page.key("Escape")
+
+
 def the_page_outlasts_a_crash_and_signs_out(page, stage):
     stage.gate.kill()
     stage.gate.wait()
@@ -218,6 +230,7 @@ STEPS = [
     rules_show_what_enforcing_would_refuse,
     a_token_that_nothing_compares_is_shown_with_the_nearest_rule,
     the_system_shows_what_is_down,
+    tokens_that_went_back_are_named_with_their_cure,
     the_page_outlasts_a_crash_and_signs_out,
 ]
 
