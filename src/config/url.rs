@@ -83,7 +83,8 @@ fn tcp(text: &str) -> Result<Url, String> {
 /// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url, String> {
     if let Some(path) = text.strip_prefix("unix:") {
-        if path.contains('?') && path.contains('=') || has_secret_inside(path) {
+        let has_options = path.contains('?') && path.contains('=') || has_secret_inside(path);
+        if has_options && !Path::new(path).exists() {
             return Err(format!(
                 "the URL of a Unix socket can't have options or a password; {right}"
             ));

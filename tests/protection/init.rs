@@ -6,8 +6,8 @@ use std::process::Command;
 
 use super::Job;
 use crate::harness::backends::{free_port, run};
-use crate::harness::gate::{self, Setup, start_with};
-use crate::harness::locks::{PASSWORD, Service};
+use crate::harness::gate::{self, Pki, Setup, start_with};
+use crate::harness::locks::{Database, PASSWORD, Service};
 use crate::harness::{pages, skip};
 
 #[test]
@@ -110,5 +110,40 @@ fn an_applications_url_is_taken_and_its_password_stays_out() {
                 .err,
             ""
         );
+    }
+}
+
+#[test]
+fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
+    let (job, pki) = (Job::new(), Pki::new());
+    for store in [
+        Database::postgres_with_tls(&pki),
+        Database::mariadb_with_tls(&pki),
+    ] {
+        let init = |query: &str| {
+            let _is_first = fs::remove_file(job.locks.folder.path().join("fence.yaml"));
+            run(&mut job.command(&format!(
+                "init {}://me@{}/app{query}",
+                store.scheme(),
+                store.address()
+            )))
+        };
+        let file = || fs::read_to_string(job.locks.folder.path().join("fence.yaml")).unwrap();
+        let output = init("?sslmode=prefer");
+        assert!(
+            output.is_fine().out.contains("without TLS") && output.err.is_empty(),
+            "{output:?}"
+        );
+        assert_eq!(
+            init(&format!("?sslrootcert={}", pki.show("ca.pem")))
+                .is_fine()
+                .err,
+            ""
+        );
+        assert!(file().contains("sslmode=require"), "{}", file());
+        if store.scheme() == "mysql" {
+            store.sql("ALTER USER me REQUIRE SSL");
+            assert!(init("").failed().err.contains("sslrootcert=FILE"));
+        }
     }
 }

@@ -129,7 +129,13 @@ fn with_own_user(paths: &[String], keys: &Keys, files: &[String], is_minio: bool
         let resources: std::collections::BTreeSet<String> = resources.collect();
         shell(&json!({ "Version": "2012-10-17", "Statement": [{ "Effect": effect, "Action": actions, "Resource": resources }] }).to_string())
     };
-    let (allow, deny) = (policy("Allow", OF_GATE), policy("Deny", NOT_OF_JOB));
+    let (allow, deny) = (
+        policy("Allow", OF_GATE),
+        policy(
+            "Deny",
+            &[NOT_OF_JOB, if is_minio { " ForceDeleteBucket" } else { "" }].concat(),
+        ),
+    );
     let user = format!("fencegate-{}", &crate::locks::random_id()[..8]);
     let (access, secret, job) = (&files[0], &files[1], shell(keys.secrets()[0].1));
     match is_minio {

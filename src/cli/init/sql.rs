@@ -40,13 +40,14 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
         seen_as.to_owned()
     };
 
+    let (server, tls) = for_gate(url, &user, password.as_deref()).await?;
     let name = draft.unique(protocol);
-    let mut upstream = format!("url: {}", yaml(&url.with_parts("", "")));
+    let mut upstream = format!("url: {}", yaml(&server.with_parts("", "")));
     // To find the primary, the gate needs a login of its own.
     if url.for_each_host().len() > 1 {
         upstream = format!(
             "url: {}, username: {}",
-            yaml(&url.with_parts("", if is_postgres { &database } else { "" })),
+            yaml(&server.with_parts("", if is_postgres { &database } else { "" })),
             yaml(&user)
         );
         upstream.extend(password.map(|password| {
@@ -94,7 +95,10 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
         ),
     ));
     let part = Part {
-        found: format!("{product} at {}, with the database {database}", url.address()),
+        found: format!(
+            "{product} at {}, with the database {database}{tls}",
+            url.address()
+        ),
         via: format!(
             "{}={}",
             draft.unique("DATABASE_URL"),
@@ -108,6 +112,33 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
     };
     draft.parts.push(part);
     Ok(())
+}
+
+/// A client may use TLS without checking the certificate, but the gate can't. Returns its URL, and a remark.
+async fn for_gate(url: &GateUrl, user: &str, password: Option<&str>) -> io::Result<(GateUrl, &'static str)> {
+    let Some([checked, plain]) = url.with_and_without_tls() else {
+        return Ok((url.clone(), ""));
+    };
+    let tried = async |other: Result<GateUrl, String>| {
+        let other = other.map_err(io::Error::other)?.with_login(user, password);
+        let port = OwnPort::without_token(&other)?;
+        match Sql::open(&port, &other, &url.login().place, None).await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(other),
+            opened => opened?.run("SELECT 1").await.map(|_| other),
+        }
+    };
+    if let Ok(checked) = tried(checked).await {
+        return Ok((checked, ""));
+    }
+    let plain = tried(plain).await.map_err(|error| {
+        io::Error::other(format!(
+            "{error}. With TLS, the gate checks the server's certificate; use a host name that it has, and add ?sslrootcert=FILE"
+        ))
+    })?;
+    Ok((
+        plain,
+        ". It shows no trusted certificate, so the gate connects without TLS",
+    ))
 }
 
 fn postgres_lock_down(database: &str, user: &str, gate: &str) -> String {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use super::{GateUrl, Protocol, place};
 use crate::base::percent::{decoded, encoded};
 use crate::base::url::{Host, Parts, is_secret};
+use crate::clients::tls::Mode;
 use crate::hold::tls_options::{TlsOptions, setting};
 use crate::locks::variable;
 use crate::net::Stream;
@@ -64,6 +65,23 @@ impl GateUrl {
         let path: String = path.map(|segment| format!("/{}", encoded(segment))).collect();
         url.insert_str(url.find('?').unwrap_or(url.len()), &path);
         url
+    }
+
+    /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
+    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<GateUrl, String>; 2]> {
+        let origin = self.with_parts("", "");
+        let (hosts, query) = origin.split_once('?').unwrap_or((&origin, ""));
+        let with = |mode| {
+            let options = query
+                .split('&')
+                .filter(|option| !setting(option).is_named("sslmode sslcertreqs"));
+            let options: Vec<&str> = options
+                .filter(|option| !option.is_empty())
+                .chain([mode])
+                .collect();
+            GateUrl::read(&format!("{hosts}?{}", options.join("&")))
+        };
+        (self.places[0].tls_mode == Mode::Prefer).then(|| ["sslmode=require", "sslmode=disable"].map(with))
     }
 
     /// The application's URL for a listener without TLS. It has no password.
