@@ -36,6 +36,8 @@ pub(crate) struct Resource {
     /// The lock that guards it, if the gate knows one.
     pub(crate) lock: Option<String>,
     pub(crate) passes_without_token: bool,
+    /// The whole part of the mark's decimal logarithm, if this gate has seen a token.
+    pub(crate) magnitude: Option<u32>,
 }
 
 /// Whether the gate could end the session that asks, with the reason.

@@ -83,7 +83,7 @@ fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
         );
     }
     let prefix = arguments.prefix.as_deref().unwrap_or_default();
-    let verdict = super::runtime()?.block_on(attempt(store, prefix, arguments.anonymous));
+    let verdict = super::runtime()?.block_on(attempt(store, prefix, arguments.anonymous, false));
     let (word, why, code) = match verdict.map_err(wrong)? {
         Verdict::Unreachable(why) => (
             "closed",
@@ -104,10 +104,17 @@ fn try_server(arguments: &Arguments, store: &str) -> Result<u8, Failed> {
 }
 
 /// Tries one server. An error means that the URL is wrong.
-pub(super) async fn attempt(store: &str, prefix: &str, anonymous: bool) -> Result<Verdict, String> {
+pub(super) async fn attempt(
+    store: &str,
+    prefix: &str,
+    anonymous: bool,
+    takes_any_certificate: bool,
+) -> Result<Verdict, String> {
     let (protocol, port) = protocol(store)?;
+    let mut url = StoreUrl::read(store, port)?;
+    url.takes_any_certificate = takes_any_certificate;
     let probe = Probe {
-        url: StoreUrl::read(store, port)?,
+        url,
         name: format!("fencegate_bypass_{}", random_id()),
         prefix,
         anonymous,

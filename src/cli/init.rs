@@ -18,7 +18,7 @@ use self::draft::Draft;
 use super::failed::{Failed, print};
 use super::stores::in_time;
 use super::text::plain;
-use crate::base::url::Parts;
+use crate::base::url::{Parts, is_secret};
 use crate::hold::{GateUrl, Protocol};
 
 #[derive(clap::Args)]
@@ -46,6 +46,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let runtime = super::runtime()?;
     let mut stores = VecDeque::new();
     for (number, text) in (1..).zip(&arguments.stores) {
+        draft.has_password |= Parts::split(text.trim()).is_some_and(|parts| {
+            !parts.user_and_password().1.is_empty() || parts.options().any(|(name, _)| is_secret(name))
+        });
         stores.push_back(read(text.trim()).map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
     }
     refuse_overlaps(stores.make_contiguous())?;

@@ -20,7 +20,8 @@ use self::place::Place;
 use self::scratch::Scratch;
 use super::failed::Failed;
 use super::text::plain;
-use crate::hold::{Protocol, Trial};
+use crate::hold::{Protocol, Token, Trial};
+use crate::report::Resource;
 
 #[derive(clap::Args)]
 #[command(
@@ -36,6 +37,9 @@ pub(super) struct Arguments {
     /// The beginning of the job's Redis keys, as `orders:7:`. Without Redis, that of its file names.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
+    /// The job has no password and no keys. A store that asks for them then counts as closed.
+    #[arg(long)]
+    anonymous: bool,
     /// Raise the marks without a question, even if the gate doesn't know that this lock guards them.
     #[arg(long)]
     yes: bool,
@@ -63,8 +67,9 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         let mut stop = None;
         announce_direct(&places);
         if trial.has_tokens && !fenced.is_empty() {
-            stop = match announce(&fenced, &trial.lock_names) || arguments.yes || is_confirmed() {
-                true => with_tokens(&trial, &mut all).await.err(),
+            let is_harmless = announce(&fenced, &trial.lock_names);
+            stop = match is_harmless || arguments.yes || is_confirmed() {
+                true => with_tokens(&trial, &mut all, arguments.yes).await.err(),
                 false => Some((
                     super::WRONG,
                     "nothing was written or raised; add --yes to confirm".into(),
@@ -74,7 +79,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
             eprintln!("verify sends no token, and raises nothing.");
         }
         for findings in all.iter_mut().filter(|_| stop.is_none()) {
-            checks::without_token(findings, trial.has_tokens).await;
+            checks::without_token(findings, trial.has_tokens, arguments.anonymous).await;
         }
         let is_verified = findings::print(&all, stop.as_ref().map(|(_, why)| &**why), arguments.json)?;
         Ok(ExitCode::from(
@@ -86,7 +91,9 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
 /// Says what will be written and raised. True if that can shut out no true holder.
 fn announce(places: &[&Place], locks: &[String]) -> bool {
     let mut is_harmless = true;
-    eprintln!("verify takes the lock twice, and uses both tokens.");
+    eprintln!(
+        "verify takes the lock twice, and uses both tokens. Like each new holder, it waits for older writes."
+    );
     for place in places {
         match place.protocol() {
             Protocol::Tcp => eprintln!("At {}, it sends no payload.", plain(&place.shown())),
@@ -132,8 +139,21 @@ fn is_confirmed() -> bool {
 }
 
 /// Runs the checks that need tokens. The scratch object is removed even after a signal.
-async fn with_tokens(trial: &Trial<'_>, all: &mut [Findings<'_>]) -> Result<(), (u8, String)> {
+async fn with_tokens(
+    trial: &Trial<'_>,
+    all: &mut [Findings<'_>],
+    may_leap: bool,
+) -> Result<(), (u8, String)> {
+    let mut refusal = None;
     let checking = trial.with_two_tokens(async |tokens, mut interrupted| {
+        let mut resources = all
+            .iter()
+            .filter(|_| !may_leap)
+            .flat_map(|one| one.place.resources());
+        refusal = resources.find_map(|resource| leap(resource, &tokens[1]));
+        if refusal.is_some() {
+            return;
+        }
         for findings in all.iter_mut().filter(|one| one.is_ok(Check::Gate)) {
             let scratch = &mut Scratch::new(findings.place);
             let checking = async {
@@ -155,5 +175,17 @@ async fn with_tokens(trial: &Trial<'_>, all: &mut [Findings<'_>]) -> Result<(), 
             }
         }
     });
-    checking.await
+    checking.await?;
+    refusal.map_or(Ok(()), |why| Err((super::WRONG, why)))
+}
+
+/// A lock of the same name in another service has numbers of another size.
+fn leap(resource: &Resource, token: &Token) -> Option<String> {
+    let number = token.number_of(resource.lock.as_deref())?;
+    (number.checked_ilog10()? > resource.magnitude? + 6).then(|| {
+        format!(
+            "nothing was written or raised: the token {number} is over a million times the mark of {}. If --lock is the job's own service, add --yes",
+            resource.name
+        )
+    })
 }

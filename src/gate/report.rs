@@ -1,4 +1,4 @@
-//! Answers the questions of `wire/report.rs` from the claims of a write. No mark is looked at.
+//! Answers the questions of `wire/report.rs` from the claims of a write. No token is compared.
 
 use super::{Gate, Protocol};
 use crate::config::Url;
@@ -41,9 +41,14 @@ impl<P: Protocol> Gate<P> {
     /// The report on a question's write. `miss` is called if no rule matches.
     pub(crate) fn report_on(&self, claims: &Claims, miss: impl FnOnce() -> Miss) -> Report {
         let rules = P::rules(&self.settings);
+        let keeper = self.current_keeper.get();
         let resource = |claim: Merged<'_>| Resource {
             name: claim.resource.to_owned(),
             lock: rules.former().guards.name_of(claim.resource),
+            magnitude: keeper
+                .fences
+                .highest_seen(claim.resource)
+                .and_then(|mark| mark.0.checked_ilog10()),
             passes_without_token: rules
                 .terms()
                 .nth(claim.rule)
@@ -84,7 +89,7 @@ impl<P: Protocol> Gate<P> {
             has_fences: rules
                 .terms()
                 .any(|rule| (rule.action, rule.mode) == (Action::Fence, Mode::Enforce)),
-            is_standby: !self.current_keeper.get().is_owner(),
+            is_standby: !keeper.is_owner(),
             servers: servers.filter_map(id).collect(),
             knows_s3: false,
             cuts_uploads: false,

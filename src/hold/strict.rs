@@ -71,6 +71,9 @@ async fn gap(gate: &GateUrl) -> Result<Option<String>, String> {
                     nearest.unwrap_or_default()
                 )
             }
+            Ok(report) if is_exact && let Some(why) = report.refusal.clone() => {
+                format!("the gate refuses the session: {}", printable(&why))
+            }
             Ok(report) if !report.has_fences => {
                 "no rule of the gate enforces a fence; remove mode: observe, or add a rule".into()
             }

@@ -12,6 +12,7 @@ use super::signals::Signals;
 use super::term::Term;
 use super::via::{OwnPort, claim_over_tcp};
 use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
+use crate::base::percent::decoded;
 use crate::wire::destination::Answer;
 
 /// The checked arguments.
@@ -114,6 +115,17 @@ impl Token {
     /// The number, or the list of numbers.
     pub(crate) fn shown(&self) -> &str {
         self.term.mark()
+    }
+
+    /// The plain number of the only lock, or of the one with this name.
+    pub(crate) fn number_of(&self, lock: Option<&str>) -> Option<u128> {
+        let is_meant = |name: &str| decoded(name).as_deref() == lock.map(str::as_bytes);
+        self.shown()
+            .split(',')
+            .find_map(|entry| match entry.split_once('=') {
+                Some((name, number)) => number.parse().ok().filter(|_| is_meant(name)),
+                None => entry.parse().ok(),
+            })
     }
 
     /// A port that adds this token, as that of `--via` does.

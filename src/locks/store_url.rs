@@ -12,6 +12,8 @@ pub struct StoreUrl<'u> {
     scheme: &'u str,
     port: u16,
     url: Url,
+    /// TLS to a database takes any certificate, as its own clients do by default.
+    pub(crate) takes_any_certificate: bool,
 }
 
 impl<'u> StoreUrl<'u> {
@@ -30,7 +32,12 @@ impl<'u> StoreUrl<'u> {
             return Err(WRONG.into());
         }
         let scheme = parts.scheme;
-        Ok(StoreUrl { scheme, port, url })
+        Ok(StoreUrl {
+            takes_any_certificate: false,
+            scheme,
+            port,
+            url,
+        })
     }
 
     /// The word before `://`.
@@ -76,7 +83,12 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// The user is missing, or an option is wrong.
     pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
-        let mode = ("sslmode", if tls { "verify-full" } else { "disable" });
+        let on = if self.takes_any_certificate {
+            "require"
+        } else {
+            "verify-full"
+        };
+        let mode = ("sslmode", if tls { on } else { "disable" });
         postgres::server(&self.with_option(mode)?, warnings)
     }
 
@@ -85,7 +97,12 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
-        let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
+        let on = if self.takes_any_certificate {
+            "REQUIRED"
+        } else {
+            "VERIFY_IDENTITY"
+        };
+        let mode = ("ssl-mode", if tls { on } else { "DISABLED" });
         mysql::server(&self.with_option(mode)?, warnings)
     }
 

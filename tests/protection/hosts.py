@@ -28,14 +28,15 @@ def readme():
     administer = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d app"
     sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -A trust -U admin pg")
     rules = DATA / "store/pg/pg_hba.conf"
-    rules.write_text("local all all trust\nhost all all all scram-sha-256\n")
-    start(STORE, f"{AS_SERVER} postgres -D pg -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
+    rules.write_text("local all all trust\nhost all all all md5\n")
+    sh(STORE, "openssl req -x509 -nodes -subj /CN=self-signed -keyout pg/server.key -out pg/server.crt")
+    start(STORE, f"{AS_SERVER} postgres -D pg --ssl=on -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
     start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server minio")
     until(STORE, "createdb -h /run/data -U admin app")
     until(GATE, "mc alias set store http://store:9000 admin administrator && mc mb store/reports store/photos")
     sh(STORE, administer, "CREATE TABLE runs (who text); GRANT ALL ON runs TO public; GRANT ALL ON SCHEMA public TO public")
-    for user in ["job", "shop"]:
-        sh(STORE, administer, f"CREATE USER {user} PASSWORD '{PASSWORD}'")
+    for user, kind in [("job", "md5"), ("shop", "scram-sha-256")]:
+        sh(STORE, administer, f"SET password_encryption = '{kind}'; CREATE USER {user} PASSWORD '{PASSWORD}'")
         sh(GATE, f"mc admin user add store {user} {PASSWORD} && mc admin policy attach store readwrite --user {user}")
     os.environ.update(PGPASSWORD=PASSWORD, AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
     job = """psql "$DATABASE_URL" -c "INSERT INTO runs VALUES ('$WHO')"
@@ -110,12 +111,14 @@ def mariadb_and_webdav():
         done
         printf $WHO | rclone rcat --webdav-url ${STORE_URL_3%/*} :webdav:rclone/today"""
 
+    assert "doesn't exist" in sh(JOB1, "fencegate init http://store:9001/typo")
     assert "as they reach it" in sh(STORE, "! fencegate init --jobs job1 mysql://job@localhost/app 2>&1")
     steps = Steps(f"fencegate init --name nightly --jobs job1,job2 mysql://job@store/app {urls}", job)
     assert "Found MariaDB" in steps.text and "Found WebDAV" in steps.text, steps.text
     sh(STORE, f"MYSQL_PWD= {administer}", steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
     steps.assert_open()
-    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME"))
+    sh(STORE, f"MYSQL_PWD= {administer}", "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
+    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME", "CREATE") + "SELECT * FROM app.seen")
     sh(STORE, steps.lines("nft"))
     (here / "of-apache").write_text(steps.lines("<", "AuthMerging", "Require"))
     (here / "of-nginx").write_text(steps.lines("limit_except"))
@@ -156,8 +159,12 @@ def redis():
     urls = "redis://job@store redis://store:7001 redis://store:7011"
     steps = Steps(f"fencegate init --name nightly --jobs job1,job2 {urls}", job)
     assert re.findall("Found (.*) at", steps.text) == ["Redis", "Redis with Sentinel", "a Redis Cluster"], steps.text
+    lock_down = steps.lines("KEY=", "printf", "redis-cli")
+    assert attempt(GATE, f"REDISCLI_AUTH=typo\n{lock_down}").returncode != 0
     steps.assert_open()
-    sh(GATE, steps.lines("KEY=", "printf", "redis-cli"))
+    without_password = f"unset REDISCLI_AUTH; LOCK_URL=redis://:{PASSWORD}@store:7000; {steps.verify}"
+    assert sh(JOB1, without_password).endswith("past the gate is unknown\n")
+    sh(GATE, lock_down)
     steps.assert_closed()
     assert sh(JOB1, "redis-cli -h store GET a") == "job2\n"
 
@@ -192,7 +199,7 @@ class Steps:
         for host in [JOB1, JOB2]:
             assert "fencegate hold" not in sh(host, f"WHO={host.name} {self.hold} 2>&1")
         printed = sh(JOB2, f"{self.verify} 2>&1")
-        assert printed.endswith("and so is a direct one\n"), printed
+        assert printed.endswith("and so is a direct one with this login\n"), printed
         print(self.text, printed, sep="\n")
 
 

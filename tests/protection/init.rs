@@ -98,6 +98,7 @@ fn an_applications_url_is_taken_and_its_password_stays_out() {
             .command(&format!("init {url} -o {at}.yaml"))
             .env_remove("PGPASSWORD"));
         let printed = &output.is_fine().out;
+        assert!(printed.contains("Put them back"), "{printed}");
         assert!(
             printed.contains(&format!("DATABASE_URL={}", url.split("//").next().unwrap())),
             "{printed}"
@@ -141,9 +142,38 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
             ""
         );
         assert!(file().contains("sslmode=require"), "{}", file());
+        let words = format!(
+            "init -o {0}.yaml {0}://me@{1}/app",
+            store.scheme(),
+            store.address()
+        );
+        run(job.command(&words).env("SSL_CERT_FILE", pki.path("ca.pem"))).is_fine();
+        let written = job.locks.folder.path().join(format!("{}.yaml", store.scheme()));
+        assert!(fs::read_to_string(written).unwrap().contains("ca_file"));
         if store.scheme() == "mysql" {
             store.sql("ALTER USER me REQUIRE SSL");
             assert!(init("").failed().err.contains("sslrootcert=FILE"));
         }
     }
+}
+
+#[test]
+fn oracles_mysql_is_found_and_checked_with_its_own_certificate_and_a_first_login() {
+    let far = format!("CREATE USER far@'192.0.2.1' IDENTIFIED BY '{PASSWORD}';");
+    let Some(store) = Service::oracle_with(&[], &[], &far) else {
+        return skip("Oracle's MySQL is missing. `.ci/setup` installs it with micromamba");
+    };
+    let (job, address) = (Job::new(), format!("127.0.0.1:{}/app", store.port));
+    assert!(
+        run(&mut job.command(&format!("init mysql://me@{address}")))
+            .is_fine()
+            .out
+            .contains("Found MySQL")
+    );
+    let gate = gate::sessions::database("mysql").start(store.port);
+    let words = format!(
+        "--via A=mysql://me@127.0.0.1:{}/app --store mysql://far@{address}",
+        gate.port
+    );
+    job.verify(&words).passes("direct-write").passes("proof");
 }

@@ -167,6 +167,12 @@ fn a_write_that_no_rule_matches_is_named() {
             .start(case.port);
         says(&case.hold(&job, gate.port, ""), 0, "no rule matches");
         says(&case.hold(&job, gate.port, "--strict"), code, "no rule matches");
+        let refusing = case.setup.clone().start(case.port);
+        let refused = case.hold(&job, refusing.port, "--strict");
+        match code {
+            125 => says(&refused, 125, "unmatched-write"),
+            _ => assert!(refused.failed().err.contains("orders"), "{refused:?}"),
+        }
     }
 }
 

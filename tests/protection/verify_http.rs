@@ -134,6 +134,7 @@ fn an_open_store_fails_and_an_unknown_address_is_not_checked() {
         "if ($http_fencing_holder = '') { set $direct $request_method; } if ($direct = PUT) { return 403; }",
     );
     with(&closed, closed.port).passes("direct-write");
+    with(&Nginx::start(), closed.port).has("direct-write", "ok", "Make sure");
 }
 
 #[test]
@@ -181,11 +182,10 @@ fn a_store_that_ignores_case_needs_fold_case() {
 #[test]
 fn a_file_that_cannot_be_removed_is_named() {
     let store = Nginx::with("if ($request_method = DELETE) { return 403; }");
-    let gate = Setup::default()
-        .upstream("commit_point: first_byte")
-        .start(store.port);
+    let gate = Setup::default().start(store.port);
     assert_eq!(ask("MKCOL", "/orders/").send(store.port).status, 201);
     let verified = Job::new().verify(&orders(gate.port));
+    verified.has("cut-upload", "not checked", "no larger one");
     let left = verified.place["left"][0].as_str().unwrap();
     assert!(
         verified.output.err.contains(&format!("{left} may be left")),

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use super::{Job, orders};
 use crate::harness::backends::Apache;
-use crate::harness::gate::{RULE, Setup, fences, rule_with, start_with, wait_until};
+use crate::harness::gate::{RULE, Setup, fences, put, rule_with, start_with, wait_until};
 use crate::harness::processes::send_signal;
 
 #[test]
@@ -41,6 +41,25 @@ fn it_asks_unless_the_gate_knows_this_lock_and_wants_a_token() {
         );
         assert_eq!(fences(&gate).len(), usize::from(code == 0));
     }
+}
+
+#[test]
+fn a_lock_of_the_same_name_in_another_service_raises_nothing() {
+    let (job, store) = (Job::new(), Apache::start());
+    let gate = Setup::default()
+        .top("locks: [{ name: job, lock: nightly, resource: bucket/orders }]")
+        .start(store.port);
+    gate.raise("bucket/orders", 514);
+    for further in [String::new(), job.lock().replace("nightly", "other")] {
+        let output = job
+            .verify_only(&format!("{} {further} {}", job.lock(), orders(gate.port)))
+            .output;
+        assert!(
+            output.code == Some(2) && output.err.contains("a million times"),
+            "{output:?}"
+        );
+    }
+    assert_eq!(gate.send(put("/orders/a", 515)).status, 201);
 }
 
 #[test]

@@ -23,6 +23,10 @@ pub(super) struct Draft {
     resources: Vec<String>,
     pub secrets: Vec<(PathBuf, String)>,
     pub parts: Vec<Part>,
+    /// A URL has a password.
+    pub has_password: bool,
+    /// The job has none for a store that the lock-down gives one.
+    pub is_anonymous: bool,
     /// The URL of the lock's service, and the steps that prepare it.
     pub lock: Option<(String, String)>,
 }
@@ -59,6 +63,8 @@ impl Draft {
             resources: Vec::new(),
             secrets: Vec::new(),
             parts: Vec::new(),
+            has_password: false,
+            is_anonymous: false,
             lock: None,
         })
     }
@@ -162,15 +168,19 @@ impl Draft {
         for (path, _) in &self.secrets {
             text += &format!("Wrote {}, which only you can read.\n", path.display());
         }
-        if !self.secrets.is_empty() {
+        if self.listeners.contains(" credentials:\n") {
             let who = if self.jobs.is_empty() {
                 "this host"
             } else {
                 "the hosts of --jobs"
             };
             text += &format!(
-                "At S3 and Redis, the gate logs in for its clients: each program on {who} can use it without a password.\n"
+                "With these, the gate logs in for its clients: each program on {who} can use that store without a password.\n"
             );
+        }
+        if self.has_password {
+            text += "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
+                     find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.\n";
         }
         if !self.ip.is_loopback() {
             text += "The listeners have no TLS. docs/tls.md shows how to add it.\n";
@@ -197,6 +207,7 @@ impl Draft {
                 .map(|url| format!(" --store {}", shell(url)))
                 .collect()),
         );
+        text += if self.is_anonymous { " --anonymous" } else { "" };
         text.lines().map(plain).collect::<Vec<_>>().join("\n")
     }
 }
@@ -218,6 +229,13 @@ pub(super) async fn check_store(url: &GateUrl, name: &str) -> io::Result<()> {
         Err(NoReport::Unavailable(why)) => Err(io::Error::other(why.replace("the gate", "the store"))),
         Err(NoReport::NoGate) => Ok(()),
     }
+}
+
+/// The key for the authority that `init` has from its environment. The gate may be started without that.
+pub(super) fn authority(url: &GateUrl) -> Option<String> {
+    let needs_one = url.checks_certificate() && !url.with_parts("", "").contains("sslrootcert=");
+    let file = std::path::absolute(crate::locks::variable("SSL_CERT_FILE").filter(|_| needs_one)?).ok()?;
+    Some(format!("tls: {{ ca_file: {} }}", yaml(&file.to_string_lossy())))
 }
 
 /// This host's address on the way to another. Nothing is sent.

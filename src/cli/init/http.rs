@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Response;
 use serde_json::json;
 
-use super::draft::{Draft, Part, check_store, shell, source_for_store, yaml};
+use super::draft::{Draft, Part, authority, check_store, shell, source_for_store, yaml};
 use crate::cli::stores::aws::Keys;
 use crate::cli::stores::http::{Head, Login, field, is_of_s3, s3_code, target};
 use crate::hold::GateUrl;
@@ -26,7 +26,10 @@ pub(super) async fn add(draft: &mut Draft, urls: &[GateUrl]) -> io::Result<()> {
         let server = field(&first, "server").unwrap_or_default();
         if !is_of_s3(&first) {
             let is_dav = field(&ask(url, &own, "OPTIONS", &folder).await?, "dav").is_some();
-            let part = files(draft, url, is_dav, server, gate);
+            let mut part = files(draft, url, is_dav, server, gate);
+            if is_dav && ask(url, &own, "PROPFIND", &folder).await?.status() == 404 {
+                part.found += ". That folder doesn't exist yet";
+            }
             draft.parts.push(part);
             continue;
         }
@@ -51,7 +54,11 @@ async fn ask(url: &GateUrl, login: &Login, method: &str, target: &str) -> io::Re
         method,
         host: url.host(),
         target,
-        fields: &[],
+        fields: if method == "PROPFIND" {
+            &[("depth", "0")]
+        } else {
+            &[]
+        },
     };
     login.ask(url.connect().await?, head, b"").await
 }
@@ -63,6 +70,7 @@ fn s3(draft: &mut Draft, url: &GateUrl, paths: &[String], login: &Login, is_mini
         "upstream:".into(),
         format!("  url: {}", yaml(&url.with_parts("", ""))),
     ];
+    lines.extend(authority(url).map(|key| format!("  {key}")));
     let lock_down = match login {
         Login::S3(keys) if !paths[0].is_empty() => {
             let mut keys_of_s3 = format!("region: {}, host: {}", yaml(&keys.region), yaml(url.host()));
@@ -105,7 +113,7 @@ fn s3(draft: &mut Draft, url: &GateUrl, paths: &[String], login: &Login, is_mini
             "S3{} at {}, with {}",
             if is_minio { " (MinIO)" } else { "" },
             url.address(),
-            place("bucket", &paths.join(" and "))
+            place("bucket", &paths.join(" and the bucket "))
         ),
         via: format!("{}=http://{bind}", draft.unique("AWS_ENDPOINT_URL")),
         stores: paths.iter().map(store).collect(),
@@ -141,7 +149,7 @@ fn with_own_user(paths: &[String], keys: &Keys, files: &[String], is_minio: bool
     match is_minio {
         true => format!(
             "MinIO: the gate has the job's keys so far. Give it a user, and take writes away from the job's, which must not be the root user. \
-             On this host, with the administrator's alias `store` in mc:\n    \
+             On this host, after `mc alias set store URL` with the administrator's keys:\n    \
              echo {allow} | mc admin policy create store {user} /dev/stdin\n    \
              echo {deny} | mc admin policy create store {user}-job /dev/stdin\n    \
              KEY=$(openssl rand -hex 20) && printf '%s\\n' {user} $KEY | mc admin user add store && mc admin policy attach store {user} --user {user} && echo {user} > {access} && echo $KEY > {secret} && sleep 3\n    \
@@ -168,7 +176,7 @@ fn files(draft: &mut Draft, url: &GateUrl, is_dav: bool, server: &str, gate: &st
         draft.resource(&format!("{name}/{pattern}")),
     );
     let fence = format!("resource: {resource}, {TOKEN}");
-    let lines = [
+    let mut lines = vec![
         "upstream:".into(),
         format!("  url: {}", yaml(&url.with_parts("", ""))),
         "  commit_point: first_byte   # a store may keep half an upload. Without this line, verify finds out"
@@ -183,6 +191,7 @@ fn files(draft: &mut Draft, url: &GateUrl, is_dav: bool, server: &str, gate: &st
             yaml(&format!("/{pattern}"))
         ),
     ];
+    lines.splice(2..2, authority(url).map(|key| format!("  {key}")));
     let bind = draft.listener(&name, 8080, &lines);
     let (folder, one_host) = (
         format!("/{path}/").replace("//", "/"),

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::draft::{Draft, Part, check_store, shell, yaml};
+use super::draft::{Draft, Part, authority, check_store, shell, yaml};
 use crate::cli::stores::redis::Redis;
 use crate::clients::redis::replies::{Instance, address, info_fields};
 use crate::hold::GateUrl;
@@ -51,6 +51,8 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl, service: Option<String
         format!("    password_file: {in_yaml}"),
     ];
     lines.extend(draft.allow());
+    lines.extend(authority(url).map(|key| format!("  {key}")));
+    draft.is_anonymous |= server.password.is_none();
     let (scheme, origin) = (
         if url.family().ends_with("ss") || url.family() == "valkeys" {
             "rediss"
@@ -216,31 +218,37 @@ impl Layout {
         } else {
             ""
         };
-        let mut steps = format!(
-            "Redis: give the user {user} a password that only the gate knows. Other clients of this user need one of their own first, and \
-             the user default needs a password in any case. On this host, with the administrator's password in REDISCLI_AUTH:\n    \
-             KEY=$(openssl rand -hex 20) && echo $KEY > {file} && sleep 3"
-        );
-        for server in &self.servers {
-            steps += &format!(
-                "\n    printf '%s\\n' 'ACL SETUSER '{user}\" resetpass >$KEY\"{for_replica} 'CONFIG REWRITE' | {}",
+        // Nothing changes unless each server takes the administrator's login.
+        let may_change = |server| format!("{} ACL USERS | grep -Fx {user}", client(server));
+        let mut commands: Vec<String> = self.servers.iter().map(may_change).collect();
+        commands.push(format!(
+            "KEY=$(openssl rand -hex 20) && echo $KEY > {file} && sleep 3"
+        ));
+        commands.extend(self.servers.iter().map(|server| {
+            format!(
+                "printf '%s\\n' 'ACL SETUSER '{user}\" resetpass >$KEY\"{for_replica} 'CONFIG REWRITE' | {}",
                 client(server)
-            );
-        }
-        for sentinels in self.sentinels.iter().filter(|_| is_default) {
+            )
+        }));
+        if let Some(Sentinels {
+            addresses, service, ..
+        }) = self.sentinels.as_ref().filter(|_| is_default)
+        {
             let set = |address| {
                 format!(
-                    "\n    {} SENTINEL SET {} auth-pass $KEY",
+                    "{} SENTINEL SET {} auth-pass $KEY",
                     client(address),
-                    shell(&sentinels.service)
+                    shell(service)
                 )
             };
-            steps.extend(sentinels.addresses.iter().map(set));
+            commands.extend(addresses.iter().map(set));
         }
-        steps
-            + &format!(
-                "\nWith an ACL file, also send ACL SAVE. Open connections stay logged in until CLIENT KILL USER {user}."
-            )
+        format!(
+            "Redis: give the user {user} a password that only the gate knows. Other clients of this user need one of their own first, and \
+             the user default needs a password in any case. On this host, with the administrator's password in REDISCLI_AUTH:\n    {}\n\
+             With an ACL file, also send ACL SAVE. Open connections stay logged in until CLIENT KILL USER {user}.",
+            commands.join(" &&\n    ")
+        )
     }
 }
 

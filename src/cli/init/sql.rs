@@ -3,9 +3,9 @@
 
 use std::io::{self, ErrorKind};
 
-use super::draft::{Draft, Part, check_store, source_for_store, yaml};
+use super::draft::{Draft, Part, authority, check_store, source_for_store, yaml};
 use crate::cli::stores::sql::{Sql, account};
-use crate::hold::{GateUrl, OwnPort, Protocol};
+use crate::hold::{GateUrl, Protocol};
 
 pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
     let (database, is_postgres) = (url.login().place, url.protocol == Protocol::Postgres);
@@ -20,17 +20,16 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
         true => ("postgres", 5433, "startup_option: fencegate.token", OF_POSTGRES),
         false => ("mysql", 3307, "connection_attribute: fencing_token", OF_MYSQL),
     };
-    let own_port = OwnPort::without_token(url)?;
-    let answer = match Sql::open(&own_port, url, &database, None).await {
-        Ok(session) => session.run(question).await?,
-        // The gate's host needn't know the job's password.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied && password.is_none() => {
-            format!(
-                "{} (no password, so the login is not tested)||%",
-                if is_postgres { "PostgreSQL" } else { "MySQL" }
-            )
-        }
-        Err(error) => return Err(error),
+    let (server, answer) = ask_as_gate(url, &user, password.as_deref(), question).await?;
+    let method = if password.is_none() && answer.is_some() {
+        "trust"
+    } else {
+        "md5"
+    };
+    let answer = answer.unwrap_or(format!("{protocol} (no password, so the login is not tested)||%"));
+    let tls = match server.checks_certificate() {
+        true => "",
+        false => ". The gate connects without TLS, for which it needs a certificate that it can check",
     };
     let mut values = answer.split('|');
     let [product, seen_as, account_host] = [(); 3].map(|()| values.next().unwrap_or_default());
@@ -40,7 +39,6 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
         seen_as.to_owned()
     };
 
-    let (server, tls) = for_gate(url, &user, password.as_deref()).await?;
     let name = draft.unique(protocol);
     let mut upstream = format!("url: {}", yaml(&server.with_parts("", "")));
     // To find the primary, the gate needs a login of its own.
@@ -57,6 +55,7 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
             )
         }));
     }
+    upstream.extend(authority(&server).map(|key| format!(", {key}")));
     let resource = draft.resource(&format!("{name}/{database}"));
     let lines = [
         format!("protocol: {protocol}"),
@@ -74,7 +73,7 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
         true => (
             user.clone(),
             format!("    CREATE DATABASE \"{locks}\" OWNER \"{user}\";"),
-            postgres_lock_down(&database, &user, &gate),
+            postgres_lock_down(&database, &user, &gate, method),
         ),
         false => (
             format!("{user}_lock"),
@@ -82,8 +81,10 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
                 "    CREATE DATABASE `{locks}`; CREATE USER '{user}_lock'@'{account_host}' IDENTIFIED BY 'THE PASSWORD OF THE JOB'; GRANT ALL ON `{locks}`.* TO '{user}_lock'@'{account_host}';"
             ),
             format!(
-                "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions, and create its views and routines anew:\n    \
-                 RENAME USER '{user}'@'{account_host}' TO '{user}'@'{gate}';"
+                "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions:\n    \
+                 RENAME USER '{user}'@'{account_host}' TO '{user}'@'{gate}';\n\
+                 If it is the DEFINER of views, triggers, routines or events, these now fail for all users. Keep a locked account for them:\n    \
+                 CREATE USER '{user}'@'{account_host}' ACCOUNT LOCK; GRANT ALL ON `{database}`.* TO '{user}'@'{account_host}';"
             ),
         ),
     };
@@ -114,38 +115,41 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
     Ok(())
 }
 
-/// A client may use TLS without checking the certificate, but the gate can't. Returns its URL, and a remark.
-async fn for_gate(url: &GateUrl, user: &str, password: Option<&str>) -> io::Result<(GateUrl, &'static str)> {
-    let Some([checked, plain]) = url.with_and_without_tls() else {
-        return Ok((url.clone(), ""));
-    };
-    let tried = async |other: Result<GateUrl, String>| {
-        let other = other.map_err(io::Error::other)?.with_login(user, password);
-        let port = OwnPort::without_token(&other)?;
-        match Sql::open(&port, &other, &url.login().place, None).await {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(other),
-            opened => opened?.run("SELECT 1").await.map(|_| other),
+/// A client may use TLS without checking the certificate, but the gate can't. Returns the gate's URL and the answer.
+/// There is none without the job's password, which the gate's host needn't know.
+async fn ask_as_gate(
+    url: &GateUrl,
+    user: &str,
+    password: Option<&str>,
+    question: &str,
+) -> io::Result<(GateUrl, Option<String>)> {
+    let ask = async |server: Result<GateUrl, String>| {
+        let server = server.map_err(io::Error::other)?.with_login(user, password);
+        match Sql::ask_store(&server, &url.login().place, question).await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && password.is_none() => {
+                Ok((server, None))
+            }
+            answer => answer.map(|answer| (server, Some(answer))),
         }
     };
-    if let Ok(checked) = tried(checked).await {
-        return Ok((checked, ""));
+    let Some([checked, plain]) = url.with_and_without_tls() else {
+        return ask(Ok(url.clone())).await;
+    };
+    if let Ok(answered) = ask(checked).await {
+        return Ok(answered);
     }
-    let plain = tried(plain).await.map_err(|error| {
+    ask(plain).await.map_err(|error| {
         io::Error::other(format!(
-            "{error}. With TLS, the gate checks the server's certificate; use a host name that it has, and add ?sslrootcert=FILE"
+            "{error}. If the server insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE"
         ))
-    })?;
-    Ok((
-        plain,
-        ". It shows no trusted certificate, so the gate connects without TLS",
-    ))
+    })
 }
 
-fn postgres_lock_down(database: &str, user: &str, gate: &str) -> String {
+fn postgres_lock_down(database: &str, user: &str, gate: &str, method: &str) -> String {
     let bits = if gate.contains(':') { 128 } else { 32 };
     format!(
-        "PostgreSQL: put these lines at the top of pg_hba.conf, on each server:\n    \
-         host \"{database}\" \"{user}\" {gate}/{bits} scram-sha-256\n    \
+        "PostgreSQL: put these lines at the top of pg_hba.conf, on each server. Keep the job's method of login (md5 also takes SCRAM):\n    \
+         host \"{database}\" \"{user}\" {gate}/{bits} {method}\n    \
          host \"{database}\" \"{user}\" all reject\n\
          Then, as its administrator:\n    \
          SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}' AND usename = '{user}' AND client_addr <> '{gate}';"

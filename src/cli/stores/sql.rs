@@ -55,12 +55,6 @@ impl Sql {
         question: Option<&str>,
     ) -> io::Result<Sql> {
         let (user, password) = account(url, database)?;
-        let lacks = |places| {
-            io::Error::new(
-                ErrorKind::PermissionDenied,
-                format!("the server wants the password of {user}; put it into {places}"),
-            )
-        };
         if url.protocol == Protocol::Postgres {
             let question = question.map(|question| format!(" -c {QUESTION_OPTION}={question}"));
             let mut config = tokio_postgres::Config::new();
@@ -73,24 +67,44 @@ impl Sql {
             }
             return match postgres::log_in(&config, port.connect().await?).await {
                 Err(error) if postgres::text_of(&error).ends_with("password missing") => {
-                    Err(lacks("PGPASSWORD or ~/.pgpass"))
+                    Err(lacks(&user, "PGPASSWORD or ~/.pgpass"))
                 }
                 opened => opened.map(Sql::Postgres).map_err(of_postgres),
             };
         }
         let options = OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")
-            .tcp_port(port.number)
+            .tcp_port(port.number);
+        let options = question.into_iter().fold(options, |options, question| {
+            options.connect_attribute(QUESTION_ATTRIBUTE, question)
+        });
+        Sql::open_mysql(options, (user, password), database).await
+    }
+
+    /// Runs one statement at the store itself. A local port won't do for MySQL: over TLS, only a gate takes a
+    /// password that the client has encrypted for a connection without TLS.
+    pub async fn ask_store(url: &GateUrl, database: &str, statement: &str) -> io::Result<String> {
+        let port = OwnPort::without_token(url)?;
+        let session = match url.protocol {
+            Protocol::Postgres => Sql::open(&port, url, database, None).await,
+            _ => Sql::open_mysql(url.mysql_options(), account(url, database)?, database).await,
+        };
+        session?.run(statement).await
+    }
+
+    async fn open_mysql(
+        options: OptsBuilder,
+        (user, password): (String, Option<String>),
+        database: &str,
+    ) -> io::Result<Sql> {
+        let options = options
             .prefer_socket(false)
             .user(Some(&user))
             .pass(password.clone())
             .db_name(Some(database));
-        let options = question.into_iter().fold(options, |options, question| {
-            options.connect_attribute(QUESTION_ATTRIBUTE, question)
-        });
         match mysql::log_in(options.into(), None).await {
             Err(mysql_async::Error::Server(error)) if error.code == LOGIN_DENIED && password.is_none() => {
-                Err(lacks("MYSQL_PWD or ~/.my.cnf"))
+                Err(lacks(&user, "MYSQL_PWD or ~/.my.cnf"))
             }
             opened => opened.map(Sql::Mysql).map_err(of_mysql),
         }
@@ -118,6 +132,13 @@ impl Sql {
         };
         Ok(first.unwrap_or_default())
     }
+}
+
+fn lacks(user: &str, places: &str) -> io::Error {
+    with_kind(
+        true,
+        format!("the server wants the password of {user}; put it into {places}"),
+    )
 }
 
 fn of_postgres(error: tokio_postgres::Error) -> io::Error {

@@ -40,7 +40,15 @@ pub(super) fn gate(place: &Place, locks: &[String]) -> Outcome {
         });
     }
     let names: Vec<&str> = place.resources().iter().map(|resource| &*resource.name).collect();
-    Outcome::Ok(format!("a rule enforces the fence of {}", names.join(", ")))
+    let gap = match place
+        .resources()
+        .iter()
+        .any(|resource| resource.passes_without_token)
+    {
+        true => ". But writes without a token can pass; missing: deny stops them",
+        false => "",
+    };
+    Outcome::Ok(format!("a rule enforces the fence of {}{gap}", names.join(", ")))
 }
 
 fn objection(report: &Report, locks: &[String]) -> Option<String> {
@@ -89,7 +97,7 @@ pub(super) async fn with_tokens(scratch: &mut Scratch<'_>, tokens: &[Token; 2], 
 }
 
 /// Also gives the reason for each check that has not run.
-pub(super) async fn without_token(findings: &mut Findings<'_>, has_tokens: bool) {
+pub(super) async fn without_token(findings: &mut Findings<'_>, has_tokens: bool, anonymous: bool) {
     let scratch = &mut Scratch::new(findings.place);
     if findings.is_ok(Check::Gate) {
         let mut worst = Outcome::Ok(String::new());
@@ -106,10 +114,10 @@ pub(super) async fn without_token(findings: &mut Findings<'_>, has_tokens: bool)
             findings.note(Check::Spellings, outcome);
         }
     }
-    let outcome = direct::check(findings).await;
+    let outcome = direct::check(findings.place, anonymous).await;
     findings.note(Check::DirectWrite, outcome);
     let why = match has_tokens || !findings.is_ok(Check::Gate) {
-        true => "it needs the first two checks",
+        true => "an earlier check must pass first",
         false => "it needs two tokens, and verify takes none with --follow, --barrier or exec:",
     };
     for check in [

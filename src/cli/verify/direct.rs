@@ -1,14 +1,14 @@
 //! Checks that the store refuses a direct write: `bypass` at the gate's place, with the login that the gate got.
 
-use super::findings::{Check, Findings, Outcome};
+use super::findings::{OTHER_ADDRESS, Outcome};
+use super::place::Place;
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
 use crate::cli::bypass::{self, Verdict};
 use crate::cli::stores::http::target;
 use crate::hold::GateUrl;
 
-pub(super) async fn check(findings: &Findings<'_>) -> Outcome {
-    let place = findings.place;
+pub(super) async fn check(place: &Place, anonymous: bool) -> Outcome {
     let Some(store) = &place.store else {
         return Outcome::NotChecked("name the store's own address with --store".into());
     };
@@ -16,7 +16,7 @@ pub(super) async fn check(findings: &Findings<'_>) -> Outcome {
         .name
         .rsplit_once("fencegate_verify_")
         .map_or("", |(prefix, _)| prefix);
-    let mut worst = Outcome::Ok(String::new());
+    let (mut worst, mut has_upstream) = (Outcome::Ok(String::new()), false);
     for server in &store.servers {
         let address = server.address();
         let url = format!(
@@ -26,34 +26,31 @@ pub(super) async fn check(findings: &Findings<'_>) -> Outcome {
             target(&place.path),
             authority(&store.text)
         );
-        // A job that has written through the gate without credentials needs none.
-        let verdict = bypass::attempt(&url, prefix, findings.is_ok(Check::LateWrite)).await;
-        worst = worst.max(
-            match (
-                verdict.unwrap_or_else(Verdict::Unknown),
-                place.leads_to(server).await,
-            ) {
-                (Verdict::Gate, _) => Outcome::Fails(format!(
-                    "{address} is a gate; give --store the address in its upstream.url"
-                )),
-                (Verdict::Open(why), _) => Outcome::Fails(format!(
-                    "{address} is open: {why}. Lock it down, as `fencegate init` or docs/lock-down.md says"
-                )),
-                (Verdict::Unknown(why), _) => Outcome::NotChecked(format!("{address}: {why}")),
-                (Verdict::Unreachable(why), false) => {
-                    Outcome::NotChecked(format!("{why}, and the gate's upstream.url is another address"))
-                }
-                (Verdict::Unreachable(why), true) => {
-                    Outcome::Ok(format!("{why}, and that is the gate's upstream"))
-                }
-                (Verdict::Closed(why), true) => Outcome::Ok(why),
-                (Verdict::Closed(why), false) => Outcome::Ok(format!(
-                    "{why}. Make sure that {address} is the gate's store: upstream.url has another address"
-                )),
-            },
-        );
+        let verdict = bypass::attempt(&url, prefix, anonymous, !server.checks_certificate()).await;
+        let is_upstream = place.leads_to(server).await;
+        has_upstream |= is_upstream;
+        worst = worst.max(match (verdict.unwrap_or_else(Verdict::Unknown), is_upstream) {
+            (Verdict::Gate, _) => Outcome::Fails(format!(
+                "{address} is a gate; give --store the address in its upstream.url"
+            )),
+            (Verdict::Open(why), _) => Outcome::Fails(format!(
+                "{address} is open: {why}. Lock it down, as `fencegate init` or docs/lock-down.md says. \
+                     A lock-down by address can't stop a job on the gate's host"
+            )),
+            (Verdict::Unknown(why), _) => Outcome::NotChecked(format!("{address}: {why}")),
+            (Verdict::Unreachable(why), false) => {
+                Outcome::NotChecked(format!("{why}, and the gate's upstream.url is another address"))
+            }
+            (Verdict::Unreachable(why), true) => {
+                Outcome::Ok(format!("{why}, and that is the gate's upstream"))
+            }
+            (Verdict::Closed(why), _) => Outcome::Ok(why),
+        });
     }
-    worst
+    match worst {
+        Outcome::Ok(why) if !has_upstream => Outcome::Ok(format!("{why}. {OTHER_ADDRESS}")),
+        other => other,
+    }
 }
 
 /// `USER:PASSWORD@`. What the store's URL lacks comes from the gate's.

@@ -53,6 +53,10 @@ impl<'p> Findings<'p> {
         matches!(self.outcomes.get(&check), Some(Outcome::Ok(_)))
     }
 
+    fn is_closed(&self) -> bool {
+        matches!(self.outcomes.get(&Check::DirectWrite), Some(Outcome::Ok(seen)) if !seen.ends_with(OTHER_ADDRESS))
+    }
+
     /// The name, the result and the detail of each check.
     fn rows(&self) -> [[&str; 3]; 7] {
         NAMES.map(|(check, name)| match self.outcomes.get(&check) {
@@ -96,13 +100,14 @@ pub(super) fn print(all: &[Findings<'_>], stop: Option<&str>, as_json: bool) -> 
         }
     }
     text += &match is_verified {
-        true if all.iter().all(|one| one.is_ok(Check::DirectWrite)) => {
-            "verified: a late write is refused, and so is a direct one".into()
+        true if all.iter().all(Findings::is_closed) => {
+            "verified: a late write is refused, and so is a direct one with this login".into()
         }
         true => {
             "verified: the gate refuses a late write. Whether a job can write past the gate is unknown".into()
         }
         false if failed > 0 => format!("not verified: {} failed", counted(failed, "check")),
+        false if stop.is_some() => "not verified: the checks have not ended".into(),
         false => "not verified: no late write was seen to be refused".to_owned(),
     };
     if as_json {
@@ -126,6 +131,8 @@ pub(super) fn print(all: &[Findings<'_>], stop: Option<&str>, as_json: bool) -> 
     Ok(is_verified)
 }
 
+pub(super) const OTHER_ADDRESS: &str =
+    "Make sure that this is the gate's store: upstream.url has another address";
 const NAMES: [(Check, &str); 7] = [
     (Check::Gate, "gate"),
     (Check::LateWrite, "late-write"),

@@ -257,8 +257,8 @@ impl Place {
     pub fn resources(&self) -> Vec<&Resource> {
         let reports = self.gates.iter().flat_map(|gate| gate.reports.iter().flatten());
         let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect();
-        all.sort_by_key(|resource| &resource.name);
-        all.dedup();
+        all.sort_by_key(|one| (&one.name, std::cmp::Reverse(one.magnitude)));
+        all.dedup_by_key(|one| (one.name.clone(), one.lock.clone(), one.passes_without_token));
         all
     }
 }

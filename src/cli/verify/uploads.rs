@@ -48,6 +48,16 @@ pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Resul
             "the store keeps half an upload: {what}; set commit_point: first_byte in the listener's upstream"
         )))
     };
+    scratch.remove(token).await;
+    if std::mem::replace(&mut scratch.may_exist, true) {
+        return Ok(Outcome::NotChecked(
+            "the scratch file can't be removed, so no larger one is written".into(),
+        ));
+    }
+    // Some stores replace a file at once, but write a new one in place.
+    if has_effect(scratch, token, Framing::Length).await? {
+        return fails("one that was cut has left a new file".into());
+    }
     for (framing, name, letter) in FRAMINGS {
         let is_possible = match framing {
             Framing::Length | Framing::Chunked => true,
@@ -68,14 +78,6 @@ pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Resul
             }
             tried.push(name);
         }
-    }
-    // Some stores replace a file at once, but write a new one in place.
-    scratch.remove(token).await;
-    if !std::mem::replace(&mut scratch.may_exist, true) {
-        if has_effect(scratch, token, Framing::Length).await? {
-            return fails("one that was cut has left a new file".into());
-        }
-        scratch.may_exist = false;
     }
     Ok(match tried.is_empty() {
         true => Outcome::NotChecked("the store takes no upload of 256 KiB".into()),

@@ -42,6 +42,21 @@ impl GateUrl {
         self.places[0].connect().await
     }
 
+    pub(crate) fn checks_certificate(&self) -> bool {
+        self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
+    }
+
+    /// For a direct connection to the first host. It has TLS if the URL demands it, and then checks the certificate.
+    pub(crate) fn mysql_options(&self) -> mysql_async::OptsBuilder {
+        let ((host, port), options) = (self.places[0].host_and_port(), self.places[0].tls_options.clone());
+        let ca = options.ca.or(variable("SSL_CERT_FILE").map(Into::into));
+        let tls = (options.mode == Mode::Require).then(|| crate::clients::mysql::tls(ca, options.pair, None));
+        mysql_async::OptsBuilder::default()
+            .ip_or_hostname(host)
+            .tcp_port(port)
+            .ssl_opts(tls)
+    }
+
     pub(crate) fn has_login(&self) -> bool {
         !self.login.is_empty()
     }

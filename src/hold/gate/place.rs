@@ -30,7 +30,7 @@ pub(in crate::hold) struct Place {
     /// A gate that doesn't offer TLS needs no files. So the error waits, unless TLS is required.
     tls: Option<Result<Arc<Connector>, String>>,
     /// For an inner `hold`, and for other listeners of the gate.
-    tls_options: TlsOptions,
+    pub(super) tls_options: TlsOptions,
 }
 
 impl Place {

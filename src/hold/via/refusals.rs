@@ -80,10 +80,11 @@ impl Refusals {
         let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
         let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
         let reason = reason.trim_end_matches(" resource").trim_end_matches(" rule");
-        self.warn_once(
-            &format!("the gate refuses a request: {reason}"),
-            &why[reason.len()..],
-        );
+        let rest = match (&why[reason.len()..], write) {
+            ("", Some(what)) => format!(": {}", printable(what)),
+            (rest, _) => rest.to_owned(),
+        };
+        self.warn_once(&format!("the gate refuses a request: {reason}"), &rest);
         if let Some(what) = write.filter(|_| is_for_token(&why)) {
             self.count(format!(
                 "the gate refused {} at {}: {why}",
