@@ -59,7 +59,7 @@ pub(super) fn refusal(option: &Setting) -> String {
             "write HOST:PORT after the ://, or a socket as unix:/PATH"
         }
         _ if is_about_tls => {
-            "fencegate either has no TLS, or checks the server's certificate and name. Write sslmode=disable or \
+            "fencegate either has no TLS, or checks the server's certificate and name. Leave the option out or write \
              sslmode=verify-full, and use the keys tls.ca_file and tls.server_name"
         }
         _ => "it belongs in the URL with which the application reaches the gate",

@@ -97,7 +97,7 @@ impl Claim {
                 "stale-token" => (
                     LOST,
                     ". Another lock guards this resource too, or its earlier numbers came from another lock service: \
-                    then `fencegate fences reset` lets the new numbers in",
+                    then `fencegate fences reset` lets the new numbers in. After a restore of the service, use `fences reset-service`",
                 ),
                 "missing-token" => (
                     FAILED,

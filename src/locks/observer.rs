@@ -40,6 +40,11 @@ pub trait Observer {
         Box::pin(async { Ok(None) })
     }
 
+    /// The same for each of these locks, as far as the service can tell. `None` if it never can.
+    fn ceilings<'a>(&'a mut self, _locks: &'a [String]) -> Option<Doing<'a, Vec<Option<Token>>>> {
+        None
+    }
+
     /// Whether each token is the present holder's. `None` if [`Observer::read`] tells that.
     fn judge<'a>(&'a mut self, _lock: &'a str, _tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
         None

@@ -84,7 +84,7 @@ impl<'u> StoreUrl<'u> {
     /// The user is missing, or an option is wrong.
     pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
         let on = if self.takes_any_certificate {
-            "require"
+            "no-verify"
         } else {
             "verify-full"
         };
@@ -97,13 +97,15 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
-        let on = if self.takes_any_certificate {
-            "REQUIRED"
-        } else {
-            "VERIFY_IDENTITY"
+        let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
+        let options = mysql::server(&self.with_option(mode)?, warnings)?;
+        let Some(checked) = options.ssl_opts().filter(|_| self.takes_any_certificate).cloned() else {
+            return Ok(options);
         };
-        let mode = ("ssl-mode", if tls { on } else { "DISABLED" });
-        mysql::server(&self.with_option(mode)?, warnings)
+        let unchecked = checked.with_danger_accept_invalid_certs(true);
+        Ok(mysql_async::OptsBuilder::from_opts(options)
+            .ssl_opts(unchecked)
+            .into())
     }
 
     /// The URL with one more option. It replaces an earlier option of the same name.

@@ -84,7 +84,7 @@ impl LockHealth {
                     service,
                     sign,
                     advice,
-                    "the tokens of a lock service went back, so its holders are refused"
+                    "a lock service's tokens went back, so its holders are refused"
                 );
             }
         } else if self.signs.lock().remove(service).is_some() {

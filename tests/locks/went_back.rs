@@ -4,11 +4,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use crate::harness::backends::{self, run};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{
     Conn, Gate, RULE, Reply, Setup, Stub, ask, fences, program, rule_with, start_with, wait_until,
 };
-use crate::harness::locks::{Database, Kind, PASSWORD};
+use crate::harness::locks::{Consul, Database, Kind, PASSWORD, Service};
 use crate::harness::redis::{Server, written};
 use crate::locks::services::{Holder, Lock};
 
@@ -119,12 +120,7 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
     );
     for gate in &mut gates {
         wait_for_alarm(gate, false);
-        assert_eq!(
-            gate.log()
-                .matches("the tokens of a lock service went back")
-                .count(),
-            1
-        );
+        assert_eq!(gate.log().matches("a lock service's tokens went back").count(), 1);
         write(gate, "docs", present).is_ok();
         write(gate, "brief/2", brief).is_ok();
     }
@@ -138,6 +134,96 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
         write(gate, "docs", next).is_ok();
         assert!(!is_explained(gate, "docs", present) && !is_explained(gate, "other", 899));
     }
+}
+
+#[test]
+fn restores_of_zookeeper_are_found_without_a_job() {
+    let mut server = Service::zookeeper();
+    let url = format!("zookeeper://127.0.0.1:{}", server.port);
+    assert_restores_are_found(&url, RULE, &mut |restores| {
+        let script = if restores {
+            "rm -r data && cp -a backup data"
+        } else {
+            "cp -a data backup"
+        };
+        run(backends::program("/bin/sh", server.folder.path()).args(["-c", script])).is_fine();
+        if restores {
+            server.restart();
+        }
+    });
+}
+
+#[test]
+fn restores_of_consul_are_found_without_a_job() {
+    let Some(consul) = Consul::start() else { return };
+    let (url, mut backup) = (format!("consul://127.0.0.1:{}", consul.port), Vec::new());
+    assert_restores_are_found(
+        &url,
+        &RULE.replace("Fencing-Token", "Fencing-Token, format: pair"),
+        &mut |restores| match restores {
+            true => {
+                _ = ask("PUT", "/v1/snapshot")
+                    .body(backup.clone())
+                    .send(consul.port)
+                    .is_ok()
+            }
+            false => backup = ask("GET", "/v1/snapshot").send(consul.port).body,
+        },
+    );
+}
+
+/// `backup` takes a backup, or restores it.
+fn assert_restores_are_found(url: &str, rule: &str, backup: &mut dyn FnMut(bool)) {
+    let entry = |name, folder| {
+        format!("{{ name: {name}, url: '{url}', lock: locks/{folder}, resource: bucket/{folder} }}")
+    };
+    let locks = format!("locks: [{}, {}]", entry("jobs", "docs"), entry("others", "other"));
+    let (_stub, mut gate) = start_with(Setup::rules(rule).top(&locks));
+    let lock = Lock {
+        url: format!("{url}/locks/docs"),
+        ttl: "50s",
+    };
+    let job = |gate: &Gate| {
+        let via = format!("URL=http://127.0.0.1:{}/docs/a", gate.port);
+        lock.run(
+            &["--via", &via],
+            "echo $FENCING_TOKEN; curl -so /dev/null -X PUT -d a $URL",
+        )
+    };
+    job(&gate);
+    backup(false);
+    for restarts in [false, true] {
+        let jobs: Vec<_> = (0..15).map(|_| job(&gate)).collect();
+        assert!(jobs.iter().all(|(code, _)| *code == 0), "{jobs:?}");
+        assert!(!is_explained(&gate, "docs", jobs[0].1.lines().next().unwrap()));
+        assert!(reset(&gate, &["jobs", "--yes"]).1.contains("lowered 0 marks"));
+        backup(true);
+        if restarts {
+            gate.stop();
+            gate.start();
+        }
+        wait_for_alarm(&gate, true);
+        let (code, said) = job(&gate);
+        assert!(code == 76 && said.contains(SAID), "{said}");
+        let (code, listed) = reset(&gate, &["jobs", "--yes"]);
+        assert!(
+            code == 0 && listed.contains("entry others has the same service"),
+            "{listed}"
+        );
+        wait_for_alarm(&gate, false);
+        assert!(!is_explained(&gate, "docs", said.lines().next().unwrap()));
+    }
+}
+
+#[test]
+fn hold_names_a_cause_that_comes_after_its_first_refusal() {
+    let (_stub, gate) = start_with(setup("exec:cat token || echo 9", "watch: false, confirm: true"));
+    write(&gate, "docs", 9).is_ok();
+    std::fs::write(gate.folder.path().join("token"), "3").unwrap();
+    let via = format!("URL=http://127.0.0.1:{}/docs/a", gate.port);
+    let script = "until curl -s -X PUT -d a $URL | grep -q 'went back'; do sleep 0.2; done";
+    let (_, said) = super::hold::run(super::hold::hold("exec:echo 3", &["--via", &via], script));
+    assert!(said.contains("reset-service"), "{said}");
 }
 
 /// These tokens follow the clock. They go back only if the lost ones were ahead of it.
@@ -208,6 +294,7 @@ fn stale_holder_lagging_answer_and_operators_raise_give_no_alarm() {
         std::fs::read(file("asked")).unwrap().len() > 5
     });
     assert!(!gate.log().contains("went back"));
+    assert!(reset(&gate, &["jobs"]).1.contains("sees no sign"));
 }
 
 #[test]

@@ -43,9 +43,21 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
         }
     }
     let is_lowered = |row: &&Value| !row["to"].is_null();
-    if !order.yes && lists.into_iter().flatten().any(|row| is_lowered(&row)) {
+    let count = lists.into_iter().flatten().filter(is_lowered).count();
+    for other in array(&plan, "same_url")? {
         eprintln!(
-            "After the reset, a holder from before the restore could write again, and shut the present holders out."
+            "The entry {} has the same service, and needs a reset of its own.",
+            cell(other)
+        );
+    }
+    if count > 0 && plan.value["went_back"].is_null() {
+        eprintln!(
+            "warning: the gate sees no sign that the tokens went back. If they didn't, a reset lets stale holders in"
+        );
+    }
+    if !order.yes && count > 0 {
+        eprintln!(
+            "The reset lowers {count} in all. Then a holder from before the restore could write again, and shut the present holders out."
         );
         eprintln!("Are all holders from before the restore stopped? Go on only if they are.");
         confirm()?;

@@ -8,6 +8,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use crate::base::Reason;
+use crate::base::reason::WENT_BACK;
 use crate::hold::say::say;
 use crate::hold::term::Term;
 
@@ -80,6 +81,10 @@ impl Refusals {
         let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
         let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
         let reason = reason.trim_end_matches(" resource").trim_end_matches(" rule");
+        // The gate may find this cause only after the first refusal.
+        let reason = why
+            .find(WENT_BACK)
+            .map_or(reason, |at| &why[..at + WENT_BACK.len()]);
         let rest = match (&why[reason.len()..], write) {
             ("", Some(what)) => format!(": {}", printable(what)),
             (rest, _) => rest.to_owned(),

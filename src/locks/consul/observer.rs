@@ -9,6 +9,7 @@ use super::super::servers::PATIENCE;
 use super::super::{Doing, Trouble};
 use super::agents::{Agents, Answer};
 use super::entry::{Entry, index_of, path_of};
+use crate::base::{Token, TokenFormat};
 
 pub(super) struct ConsulObserver {
     agents: Agents,
@@ -27,6 +28,19 @@ impl Observer for ConsulObserver {
             };
             Ok(vec![self.state_of(lock).await?])
         })
+    }
+
+    /// A key counts its holders.
+    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<Doing<'a, Vec<Option<Token>>>> {
+        let next = |state| match state {
+            LockState::Held(last) | LockState::Free(Some(last)) => {
+                Some(Token(last.as_token(TokenFormat::Pair)?.0.saturating_add(1)))
+            }
+            LockState::Free(None) | LockState::Unclear => None,
+        };
+        Some(Box::pin(async move {
+            Ok(self.read(locks).await?.into_iter().map(next).collect())
+        }))
     }
 
     fn batch_max(&self) -> usize {

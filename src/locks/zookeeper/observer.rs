@@ -1,16 +1,17 @@
 //! Follows all locks below a node with one recursive watch, which needs ZooKeeper 3.6.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher};
+use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, Stat};
 
 use super::link::Link;
 use super::queue::{Other, Queue, locks_around};
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
-use crate::base::Moment;
+use crate::base::{Moment, Token};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
@@ -35,8 +36,12 @@ impl ZookeeperObserver {
         }
     }
 
-    /// The queue of each lock, or the refusal to show it.
-    async fn queues(&mut self, locks: &[String]) -> Result<Vec<Result<Queue, Trouble>>, Trouble> {
+    /// Asks about the node of each lock, at a member that has caught up.
+    async fn ask_each<T>(
+        &mut self,
+        locks: &[String],
+        question: impl AsyncFn(&Link, &str) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Trouble> {
         let paths: Vec<String> = locks
             .iter()
             .map(|lock| self.sessions.ensemble.path_of(lock))
@@ -46,7 +51,7 @@ impl ZookeeperObserver {
                 true => link.client.sync("/").await?,
                 false => link.catch_up().await?,
             }
-            join_all(paths.iter().map(|path| queue_at(link, path)))
+            join_all(paths.iter().map(|path| question(link, path)))
                 .await
                 .into_iter()
                 .collect()
@@ -54,7 +59,10 @@ impl ZookeeperObserver {
         match self.sessions.open().await?.ask("/", read).await {
             // A local session ends when it has to leave its member.
             Err(Trouble::Lost(_)) => self.sessions.open().await?.ask("/", read).await,
-            queues => queues,
+            Err(Trouble::Away(_)) if self.sessions.drop_if_cut() => {
+                self.sessions.open().await?.ask("/", read).await
+            }
+            answers => answers,
         }
     }
 
@@ -104,7 +112,7 @@ impl Observer for ZookeeperObserver {
     fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
         Box::pin(async move {
             let watch = self.watch.take();
-            let queues = self.queues(locks).await?;
+            let queues = self.ask_each(locks, queue_at).await?;
             // One private lock must not keep the others from being read.
             if let Some(Err(refusal)) = queues.first().filter(|_| queues.iter().all(Result::is_err)) {
                 return Err(refusal.clone());
@@ -119,6 +127,14 @@ impl Observer for ZookeeperObserver {
             self.watch = watch;
             Ok(queues.iter().map(state_of).collect())
         })
+    }
+
+    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<Doing<'a, Vec<Option<Token>>>> {
+        let ceiling = async |link: &Link, path: &str| match last_change(link, path).await {
+            Err(Error::BadArguments(_) | Error::NoAuth | Error::NoNode) => Ok(None),
+            zxid => zxid.map(|zxid| Some(Token(zxid.unsigned_abs().into()))),
+        };
+        Some(Box::pin(self.ask_each(locks, ceiling)))
     }
 
     fn batch_max(&self) -> usize {
@@ -136,19 +152,45 @@ impl Observer for ZookeeperObserver {
                 };
                 if let Some(locks) = touched {
                     // No warnings here: these nodes may have nothing to do with the gate.
-                    let queues = self.queues(&locks).await?;
+                    let queues = self.ask_each(&locks, queue_at).await?;
                     self.watch = Some(watch);
                     return Ok(Changes::Some(
                         locks.into_iter().zip(queues.iter().map(state_of)).collect(),
                     ));
                 }
             }
-            self.watch = Some(self.begin_watch(&session, prefix).await?);
+            let begun = self.begin_watch(&session, prefix).await;
+            self.watch = Some(begun.inspect_err(|_| _ = self.sessions.drop_if_cut())?);
             Ok(Changes::Unknown)
         })
     }
 }
 
+/// A zxid after which no holder of this lock has come or gone. A node has that of its children's last change.
+async fn last_change(link: &Link, path: &str) -> Result<i64, Error> {
+    let newest = |stat: Stat| stat.pzxid.max(stat.mzxid);
+    let names = match link.client.list_children(path).await {
+        Err(Error::NoNode) => Vec::new(),
+        names => names?,
+    };
+    // Some recipes have their holders one level deeper. A node is read before its parent, which notes its deletion.
+    let children = names
+        .iter()
+        .map(|name| link.client.check_stat(&format!("{path}/{name}")));
+    let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect();
+    for node in Path::new(path).ancestors().filter_map(Path::to_str) {
+        if let Some(stat) = link.client.check_stat(node).await? {
+            return Ok(children?
+                .into_iter()
+                .flatten()
+                .map(newest)
+                .fold(newest(stat), i64::max));
+        }
+    }
+    Err(Error::NoNode)
+}
+
+/// The lock's queue, or the refusal to show it.
 async fn queue_at(link: &Link, path: &str) -> Result<Result<Queue, Trouble>, Error> {
     match Queue::read(&link.client, path).await {
         // No lock can have such a name.

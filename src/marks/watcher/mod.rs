@@ -234,6 +234,11 @@ impl Service {
             .collect()
     }
 
+    /// The sign that its tokens went back, if there is one.
+    pub(crate) fn sign(&self) -> Option<String> {
+        self.metrics.locks.went_back(&self.config.name)
+    }
+
     /// Makes the watch forget the holders that it has seen. The end of one from before a restore would raise its
     /// marks again.
     pub(crate) fn watch_anew(&self) {

@@ -77,22 +77,27 @@ impl Service {
         .collect()
     }
 
-    /// The state of each mark's lock.
+    /// The state of each mark's lock, and the ceiling that this lock had just before.
     pub(super) async fn states(
         &self,
         observer: &mut dyn Observer,
         marks: &Marks,
-    ) -> Result<Vec<LockState>, Trouble> {
+    ) -> Result<Vec<(LockState, Option<Token>)>, Trouble> {
         let locks: Vec<_> = marks
             .iter()
             .filter_map(|(name, _)| self.config.names.lock_of(name))
             .collect();
         let mut states = Vec::new();
         for batch in locks.chunks(observer.batch_max()) {
+            let ceilings = match observer.ceilings(batch) {
+                Some(asking) => asking.await?,
+                None => Vec::new(),
+            };
             let answers = observer.read(batch).await?.into_iter();
             states.extend(
                 answers
                     .chain(std::iter::repeat(LockState::Unclear))
+                    .zip(ceilings.into_iter().chain(std::iter::repeat(None)))
                     .take(batch.len()),
             );
         }
@@ -113,7 +118,8 @@ impl Service {
         // Before the locks are read: whoever takes a free one later has at least this token.
         let ceiling = observer.ceiling(&self.config.names.prefix).await?;
         let states = self.states(observer, &marks).await?;
-        for ((resource, mark), state) in marks.into_iter().zip(states) {
+        for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
+            let ceiling = ceiling.or(own);
             let to = match state {
                 LockState::Held(holder) => holder.as_token(format),
                 LockState::Free(Some(last)) if ceiling.is_none() => last.as_token(format).map(above),

@@ -24,6 +24,7 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 holders: HashMap::new(),
                 is_first: true,
                 are_lower_tokens_gone: false,
+                has_ceilings: false,
                 next_read: Instant::now(),
             };
             let mut observer = None;
@@ -101,6 +102,8 @@ struct LockWatch<'a> {
     is_first: bool,
     /// See [`Observer::tells_floors`].
     are_lower_tokens_gone: bool,
+    /// See [`Observer::ceilings`].
+    has_ceilings: bool,
     next_read: Instant,
 }
 
@@ -108,6 +111,7 @@ impl LockWatch<'_> {
     async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
         let observer = self.service.observer(observer)?;
         self.are_lower_tokens_gone = observer.tells_floors();
+        self.has_ceilings = observer.ceilings(&[]).is_some();
         let service = self.service;
         let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
         match observer
@@ -184,12 +188,17 @@ impl LockWatch<'_> {
         }
         let evidence = &self.service.evidence;
         reach.inspect(|reach| evidence.lock().note_issued(*reach));
+        // With a ceiling, the marks of a free lock can be judged too.
+        let latest = match self.has_ceilings {
+            true => reach.or(Some(Token(0))),
+            false => news.holder.filter(|_| !self.are_lower_tokens_gone),
+        };
         for (resource, may_raise) in resources {
-            if let Some(holder) = news.holder.filter(|_| !self.are_lower_tokens_gone)
+            if let Some(latest) = latest
                 && let Some(highest) = self.keeper.fences.highest_seen(&resource)
-                && holder < highest
+                && latest < highest
             {
-                evidence.lock().note_stale(&resource, holder, highest);
+                evidence.lock().note_stale(&resource, latest, highest);
             }
             self.keeper.shut_out(&resource, self.service.config.format, news);
             if may_raise {

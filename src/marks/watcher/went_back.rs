@@ -126,7 +126,8 @@ async fn look(
         .iter()
         .filter_map(|name| evidence.suspects.remove_entry(name))
         .collect();
-    for ((resource, mark), state) in marks.into_iter().zip(states) {
+    for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
+        let ceiling = ceiling.or(own);
         let Suspect { token, found } = before.get(&resource).copied().unwrap_or_default();
         let looks = found
             .filter(|(same, _)| *same == mark)
@@ -144,7 +145,7 @@ async fn look(
                 .is_some_and(|last| above(last) < mark && (looks > 0 || token == Some(last))),
             LockState::Free(None) | LockState::Unclear => looks == LOOKS,
         };
-        let looks = match (is_above_all(mark), is_high) {
+        let looks = match (ceiling.is_some_and(|ceiling| ceiling < mark), is_high) {
             (true, _) => LOOKS,
             (false, true) => LOOKS.min(looks + 1),
             (false, false) => continue,

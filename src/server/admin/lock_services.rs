@@ -49,10 +49,12 @@ pub(super) async fn plan(State(admin): State<Admin>, request: Request) -> Result
         service
             .each_mark(&keeper, |name, mark| marks.push((name, mark)))
             .map_err(unavailable)?;
-        let plan = service
-            .plan(marks, service.floors(&keeper))
-            .map_err(unavailable)?;
-        Ok(shown(&service, &plan))
+        let plan = service.plan(marks, service.floors(&keeper)).map_err(unanswered)?;
+        let (mut answer, mut others) = (shown(&service, &plan), Service::all_of(&keeper));
+        others.retain(|other| other.config.url == service.config.url && !Arc::ptr_eq(other, &service));
+        answer["same_url"] = others.iter().map(|other| &*other.config.name).collect();
+        answer["went_back"] = service.sign().into();
+        Ok(answer)
     });
     planning.await?
 }
@@ -79,7 +81,7 @@ pub(super) async fn reset(
         let mut floors = service.floors(&keeper);
         floors.retain(|(floor, _)| order.floors.iter().any(|name| name == floor.pattern.as_str()));
         let marks = service.marks_of(&keeper, order.marks).map_err(unavailable)?;
-        let plan = service.plan(marks, floors).map_err(unavailable)?;
+        let plan = service.plan(marks, floors).map_err(unanswered)?;
         for (floor, to) in plan.floors.iter().filter_map(|(floor, to)| Some((floor, (*to)?))) {
             keeper
                 .reset_floor(floor, to, reason.clone(), peer.to_string())
@@ -125,6 +127,10 @@ fn named(admin: &Admin, name: &str) -> Result<Arc<Service>, Problem> {
             let detail = format!("no entry of locks has this name and a url; those with a url are {names:?}");
             Problem::new(StatusCode::NOT_FOUND, "not-found", detail)
         })
+}
+
+fn unanswered(trouble: impl std::fmt::Display) -> Problem {
+    unavailable(format!("the lock service can't be asked: {trouble}"))
 }
 
 fn unavailable(error: impl std::fmt::Display) -> Problem {
