@@ -118,7 +118,7 @@ def mariadb_and_webdav():
     sh(STORE, f"MYSQL_PWD= {administer}", steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
     steps.assert_open()
     sh(STORE, f"MYSQL_PWD= {administer}", "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
-    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME", "CREATE") + "SELECT * FROM app.seen")
+    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME", "GRANT") + "SELECT * FROM app.seen")
     sh(STORE, steps.lines("nft"))
     (here / "of-apache").write_text(steps.lines("<", "AuthMerging", "Require"))
     (here / "of-nginx").write_text(steps.lines("limit_except"))

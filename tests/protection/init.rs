@@ -159,8 +159,8 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
 
 #[test]
 fn oracles_mysql_is_found_and_checked_with_its_own_certificate_and_a_first_login() {
-    let far = format!("CREATE USER far@'192.0.2.1' IDENTIFIED BY '{PASSWORD}';");
-    let Some(store) = Service::oracle_with(&[], &[], &far) else {
+    let far = "CREATE USER far ACCOUNT LOCK;";
+    let Some(store) = Service::oracle_with(&[], &[], far) else {
         return skip("Oracle's MySQL is missing. `.ci/setup` installs it with micromamba");
     };
     let (job, address) = (Job::new(), format!("127.0.0.1:{}/app", store.port));

@@ -58,6 +58,12 @@ async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
 }
 
 fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
+    if let Error::Driver(DriverError::UnknownAuthPlugin { name }) = error {
+        return Verdict::Unknown(format!(
+            "the server asks for the plugin {name}, which fencegate lacks. MySQL also does that if there is no such account; \
+             then create one for this host with ACCOUNT LOCK"
+        ));
+    }
     let Error::Server(error) = error else {
         return Verdict::Unknown(error.to_string());
     };

@@ -82,9 +82,9 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
             ),
             format!(
                 "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions:\n    \
-                 RENAME USER '{user}'@'{account_host}' TO '{user}'@'{gate}';\n\
-                 If it is the DEFINER of views, triggers, routines or events, these now fail for all users. Keep a locked account for them:\n    \
-                 CREATE USER '{user}'@'{account_host}' ACCOUNT LOCK; GRANT ALL ON `{database}`.* TO '{user}'@'{account_host}';"
+                 RENAME USER '{user}'@'{account_host}' TO '{user}'@'{gate}'; CREATE USER '{user}'@'{account_host}' ACCOUNT LOCK;\n\
+                 If it is the DEFINER of views, triggers, routines or events, these now fail for all users. Then give the locked account their rights:\n    \
+                 GRANT ALL ON `{database}`.* TO '{user}'@'{account_host}';"
             ),
         ),
     };
