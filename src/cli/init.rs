@@ -16,7 +16,7 @@ use ipnet::IpNet;
 
 use self::draft::Draft;
 use super::failed::{Failed, print};
-use super::stores::in_time;
+use super::stores::{in_time, refuse_late_login};
 use super::text::plain;
 use crate::base::url::{Parts, is_secret};
 use crate::hold::{GateUrl, Protocol};
@@ -91,11 +91,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
     let parts = Parts::split(text)
         .ok_or("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")?;
-    if parts.has_late_login() {
-        return Err(
-            "the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @".into(),
-        );
-    }
+    refuse_late_login(text)?;
     if parts.scheme.contains("sentinel") {
         let bare = Parts { login: "", ..parts };
         let (has_tls, hosts, name) = crate::locks::sentinel_service(bare)

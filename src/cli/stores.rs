@@ -10,6 +10,18 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::base::url::Parts;
+
+/// After a password with a plain `/`, messages would show the rest of the password as the URL's path.
+pub(super) fn refuse_late_login(url: &str) -> Result<(), &'static str> {
+    match Parts::split(url).is_some_and(|parts| parts.has_late_login()) {
+        true => {
+            Err("the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @")
+        }
+        false => Ok(()),
+    }
+}
+
 pub(super) async fn in_time<T>(step: impl Future<Output = T>) -> io::Result<T> {
     let late = |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {PATIENCE:?}"));
     timeout(PATIENCE, step).await.map_err(late)

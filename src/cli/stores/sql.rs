@@ -84,12 +84,12 @@ impl Sql {
     /// Runs one statement at the store itself. A local port won't do for MySQL: over TLS, only a gate takes a
     /// password that the client has encrypted for a connection without TLS.
     pub async fn ask_store(url: &GateUrl, database: &str, statement: &str) -> io::Result<String> {
-        let port = OwnPort::without_token(url)?;
-        let session = match url.protocol {
-            Protocol::Postgres => Sql::open(&port, url, database, None).await,
-            _ => Sql::open_mysql(url.mysql_options(), account(url, database)?, database).await,
-        };
-        session?.run(statement).await
+        if url.protocol == Protocol::Postgres {
+            let port = OwnPort::without_token(url)?;
+            return Sql::open(&port, url, database, None).await?.run(statement).await;
+        }
+        let session = Sql::open_mysql(url.mysql_options(), account(url, database)?, database).await?;
+        session.run(statement).await
     }
 
     async fn open_mysql(

@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::net::lookup_host;
 
-use crate::base::url::Parts;
-use crate::cli::stores::{aws, http, sql};
+use crate::cli::stores::{aws, http, refuse_late_login, sql};
 use crate::hold::{GateUrl, NoReport, Protocol, Question, Trial};
 use crate::locks::random_id;
 use crate::report::{Report, Resource, server_id};
@@ -284,12 +283,7 @@ impl Gate {
 
 impl Store {
     fn read(text: &str) -> Result<Store, String> {
-        if Parts::split(text).is_some_and(|parts| parts.has_late_login()) {
-            return Err(
-                "the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @"
-                    .into(),
-            );
-        }
+        refuse_late_login(text)?;
         crate::cli::bypass::protocol(text)?;
         let servers = crate::cli::bypass::each_server(text)
             .into_iter()
