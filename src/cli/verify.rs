@@ -142,15 +142,15 @@ fn is_confirmed() -> bool {
 async fn with_tokens(
     trial: &Trial<'_>,
     all: &mut [Findings<'_>],
-    may_leap: bool,
+    allows_large_step: bool,
 ) -> Result<(), (u8, String)> {
     let mut refusal = None;
     let checking = trial.with_two_tokens(async |tokens, mut interrupted| {
         let mut resources = all
             .iter()
-            .filter(|_| !may_leap)
+            .filter(|_| !allows_large_step)
             .flat_map(|one| one.place.resources());
-        refusal = resources.find_map(|resource| leap(resource, &tokens[1]));
+        refusal = resources.find_map(|resource| large_step(resource, &tokens[1]));
         if refusal.is_some() {
             return;
         }
@@ -180,7 +180,7 @@ async fn with_tokens(
 }
 
 /// A lock of the same name in another service has numbers of another size.
-fn leap(resource: &Resource, token: &Token) -> Option<String> {
+fn large_step(resource: &Resource, token: &Token) -> Option<String> {
     let number = token.number_of(resource.lock.as_deref())?;
     (number.checked_ilog10()? > resource.magnitude? + 6).then(|| {
         format!(

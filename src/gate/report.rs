@@ -10,7 +10,7 @@ use crate::wire::report::Fencing;
 
 /// Whether the token of a write with these claims is compared for all that it changes.
 pub(crate) fn fencing(claims: &Claims) -> Fencing {
-    // A second fence that only observes takes nothing away from one that enforces.
+    // A resource is protected if one rule enforces its fence, even if another only observes it.
     let is_enforced = |name: &str| claims.enforced().any(|claim| claim.resource == name);
     let is_loose =
         |claim: Merged<'_>| claim.write && claim.mode == Mode::Observe && !is_enforced(claim.resource);

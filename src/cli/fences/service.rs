@@ -57,7 +57,7 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
     }
     if !order.yes && count > 0 {
         eprintln!(
-            "The reset lowers {count} in all. Then a holder from before the restore could write again, and shut the present holders out."
+            "Marks and floors to lower: {count}. After the reset, a holder from before the restore could write again, and shut the present holders out."
         );
         eprintln!("Are all holders from before the restore stopped? Go on only if they are.");
         confirm()?;

@@ -29,7 +29,7 @@ pub(super) async fn add(draft: &mut Draft, url: &GateUrl) -> io::Result<()> {
     let answer = answer.unwrap_or(format!("{protocol} (no password, so the login is not tested)||%"));
     let tls = match server.checks_certificate() {
         true => "",
-        false => ". The gate connects without TLS, for which it needs a certificate that it can check",
+        false => ". The gate connects without TLS. For TLS, add ?sslrootcert=FILE to the URL",
     };
     let mut values = answer.split('|');
     let [product, seen_as, account_host] = [(); 3].map(|()| values.next().unwrap_or_default());
