@@ -139,6 +139,12 @@ impl Decisions {
         self.by_decision[decision as usize].inc_by(n);
     }
 
+    /// Counts `n` writes that pass without a token.
+    pub(crate) fn count_many_unfenced(&self, n: u64) {
+        self.count_many(Decision::Passed, n);
+        self.unfenced_writes.inc_by(n);
+    }
+
     /// Counts a request that is refused for this reason. With `observed` the rule only observes, and the
     /// request goes through.
     pub fn count_refused(&self, reason: Reason, observed: bool) {

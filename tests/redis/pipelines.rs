@@ -54,6 +54,31 @@ fn new_resources_share_commits() {
 }
 
 #[test]
+fn a_command_does_not_pass_because_the_one_before_it_has() {
+    let (_server, gate) = start();
+    gate.raise("orders/taken", 9);
+    let mut client = Client::holder(&gate, 5);
+    client.send_all(&["SET orders:1 a", "SET orders:2 a"]);
+    assert_eq!(client.replies(2), ["+OK", "+OK"]);
+    let cases = [
+        ("SET orders:taken a", "-FENCED stale token 5 < 9"),
+        ("GET orders:taken", "-FENCED stale token 5 < 9"),
+        ("SET nobodys a", "-FENCED unmatched write"),
+        ("DEL orders:1 orders:taken", "-FENCED stale token 5 < 9"),
+        ("FENCE 4; SET orders:1 a", "-FENCED stale token 4 < 5"),
+    ];
+    for (last, error) in cases {
+        let mut commands = vec!["GET orders:1", "SET orders:1 a", "GET orders:2", "SET orders:2 a"];
+        commands.extend(last.split("; "));
+        client.send_all(&commands);
+        let mut replies = client.replies(commands.len());
+        says(&replies.pop().unwrap(), &[error]);
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+    }
+    assert_eq!(gate.decided("orders", "admitted"), 4.0 * cases.len() as f64);
+}
+
+#[test]
 fn a_later_raise_makes_no_earlier_command_stale() {
     let (_server, gate) = start();
     let mut client = Client::of(gate.port);

@@ -8,7 +8,7 @@ mod refusal;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
@@ -20,7 +20,7 @@ pub(crate) use self::refusal::report;
 use crate::base::Reason;
 use crate::decide::rules::verdict::{Claims, Merged, Observer, Verdict};
 use crate::decide::rules::{Missing, Mode, RuleTerms, Scratch};
-use crate::marks::keeper::{Access, Admission, Admitted, Ask, Flight, Keeper, Refused, WaitLimit};
+use crate::marks::keeper::{Access, Admission, Admitted, Ask, Begun, Flight, Keeper, Refused, WaitLimit};
 use crate::net::Alarm;
 use crate::observe::Decisions;
 use crate::observe::events::Actor;
@@ -52,7 +52,7 @@ pub(crate) fn ask(claim: Merged<'_>) -> Ask<'_> {
 
 /// What the request does with the resource of this claim.
 #[inline]
-fn access(claim: &Merged<'_>) -> Access {
+pub(crate) fn access(claim: &Merged<'_>) -> Access {
     Access::of(claim.write, claim.is_own_read)
 }
 
@@ -218,13 +218,17 @@ async fn compare<'k>(
     alarm: &mut Alarm,
     left: impl Future<Output = ()>,
 ) -> Result<Entered<'k>, Refusal> {
-    let (flight, raised) = if let Some(flight) = keeper.quick(asks, entrance.write) {
-        flight.note_writes(|index| access(index) == Access::Write);
+    let (flight, raised) = if let Some(flight) = at_once(keeper, asks, entrance.write, &access, None) {
         (flight, false)
     } else {
-        let admission = keeper.admit(asks, entrance.wait_limit, entrance.write, entrance.by);
-        let admission = admission.described(entrance.stated, access);
-        let admitted = wait(keeper, admission, asks, drain_timeout, alarm, left).await?;
+        let applicant = Applicant {
+            wait_limit: entrance.wait_limit,
+            write: entrance.write,
+            by: entrance.by,
+            stated: entrance.stated,
+        };
+        let waiting = applicant.wait(keeper, asks, access, drain_timeout, alarm, left);
+        let admitted = waiting.await?;
         (admitted.flight, admitted.raised)
     };
     Ask::count(asks, raised, entrance.decisions);
@@ -233,6 +237,63 @@ async fn compare<'k>(
         raised,
         observed: None,
     })
+}
+
+/// The flight of a request whose tokens are all open. This counts nothing. For `before` see [`Keeper::quick_one`].
+#[inline(always)] // the flight is large, and is then built in its final place
+pub(crate) fn at_once<'k>(
+    keeper: &'k Arc<Keeper>,
+    asks: &[Ask<'_>],
+    write: bool,
+    access: impl Fn(usize) -> Access,
+    before: Option<&Flight<'k>>,
+) -> Option<Flight<'k>> {
+    let flight = match asks {
+        [ask] => keeper.quick_one(ask, write, before)?,
+        _ => keeper.quick(asks, write)?,
+    };
+    flight.note_writes(|index| access(index) == Access::Write);
+    Some(flight)
+}
+
+/// A request that [`at_once`] has not admitted. It is an [`Entrance`] without counters, because it may fall under
+/// several rules.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Applicant<'a> {
+    pub(crate) wait_limit: &'a WaitLimit,
+    pub(crate) write: bool,
+    pub(crate) by: Actor,
+    pub(crate) stated: &'a Stated,
+}
+
+impl<'a> Applicant<'a> {
+    /// Compares the tokens, raises marks, and waits for older writes, or until `left` ends.
+    pub(crate) fn wait<'k>(
+        self,
+        keeper: &'k Arc<Keeper>,
+        asks: &'a [Ask<'a>],
+        access: impl Fn(usize) -> Access,
+        drain_timeout: Duration,
+        alarm: &mut Alarm,
+        left: impl Future<Output = ()>,
+    ) -> impl Future<Output = Result<Admitted<'k>, Refusal>> {
+        let admission = keeper.admit(asks, self.wait_limit, self.write, self.by);
+        let admission = admission.described(self.stated, access);
+        wait(keeper, admission, asks, drain_timeout, alarm, left)
+    }
+
+    /// Only starts the raises and joins. They go on by themselves, and keep no place of `max_waiting` from others.
+    pub(crate) fn begin(
+        self,
+        keeper: &Arc<Keeper>,
+        asks: &[Ask<'_>],
+        access: impl Fn(usize) -> Access,
+    ) -> Option<Begun> {
+        let admission = keeper.admit(asks, self.wait_limit, self.write, self.by);
+        let mut admission = admission.described(self.stated, access);
+        let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
+        admission.begun()
+    }
 }
 
 /// The part of [`admit`] that takes time. It counts nothing. A protocol needs it if its commands can fall

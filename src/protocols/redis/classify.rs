@@ -13,6 +13,13 @@ pub struct Kind {
 }
 
 impl Kind {
+    /// The kind of a command that has keys.
+    #[inline]
+    pub fn with_keys(write: bool) -> Kind {
+        let undeclared = false;
+        Kind { write, undeclared }
+    }
+
     /// The kind of a command with these keys. `command` is its entry in the table.
     #[must_use]
     pub fn of(command: Option<&Command>, keys: &Keys, rules: &RedisRules) -> Kind {

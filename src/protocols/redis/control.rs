@@ -39,6 +39,8 @@ struct OpenConnection {
     conn: Conn,
     table: Arc<Table>,
     read_at: Instant,
+    /// When the last `PING` was sent that the server has answered.
+    pinged_at: Option<Instant>,
 }
 
 /// Why the server could not be asked.
@@ -139,12 +141,14 @@ impl Control {
     }
 
     async fn read_table(&self, anew: bool) -> Result<Arc<Table>, ControlError> {
+        let called_at = Instant::now();
         self.in_time(async {
             let mut held = self.connection.lock().await;
             if let Some(mut connection) = held.take()
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
-                    false => is_alive(&mut connection.conn).await,
+                    // Clients that connect together share a `PING`. So they also share the commit of their records.
+                    false => connection.pinged_at > Some(called_at) || is_alive(&mut connection).await,
                 }
             {
                 return Ok(Arc::clone(&held.insert(connection).table));
@@ -275,6 +279,7 @@ impl Control {
             conn,
             table: Arc::new(table),
             read_at: Instant::now(),
+            pinged_at: None,
         })
     }
 }
@@ -297,11 +302,11 @@ pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
 }
 
 /// Whether the server behind an older connection answers on it.
-async fn is_alive(conn: &mut Conn) -> bool {
-    matches!(
-        tokio::time::timeout(PING_MAX, exchange(conn, &[b"PING"])).await,
-        Ok(Ok(_))
-    )
+async fn is_alive(connection: &mut OpenConnection) -> bool {
+    let sent_at = Instant::now();
+    let answer = tokio::time::timeout(PING_MAX, exchange(&mut connection.conn, &[b"PING"])).await;
+    connection.pinged_at = matches!(answer, Ok(Ok(_))).then_some(sent_at);
+    connection.pinged_at.is_some()
 }
 
 async fn exchange_all<const N: usize>(conn: &mut Conn, questions: [&[&[u8]]; N]) -> io::Result<[Value; N]> {

@@ -31,9 +31,8 @@ use tokio::net::TcpStream;
 
 use self::control::Control;
 pub use self::credentials::User;
-use self::error_reply::ErrorReply;
 use self::proof::Survey;
-use self::session::{Connection, Resource, Session};
+use self::session::{Connection, Env, Resource, Session};
 pub use self::settings::{RedisKeys, Settings};
 use crate::base::{ClientCert, Idle};
 use crate::config::{Configured, Credentials, Listener, Reader};
@@ -41,13 +40,10 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::Sender;
 use crate::decide::rules::redis::RedisRules;
 use crate::decide::rules::verdict::Claims;
-use crate::gate::admission;
 use crate::gate::upstream::{Amiss, Guide, Pool, Search};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
-use crate::marks::keeper::Keeper;
 use crate::net::Watched;
-use crate::observe::statement::Stated;
-use crate::observe::{Decision, events};
+use crate::observe::Decision;
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
@@ -115,7 +111,15 @@ impl Protocol for Redis {
         let mut connection = Connection::new(stream);
         loop {
             let serving = current_gate.get();
-            let mut session = Session::new((&current_gate, &serving), &keeper, (&peer, &idle), connection);
+            let env = Env {
+                current_gate: &current_gate,
+                serving: &serving,
+                gate: &serving.gate,
+                keeper: &keeper,
+                peer: &peer,
+                idle: &idle,
+            };
+            let mut session = Session::new(env, connection);
             if !serving.gate.settings.keeps_login_of(&gate.settings) {
                 session.end();
             }
@@ -166,13 +170,6 @@ impl Protocol for Redis {
 }
 
 impl Gate {
-    /// Counts `n` commands that were admitted by a rule.
-    fn count_admitted(&self, rule: usize, n: u64) {
-        if n > 0 {
-            self.decisions(Some(rule)).count_many(Decision::Admitted, n);
-        }
-    }
-
     /// Counts a command that goes through without a comparison.
     fn count_free(&self, claims: &Claims) {
         self.decisions(claims.rule()).count(Decision::Passed);
@@ -198,27 +195,6 @@ impl Gate {
                 self.decisions(Some(resource.rule())).count_unfenced();
             }
         }
-    }
-
-    /// Counts and logs a refusal. Gives the error that the client reads.
-    fn refuse(&self, error: &ErrorReply, peer: &Peer, stated: &Stated, keeper: &Keeper) -> Vec<u8> {
-        self.decisions(error.rule)
-            .count_refused(error.refusal.reason, false);
-        self.tell(error, false, peer, stated, keeper);
-        error.line(error.rule.map(|rule| self.rule_name(rule)))
-    }
-
-    /// Logs a refusal. `observed`: the rule only observes, and the command goes on.
-    fn tell(&self, error: &ErrorReply, observed: bool, peer: &Peer, stated: &Stated, keeper: &Keeper) {
-        let refusal = &error.refusal;
-        let event = events::Refusal {
-            rule: error.rule.map(|rule| self.rule_name(rule)),
-            observed,
-            command: error.command.as_deref(),
-            subject: error.key.as_deref(),
-            ..refusal.event(&self.listener.name, peer.ip, keeper)
-        };
-        admission::report(&self.metrics, keeper, stated, error.write, event);
     }
 
     fn rule_name(&self, rule: usize) -> &str {

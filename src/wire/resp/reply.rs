@@ -241,6 +241,7 @@ impl Replies {
 
 /// The fast path for short replies: the length of the reply at the start of `bytes`, if it is whole and is
 /// one line or one text. All other replies, and malformed ones, are for [`Replies`].
+#[inline]
 #[must_use]
 pub fn short_reply(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {

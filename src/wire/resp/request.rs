@@ -140,23 +140,27 @@ impl Requests {
     /// The fast path for an array that is whole. `None` for all other commands: [`Requests::read`] starts
     /// anew with them.
     fn read_usual(&mut self, buf: &[u8]) -> Option<usize> {
-        if buf.first() != Some(&b'*') {
-            return None;
-        }
-        let (count, mut at) = plain_line(buf).filter(|(count, _)| (1..=WORDS_MAX).contains(count))?;
+        let (count, mut rest) = array_head(buf)?;
         self.words.clear();
         for _ in 0..count {
-            let line = buf.get(at..).filter(|line| line.first() == Some(&b'$'))?;
-            let (length, behind) = plain_line(line)?;
-            let (begin, end) = (at + behind, at + behind + length);
-            if buf.get(end..end + 2)? != b"\r\n" {
-                return None;
-            }
-            self.words.push(begin..end);
-            at = end + 2;
+            let len = take_word(&mut rest)?.len();
+            let end = buf.len() - rest.len() - 2;
+            self.words.push(end - len..end);
         }
-        (self.count, self.at) = (count, at);
-        Some(at)
+        (self.count, self.at) = (count, buf.len() - rest.len());
+        Some(self.at)
+    }
+
+    /// The length and the first two words of the array that [`Requests::read`] would find whole. `None` proves nothing.
+    #[inline]
+    pub(crate) fn glance<'b>(&self, buf: &'b [u8]) -> Option<(usize, [&'b [u8]; 2])> {
+        let (count, mut rest) = array_head(buf).filter(|_| matches!(self.state, State::Start))?;
+        let further = count.checked_sub(2)?;
+        let words = [take_word(&mut rest)?, take_word(&mut rest)?];
+        for _ in 0..further {
+            take_word(&mut rest)?;
+        }
+        Some((buf.len() - rest.len(), words))
     }
 
     fn read_line(&mut self, buf: &[u8]) -> Result<Read, ProtocolError> {
@@ -259,6 +263,22 @@ impl Requests {
         self.state = State::Passing { bytes, words };
         Ok(Passed { len: at, ends: false })
     }
+}
+
+/// The number of words in a usual array, and the bytes behind its first line.
+#[inline(always)]
+fn array_head(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let (count, behind) = plain_line(bytes)?;
+    (bytes[0] == b'*' && (1..=WORDS_MAX).contains(&count)).then(|| (count, &bytes[behind..]))
+}
+
+/// Takes a usual word that is whole from the front of `bytes`.
+#[inline(always)]
+fn take_word<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
+    let (len, behind) = plain_line(bytes).filter(|_| bytes[0] == b'$')?;
+    let (word, rest) = bytes.get(behind..)?.split_at_checked(len)?;
+    *bytes = rest.strip_prefix(b"\r\n")?;
+    Some(word)
 }
 
 /// The length of a word, at the start of `bytes`.

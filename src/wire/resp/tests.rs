@@ -10,7 +10,12 @@ fn commands_of(pieces: &[&[u8]]) -> Commands {
     for piece in pieces {
         buf.extend_from_slice(piece);
         loop {
-            match requests.read(&buf) {
+            let (glanced, read) = (requests.glance(&buf), requests.read(&buf));
+            if let Some((len, words)) = glanced {
+                assert_eq!(read, Ok(Read::Command(len)));
+                assert!(requests.words(&buf).take(2).eq(words));
+            }
+            match read {
                 Ok(Read::More) => break,
                 Ok(Read::Nothing(len)) => drop(buf.drain(..len)),
                 Ok(Read::Command(len)) => {

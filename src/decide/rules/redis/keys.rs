@@ -399,6 +399,7 @@ impl KeyTemplate {
 
     /// Appends the resource's name to `into`. Bytes that are not UTF-8 are written as `\xNN`. So two keys can
     /// get the same name, but one key never gets two names.
+    #[inline]
     pub(super) fn fill(&self, key: &[u8], captured: &Captured, fold_case: bool, into: &mut String) {
         let start = into.len();
         for part in &self.parts {
@@ -416,6 +417,7 @@ impl KeyTemplate {
     }
 }
 
+#[inline]
 fn push_readable(bytes: &[u8], into: &mut String) {
     // For a short key, this check is much faster than one for UTF-8 (`cargo bench --bench peers -- redis-p16`).
     if bytes.is_ascii() {

@@ -11,6 +11,8 @@ use crate::decide::rules::verdict::{self, Claims, Merged};
 pub struct Notes {
     pub(crate) claims: Claims,
     pub(super) captured: Captured,
+    /// The resource of a command that follows a precedent.
+    pub(super) name: String,
     /// The indexes of the claims that [`Notes::claims`] shows.
     shown: Vec<usize>,
     /// What rules that only observe would have refused: the rule's index, and the reason.

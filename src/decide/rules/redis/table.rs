@@ -161,6 +161,7 @@ impl Table {
     }
 
     /// Finds a command by its first two words. If it has subcommands, the second word must name one of them.
+    #[inline]
     #[must_use]
     pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&Command> {
         self.top(first)?.called(second)
@@ -172,6 +173,7 @@ impl Table {
         self.top(first).is_some()
     }
 
+    #[inline]
     fn top(&self, name: &[u8]) -> Option<&Command> {
         match packed(name) {
             Some(name) => self.short.get(&name),
@@ -182,6 +184,7 @@ impl Table {
 
 /// A name of up to eight bytes as a number, in lower case. Numbers are found faster than texts. A name that
 /// ends with a NUL has none, because it would equal the name without the NUL.
+#[inline]
 fn packed(name: &[u8]) -> Option<u64> {
     if name.len() > 8 || matches!(name, [] | [.., 0]) {
         return None;

@@ -35,6 +35,14 @@ pub(crate) struct Merged<'c> {
     pub(crate) is_own_read: bool,
 }
 
+impl Merged<'_> {
+    /// The same terms for another resource.
+    #[inline]
+    pub(crate) fn named<'n>(&self, resource: &'n str) -> Merged<'n> {
+        Merged { resource, ..*self }
+    }
+}
+
 /// A [`Merged`] without its name, and with what further merges need.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {

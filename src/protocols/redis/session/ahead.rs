@@ -11,14 +11,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use super::client::{Transaction, Words};
+use super::fence;
+use super::relay::Relay;
 use super::resource::{Resource, Resources, asks};
-use super::{Session, fence};
 use crate::decide::fence::Claim;
-use crate::decide::rules::redis::{Act, Identity, Notes, Place, Table, Touched};
+use crate::decide::rules::redis::{Identity, Notes, Place, Table, Touched};
 use crate::decide::rules::verdict::{Claims, Verdict};
 use crate::gate::admission::ask;
 use crate::marks::keeper::{Ask, Begun};
-use crate::observe::events::Actor;
 use crate::observe::statement::Stated;
 use crate::protocols::redis::classify::Kind;
 use crate::protocols::redis::command::{ConnectionCommand, may_block};
@@ -58,83 +58,52 @@ impl RaisedAhead {
         }
         self.present += 1;
     }
-}
 
-/// A command, or the `EXEC` of a transaction, that would start a raise.
-struct Raise {
-    number: u64,
-    resources: Resources,
-    write: bool,
-    stated: Stated,
-}
-
-/// Follows the connection through commands that are not taken yet.
-struct Lookahead<'s, 'a> {
-    session: &'s Session<'a>,
-    table: &'s Table,
-    identity: Identity,
-    transaction: Option<Transaction>,
-    notes: Notes,
-    presented: Presented,
-    /// The number of the command that is looked at.
-    number: u64,
-    raises: Vec<Raise>,
-}
-
-/// The token and the `max_step` with which the commands so far have named each resource.
-#[derive(Default)]
-struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
-
-impl Session<'_> {
     /// Polls the admission of the present command, whose client has logged in. If it has to wait, this starts the
-    /// raises of the commands in `behind` too. After `Pending` the caller has to poll it with a waker of its own.
+    /// raises of the commands in `behind` too. After `None` the caller has to poll it with a waker of its own.
     pub(super) fn arrive_with_next<T>(
         &mut self,
+        relay: &Relay<'_>,
         mut admission: Pin<&mut impl Future<Output = T>>,
         resources: &[Resource],
         behind: &[u8],
-    ) -> Poll<T> {
-        let keeper = self.keeper;
+    ) -> Option<T> {
+        let keeper = relay.env.keeper;
         // A request that the server has not got yet could be cut by one of the raises.
-        let is_settled = !self.server.has_requests() && !self.is_ending && !self.serving.is_replaced();
-        let mut outcome = Poll::Pending;
-        if !behind.is_empty() && self.ahead.is_empty() && is_settled && !keeper.store_is_failing() {
+        let is_settled = !relay.server.has_requests() && !relay.is_ending && !relay.env.serving.is_replaced();
+        let mut outcome = None;
+        if !behind.is_empty() && self.is_empty() && is_settled && !keeper.store_is_failing() {
             keeper.raise_together(|| {
-                outcome = admission.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-                if outcome.is_pending() {
-                    self.raise_ahead(resources, behind);
+                match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(ready) => outcome = Some(ready),
+                    Poll::Pending => self.raise_ahead(relay, resources, behind),
                 }
             });
         }
         outcome
     }
 
-    fn raise_ahead(&mut self, resources: &[Resource], behind: &[u8]) {
-        let (gate, keeper) = (self.gate, self.keeper);
-        for raise in self.find_raises(resources, behind) {
-            let asks = asks(&raise.resources);
-            let admission = keeper.admit(&asks, &gate.wait_limit, raise.write, Actor::Client(self.peer.ip));
-            let mut admission = admission.described(&raise.stated, |index| raise.resources[index].access());
-            // The raise goes on without its admission, which would keep a place of `max_waiting` from others.
-            let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
-            self.ahead
-                .numbers
-                .extend(admission.begun().map(|begun| (raise.number, begun)));
+    fn raise_ahead(&mut self, relay: &Relay<'_>, resources: &[Resource], behind: &[u8]) {
+        for raise in self.find_raises(relay, resources, behind) {
+            let applicant = relay.env.applicant(raise.write, &raise.stated);
+            let access = |index: usize| raise.resources[index].access();
+            let begun = applicant.begin(relay.env.keeper, &asks(&raise.resources), access);
+            self.numbers.extend(begun.map(|begun| (raise.number, begun)));
         }
     }
 
-    fn find_raises(&self, resources: &[Resource], mut behind: &[u8]) -> Vec<Raise> {
-        let Some(table) = &self.server.table else {
+    fn find_raises(&self, relay: &Relay<'_>, resources: &[Resource], mut behind: &[u8]) -> Vec<Raise> {
+        let Some(table) = &relay.server.table else {
             return Vec::new();
         };
         let mut lookahead = Lookahead {
-            session: self,
+            relay,
             table,
-            identity: self.profile.identity.clone(),
+            identity: relay.profile.identity.clone(),
             transaction: None,
             notes: Notes::default(),
             presented: Presented::default(),
-            number: self.ahead.present,
+            number: self.present,
             raises: Vec::new(),
         };
         // In a transaction, only its `EXEC` waits.
@@ -142,7 +111,7 @@ impl Session<'_> {
         for resource in resources {
             lookahead.presented.agrees(&resource.ask());
         }
-        let (mut parser, room) = (Requests::default(), self.gate.wait_limit.free());
+        let (mut parser, room) = (Requests::default(), relay.env.gate.wait_limit.free());
         while lookahead.raises.len() < room {
             let len = match parser.read(behind) {
                 Ok(Read::Nothing(len)) => len,
@@ -161,11 +130,36 @@ impl Session<'_> {
     }
 }
 
+/// A command, or the `EXEC` of a transaction, that would start a raise.
+struct Raise {
+    number: u64,
+    resources: Resources,
+    write: bool,
+    stated: Stated,
+}
+
+/// Follows the connection through commands that are not taken yet.
+struct Lookahead<'s, 'a> {
+    relay: &'s Relay<'a>,
+    table: &'s Table,
+    identity: Identity,
+    transaction: Option<Transaction>,
+    notes: Notes,
+    presented: Presented,
+    /// The number of the command that is looked at.
+    number: u64,
+    raises: Vec<Raise>,
+}
+
+/// The token and the `max_step` with which the commands so far have named each resource.
+#[derive(Default)]
+struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
+
 impl Lookahead<'_, '_> {
     /// Follows one command. `None` if nothing behind it is certain.
     fn follow(&mut self, words: &[&[u8]]) -> Option<()> {
         self.number += 1;
-        let settings = &self.session.gate.settings;
+        let settings = &self.relay.env.gate.settings;
         if settings.credentials().is_some() && touches_secrets(words, true) {
             return None;
         }
@@ -178,7 +172,7 @@ impl Lookahead<'_, '_> {
                 let change = fence::read(&settings.rules, arguments).ok()?;
                 settings.rules.present(&mut self.identity, &change, place).ok()?;
             }
-            (ConnectionCommand::Multi, None, [_]) if self.session.server.state.takes_multi => {
+            (ConnectionCommand::Multi, None, [_]) if self.relay.server.state.takes_multi => {
                 self.transaction = Some(Transaction::default());
             }
             (ConnectionCommand::Exec, Some(transaction), [_]) => {
@@ -203,15 +197,12 @@ impl Lookahead<'_, '_> {
         if self.transaction.is_none() && may_block(&command.name, command.flags.blocking, words) {
             return None;
         }
-        let (rules, keys) = (&self.session.gate.settings.rules, Keys::At(places));
-        let Kind { write, undeclared } = Kind::of(Some(command), &keys, rules);
-        let act = Act {
-            name: &command.name,
-            write,
-            undeclared,
-            identity: &self.identity,
-            from: self.session.peer.sender(),
-        };
+        let (rules, keys) = (&self.relay.env.gate.settings.rules, Keys::At(places));
+        let kind = Kind::of(Some(command), &keys, rules);
+        let (act, write) = (
+            self.relay.env.act(&command.name, kind, &self.identity),
+            kind.write,
+        );
         rules.extract(&act, keys.of(words, write), &mut self.notes);
         self.note_command();
         let claims = &self.notes.claims;
@@ -243,7 +234,7 @@ impl Lookahead<'_, '_> {
             return None;
         }
         let resources = Resource::all_of(claims);
-        let would_raise = self.session.keeper.would_raise(&asks(&resources));
+        let would_raise = self.relay.env.keeper.would_raise(&asks(&resources));
         would_raise.then(|| Raise {
             number: self.number,
             resources,

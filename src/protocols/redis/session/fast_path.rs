@@ -1,236 +1,216 @@
-//! A faster way for nearly every command and its reply. Here nothing is awaited or refused, and the server is
-//! not asked for keys.
-//!
-//! Anything unusual is left untouched for `commands.rs` and `replies.rs`. Both ways decide the same, because
-//! they use the same calls. This one is faster because it has no state to keep while it waits.
+//! A faster way for nearly every command. Here nothing is awaited or refused, and the server is not asked for keys.
+//! Anything unusual is left untouched for `commands.rs`, which would decide the same about the usual commands.
 
 use std::iter;
 use std::ops::Range;
-use std::time::Instant;
 
-use smallvec::{SmallVec, smallvec};
-
-use super::Session;
-use super::client::Words;
-use super::pending::ReplyKind;
-use super::resource::{Resource, asks};
-use crate::decide::rules::redis::{Access, Act, Command, Key, Touched, Usual};
-use crate::decide::rules::verdict::Verdict;
-use crate::gate::admission::ask;
+use super::admit::Request;
+use super::client::{Profile, Words};
+use super::env::Env;
+use super::judge::Judge;
+use super::pending::{PendingReplies, PendingReply, ReplyKind};
+use super::relay::Relay;
+use super::resource::Resource;
+use super::used::Used;
+use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table, Touched, Usual};
+use crate::decide::rules::verdict::{Claims, Merged, Verdict};
+use crate::gate::admission::{self, access, ask};
 use crate::marks::keeper::Flight;
+use crate::observe::Decision;
+use crate::protocols::redis::classify::Kind;
 use crate::protocols::redis::command::{ConnectionCommand, may_block};
+use crate::protocols::redis::keys::Keys;
+use crate::wire::resp::Read;
 
-/// Which words are keys, and how each is used.
-type Keys = SmallVec<[(usize, Access); 4]>;
+/// Takes usual commands. It must not outlive any other command or reply, because that may change the tokens.
+#[derive(Default)]
+pub(super) struct FastPath {
+    /// For a key that is read, and for one that is written.
+    precedents: [Option<Precedent>; 2],
+}
 
-impl Session<'_> {
-    /// Sends the next usual commands. False: there was none, and nothing has changed.
-    pub(super) fn take_usual_commands(&mut self) -> bool {
-        let is_usual = self.server.is_connected()
-            && !self.server.state.is_monitor
-            && !self.server.state.is_replica
-            && self.profile.transaction.is_none()
-            && self.profile.wants_all_replies()
-            && self.ahead.is_empty()
-            && !self.is_unknown_holder()
-            && !self.room.is_spare();
-        if !is_usual {
-            return false;
-        }
-        let (begins, room) = (
-            self.server.end(),
-            self.server.room().min(self.client.input.bytes().len()),
-        );
-        let mut at = 0;
-        while at < room
-            && !self.pending.is_full()
-            && let Some(len) = self.client.input.read_at(at)
-            && self.admit_usual(at, begins + at as u64..begins + (at + len) as u64)
-        {
-            at += len;
-        }
-        if at == 0 {
-            return false;
-        }
-        let bytes = &self.client.input.bytes()[..at];
-        self.server.queue(|out| out.extend_from_slice(bytes));
-        self.client.input.consume(at);
-        true
-    }
+/// The usual commands that have come together. The caller of each method has to put the request of an admitted command
+/// at `place` among those for the server.
+struct Batch<'b, 'a> {
+    env: &'b Env<'a>,
+    profile: &'b Profile,
+    pending: &'b mut PendingReplies<'a>,
+    used: &'b mut Used,
+    is_recorded: bool,
+    /// The rule of the last commands with one claim, and whether they had a token.
+    last: (usize, bool),
+    /// How many of them are not counted yet.
+    uncounted: u64,
+}
 
-    /// Lets the command through that was read last, if that is possible at once. It stands at `at` in the
-    /// input. Its reply is pending then, and the caller has to put its request at this `place` among those
-    /// for the server.
-    fn admit_usual(&mut self, at: usize, place: Range<u64>) -> bool {
-        let gate = self.gate;
-        let rules = &gate.settings.rules;
-        let input = &self.client.input;
-        let word = |index: usize| input.word(at, index);
-        let table = self.server.table.as_ref().zip(word(0));
-        let Some(command) = table.and_then(|(table, first)| table.find(first, word(1))) else {
+impl FastPath {
+    /// Queues the next usual commands. False: there was none, and nothing has changed.
+    pub(super) fn take(&mut self, relay: &mut Relay<'_>, judge: &mut Judge) -> bool {
+        let (env, server, profile) = (&relay.env, &relay.server, &relay.profile);
+        let is_usual = server.is_connected()
+            && !(server.state.is_monitor || server.state.is_replica || server.is_spare())
+            && profile.transaction.is_none()
+            && profile.wants_all_replies()
+            && judge.ahead.is_empty()
+            && !judge.record.is_unknown_holder(relay);
+        let Some(table) = server.table.as_deref().filter(|_| is_usual) else {
             return false;
         };
-        let act = |write: bool| Act {
-            name: &command.name,
-            write,
-            undeclared: false,
-            identity: &self.profile.identity,
-            from: self.peer.sender(),
+        let mut batch = Batch {
+            env,
+            profile,
+            pending: &mut relay.pending,
+            used: &mut judge.used,
+            is_recorded: judge.record.is_done(),
+            last: (0, true),
+            uncounted: 0,
         };
-        let write = match command.usual {
-            Some(usual) => {
-                let Some(name) = word(usual.key) else {
-                    return false;
-                };
-                debug_assert!(is_usual(command, usual, &input.words(at)), "{command:?}");
+        let (input, parser) = relay.client.input.in_place();
+        let bytes = input.filled();
+        let (begins, room) = (server.end(), server.room().min(bytes.len()));
+        let (notes, mut at) = (&mut judge.notes, 0);
+        while at < room && !batch.pending.is_full() {
+            let rest = &bytes[at..];
+            let place = |len: usize| begins + at as u64..begins + (at + len) as u64;
+            let taken = if let Some((len, [first, second])) = parser.glance(rest)
+                && let Some(command) = table.find(first, None)
+                && let Some(usual @ Usual { key: 1, .. }) = command.usual
+            {
                 let key = Key {
-                    name,
+                    name: second,
                     write: usual.write && usual.changes,
                 };
-                rules.extract(&act(usual.write), iter::once(key), &mut self.notes);
-                usual.write
-            }
-            None => {
-                let Some(keys) = keys_of(command, &input.words(at)) else {
-                    return false;
-                };
-                let write = command.writes();
-                let keys = keys.iter().map(|(at, access)| Key {
-                    name: word(*at).expect("a key is one of the words"),
-                    write: write && *access == Access::Write,
-                });
-                rules.extract(&act(write), keys, &mut self.notes);
-                write
-            }
+                let act = env.act(&command.name, Kind::with_keys(usual.write), &profile.identity);
+                let precedent = &mut self.precedents[usize::from(usual.write)];
+                (len, batch.judge_key(&act, key, precedent, notes, place(len)))
+            } else if let Ok(Read::Command(len)) = parser.read(rest)
+                && !parser.is_line()
+            {
+                let words = parser.words(rest).collect();
+                (len, batch.judge_words(table, &words, notes, place(len)))
+            } else {
+                break;
+            };
+            let (len, Some(())) = taken else { break };
+            at += len;
+        }
+        batch.count();
+        if at > 0 {
+            relay.server.queue_from(input, at);
+        }
+        at > 0
+    }
+}
+
+impl Batch<'_, '_> {
+    /// Admits a command with one key.
+    #[inline(always)]
+    fn judge_key(
+        &mut self,
+        act: &Act<'_>,
+        key: Key<'_>,
+        precedent: &mut Option<Precedent>,
+        notes: &mut Notes,
+        place: Range<u64>,
+    ) -> Option<()> {
+        let rules = self.env.rules();
+        if let Some(precedent) = precedent
+            && let Some(claim) = rules.claim_like(precedent, act, key, notes)
+        {
+            return self.admit_one(claim, act.write, place);
+        }
+        rules.extract(act, iter::once(key), notes);
+        self.carry_out(&notes.claims, act.write, place)?;
+        *precedent = rules.precedent(act, &notes.claims);
+        Some(())
+    }
+
+    /// Admits any command whose keys the table tells, unless it blocks or changes the connection.
+    #[inline(never)]
+    fn judge_words(
+        &mut self,
+        table: &Table,
+        words: &Words<'_>,
+        notes: &mut Notes,
+        place: Range<u64>,
+    ) -> Option<()> {
+        let command = table.find(words[0], words.get(1).copied())?;
+        if ConnectionCommand::read(words).is_some() || may_block(&command.name, command.flags.blocking, words)
+        {
+            return None;
+        }
+        let keys = match command.touched(words, words.len()) {
+            Touched::Keys(keys) if !keys.is_empty() => Keys::At(keys),
+            Touched::Keys(_) | Touched::Unclear | Touched::Later => return None,
         };
-        let claims = &self.notes.claims;
-        if claims.is_uncompared() && self.profile.identity.carries_token() {
+        let (env, write) = (self.env, command.writes());
+        let act = env.act(&command.name, Kind::with_keys(write), &self.profile.identity);
+        env.rules().extract(&act, keys.of(words, write), notes);
+        self.carry_out(&notes.claims, write, place)
+    }
+
+    fn carry_out(&mut self, claims: &Claims, write: bool, place: Range<u64>) -> Option<()> {
+        let (env, gate, identity) = (self.env, self.env.gate, &self.profile.identity);
+        if claims.is_uncompared() && identity.carries_token() {
             let warnings = &gate.decisions(None).warnings;
             if claims.verdict() != Verdict::Pass || self.profile.wants_fencing || warnings.wants_sample() {
-                return false;
+                return None;
             }
             warnings.count_uncompared();
         }
         match claims.verdict() {
             Verdict::Pass => {
                 gate.count_free(claims);
-                self.pending
-                    .push(gate, ReplyKind::Plain, Flight::unfenced(), place);
-                true
+                self.pending.push(ReplyKind::Plain, Flight::unfenced(), place);
             }
             // Refusals have to be logged, also those of a rule that only observes.
-            Verdict::Refuse(_) | Verdict::Observe => false,
-            Verdict::Compare if claims.is_observed() || write && !self.record.is_done() => false,
-            Verdict::Compare if claims.all().len() == 1 => self.admit_one(place, write),
-            Verdict::Compare => self.admit_several(place, write),
+            Verdict::Refuse(_) | Verdict::Observe => return None,
+            Verdict::Compare if claims.is_observed() || write && !self.is_recorded => return None,
+            Verdict::Compare if claims.all().len() == 1 => self.admit_one(claims.get(0)?, write, place)?,
+            Verdict::Compare => {
+                self.used.note_all(claims, identity);
+                let request = Request::of(claims, write);
+                let flight = request
+                    .at_once(env)?
+                    .settles_after(gate.listener.upstream.settle_after);
+                gate.count_through(&request.resources, false);
+                self.pending.push(ReplyKind::Plain, flight, place).resources = request.resources;
+            }
         }
+        Some(())
     }
 
-    /// Lets a command through that has one claim.
-    fn admit_one(&mut self, place: Range<u64>, write: bool) -> bool {
-        let (gate, keeper) = (self.gate, self.keeper);
-        let Some(claim) = self.notes.claims.get(0) else {
-            return false;
-        };
+    /// Admits a command with one claim.
+    #[inline(always)]
+    fn admit_one(&mut self, claim: Merged<'_>, write: bool, place: Range<u64>) -> Option<()> {
         // In a pipeline the command before often has the same resource.
-        let before = self
-            .pending
-            .last()
-            .filter(|before| matches!(&before.resources[..], [resource] if resource.is(&claim)))
-            .map(|before| &before.request.flight);
+        let is_alike = |last: &&PendingReply<'_>| matches!(&last.resources[..], [one] if one.is(&claim));
+        let before = self.pending.last().filter(is_alike);
         if before.is_none() {
-            self.room.used.note(&claim, &self.profile.identity);
+            self.used.note(&claim, &self.profile.identity);
         }
-        let Some(flight) = keeper.quick_one(&ask(claim), write, before) else {
-            return false;
-        };
-        flight.note_writes(|_| claim.write);
-        match (claim.token, &mut self.admitted) {
-            (Some(_), (rule, n)) if *rule == claim.rule => *n += 1,
-            (Some(_), admitted) => {
-                let (rule, n) = std::mem::replace(admitted, (claim.rule, 1));
-                gate.count_admitted(rule, n);
-            }
-            (None, _) => gate.decisions(Some(claim.rule)).count_free(true),
-        }
-        let flight = flight.settles_after(gate.listener.upstream.settle_after);
-        let reply = self.pending.push(gate, ReplyKind::Plain, flight, place);
+        let (env, before) = (self.env, before.map(|before| &before.request.flight));
+        let flight = admission::at_once(env.keeper, &[ask(claim)], write, |_| access(&claim), before)?;
+        let flight = flight.settles_after(env.gate.listener.upstream.settle_after);
+        let reply = self.pending.push(ReplyKind::Plain, flight, place);
         // A read that was admitted can't be refused later, so its resource is not needed any more.
         if write {
             reply.resources.push(Resource::of(&claim));
         }
-        true
-    }
-
-    /// Counts the commands that [`Session::admit_one`] has admitted and not counted yet.
-    pub(super) fn count_admitted(&mut self) {
-        let (rule, n) = std::mem::take(&mut self.admitted);
-        self.gate.count_admitted(rule, n);
-    }
-
-    /// Lets a command through that has several claims.
-    fn admit_several(&mut self, place: Range<u64>, write: bool) -> bool {
-        let gate = self.gate;
-        let resources = Resource::all_of(&self.notes.claims);
-        self.room
-            .used
-            .note_all(&self.notes.claims, &self.profile.identity);
-        let Some(flight) = self.keeper.quick(&asks(&resources), write) else {
-            return false;
-        };
-        flight.note_writes(|index| resources[index].write);
-        gate.count_through(&resources, false);
-        let flight = flight.settles_after(gate.listener.upstream.settle_after);
-        self.pending.push(gate, ReplyKind::Plain, flight, place).resources = resources;
-        true
-    }
-
-    /// Settles short replies that have come whole. False: there was none, and nothing has changed.
-    pub(super) fn settle_short_replies(&mut self) -> bool {
-        let Some(bytes) = self
-            .server
-            .plain_replies()
-            .filter(|bytes| !bytes.is_empty() && !self.client.is_gone)
-        else {
-            return false;
-        };
-        let heard_at = self.server.heard_at.unwrap_or_else(Instant::now);
-        let took = |sent, writes| {
-            let took = heard_at.saturating_duration_since(sent);
-            self.gate.metrics.upstream_seconds.observe_many(took, writes);
-        };
-        let (len, fine) = self.pending.settle_short(bytes, self.server.sent(), took);
-        if len == 0 {
-            return false;
+        if self.last != (claim.rule, claim.token.is_some()) {
+            self.count();
+            self.last = (claim.rule, claim.token.is_some());
         }
-        self.client.reply(&bytes[..len]);
-        self.server.consume(len);
-        if fine {
-            self.server.state.is_authenticated = Some(true);
+        self.uncounted += 1;
+        Some(())
+    }
+
+    fn count(&mut self) {
+        let decisions = |rule| self.env.gate.decisions(Some(rule));
+        match (std::mem::take(&mut self.uncounted), self.last) {
+            (0, _) => {}
+            (n, (rule, true)) => decisions(rule).count_many(Decision::Admitted, n),
+            (n, (rule, false)) => decisions(rule).count_many_unfenced(n),
         }
-        self.give_own_answers();
-        true
     }
-}
-
-/// The keys of a command; `None` if it is not a usual one.
-fn keys_of(command: &Command, words: &Words<'_>) -> Option<Keys> {
-    if ConnectionCommand::read(words).is_some() || may_block(&command.name, command.flags.blocking, words) {
-        return None;
-    }
-    match command.touched(words, words.len()) {
-        Touched::Keys(keys) if !keys.is_empty() => Some(keys),
-        Touched::Keys(_) | Touched::Unclear | Touched::Later => None,
-    }
-}
-
-/// For an assertion: whether [`Command::usual`] is right for these words.
-fn is_usual(command: &Command, usual: Usual, words: &Words<'_>) -> bool {
-    let access = if usual.changes {
-        Access::Write
-    } else {
-        Access::Read
-    };
-    let keys: Keys = smallvec![(usual.key, access)];
-    usual.write == command.writes() && keys_of(command, words) == Some(keys)
 }

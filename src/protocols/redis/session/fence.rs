@@ -1,8 +1,8 @@
 //! The command `FENCE`, which the gate answers itself: `FENCE token`, with labels behind it, or `FENCE TOKENS list`.
 
-use super::Session;
 use super::client::Transaction;
-use super::commands::{Decision, NotSent};
+use super::decision::{Decided, Decision, NotSent};
+use super::relay::Relay;
 use crate::base::{Labels, Reason};
 use crate::decide::rules::redis::{Carrier, Change, Misplaced, Place, RedisRules, Unread};
 use crate::decide::rules::{BY_LOCK, Scope};
@@ -32,68 +32,68 @@ pub(super) fn read<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Cha
     change.map_err(|unread| BadArguments::Text(text, unread))
 }
 
-impl<'a> Session<'a> {
-    /// Decides about a `FENCE`. In a transaction it is answered like a command that the server has queued.
-    pub(super) fn fence(&mut self, arguments: &[&[u8]]) -> Result<Decision<'a>, NotSent> {
-        if let Err(not_sent) = self.present(arguments) {
-            self.profile.abort_transaction();
-            return Err(not_sent);
-        }
-        self.profile.is_holder = true;
-        let Some(transaction) = &mut self.profile.transaction else {
-            return Ok(Decision::Answer(b"+OK\r\n".to_vec()));
-        };
-        match transaction.own_elements.add() {
-            true => Ok(Decision::Answer(b"+QUEUED\r\n".to_vec())),
-            false => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
-        }
+/// Decides about a `FENCE`. In a transaction it is answered like a command that the server has queued.
+pub(super) fn decide<'a>(relay: &mut Relay<'a>, arguments: &[&[u8]]) -> Decided<'a> {
+    if let Err(not_sent) = present(relay, arguments) {
+        relay.profile.abort_transaction();
+        return Err(not_sent);
     }
+    relay.profile.is_holder = true;
+    let Some(transaction) = &mut relay.profile.transaction else {
+        return Ok(Decision::Answer(b"+OK\r\n".to_vec()));
+    };
+    match transaction.own_elements.add() {
+        true => Ok(Decision::Answer(b"+QUEUED\r\n".to_vec())),
+        false => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
+    }
+}
 
-    fn present(&mut self, arguments: &[&[u8]]) -> Result<(), NotSent> {
-        let rules = &self.gate.settings.rules;
-        let place = self
-            .profile
-            .transaction
-            .as_ref()
-            .map_or(Place::Outside, Transaction::place);
-        // After a malformed token the connection has none, unless that token was meant for a transaction.
-        let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
-        let change = read(rules, arguments).map_err(|bad| match bad {
-            BadArguments::Empty => NotSent::Error(WRONG_COUNT.into()),
-            BadArguments::Words(error) => {
-                if is_for_connection {
-                    self.profile.identity.fail(Carrier::Fence);
-                }
-                NotSent::Error(error.into())
+fn present(relay: &mut Relay<'_>, arguments: &[&[u8]]) -> Result<(), NotSent> {
+    let rules = relay.env.rules();
+    let transaction = relay.profile.transaction.as_ref();
+    let place = transaction.map_or(Place::Outside, Transaction::place);
+    // After a malformed token the connection has none, unless that token was meant for a transaction.
+    let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
+    let change = read(rules, arguments).map_err(|bad| match bad {
+        BadArguments::Empty => NotSent::Error(WRONG_COUNT.into()),
+        BadArguments::Words(error) => {
+            if is_for_connection {
+                relay.profile.identity.fail(Carrier::Fence);
             }
-            BadArguments::Text(text, unread) if is_for_connection => {
-                self.refuse_token(Carrier::Fence, text, unread).into()
-            }
-            BadArguments::Text(text, unread) => {
-                ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
-            }
-        })?;
-        let presented = rules.present(&mut self.profile.identity, &change, place);
-        presented.map_err(|misplaced| {
-            if misplaced == Misplaced::NoTransaction && !self.profile.wants_all_replies() {
-                // The client doesn't get the error.
-                self.profile.identity.fail(Carrier::Fence);
-            }
-            let (reason, detail) = misplaced.words();
-            ErrorReply::new(reason, detail).into()
-        })
-    }
-
-    /// The error for a malformed token of the connection.
-    pub(super) fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
-        // A client that has turned replies off doesn't get the error.
-        match self.profile.wants_all_replies() {
-            true => self.profile.identity.clear(),
-            false => self.profile.identity.fail(carrier),
+            NotSent::Error(error.into())
         }
-        let detail = why_unread(text, unread) + "; the connection now has no token";
-        ErrorReply::new(Reason::MalformedToken, detail)
+        BadArguments::Text(text, unread) if is_for_connection => {
+            refuse_token(relay, Carrier::Fence, text, unread).into()
+        }
+        BadArguments::Text(text, unread) => {
+            ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
+        }
+    })?;
+    let presented = rules.present(&mut relay.profile.identity, &change, place);
+    presented.map_err(|misplaced| {
+        if misplaced == Misplaced::NoTransaction && !relay.profile.wants_all_replies() {
+            // The client doesn't get the error.
+            relay.profile.identity.fail(Carrier::Fence);
+        }
+        let (reason, detail) = misplaced.words();
+        ErrorReply::new(reason, detail).into()
+    })
+}
+
+/// The error for a malformed token of the connection.
+pub(super) fn refuse_token(
+    relay: &mut Relay<'_>,
+    carrier: Carrier,
+    text: &[u8],
+    unread: Unread,
+) -> ErrorReply {
+    // A client that has turned replies off doesn't get the error.
+    match relay.profile.wants_all_replies() {
+        true => relay.profile.identity.clear(),
+        false => relay.profile.identity.fail(carrier),
     }
+    let detail = why_unread(text, unread) + "; the connection now has no token";
+    ErrorReply::new(Reason::MalformedToken, detail)
 }
 
 fn why_unread(text: &[u8], unread: Unread) -> String {

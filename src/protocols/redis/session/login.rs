@@ -1,87 +1,97 @@
-//! What a session does if the gate has `upstream.credentials`: it logs in as the gate's user, and keeps the
-//! client's own login from the server.
+//! The logins of a session. With `upstream.credentials` it logs in as the gate's user. Otherwise the client's own
+//! login allows it to raise marks, and lets the gate end old sessions.
 
-use super::Session;
-use super::commands::{Decision, NotSent};
-use super::pending::ReplyKind;
-use crate::base::Reason;
+use std::sync::Arc;
+
+use super::decision::NotSent;
+use super::relay::Relay;
+use crate::base::{Reason, Secret};
 use crate::config::EXCLUDED_CLIENT;
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
-use crate::protocols::redis::command::ConnectionCommand;
+use crate::protocols::redis::User;
 use crate::protocols::redis::control::{self, ControlError};
-use crate::protocols::redis::credentials::hello_without_auth;
 use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::resp::write_command;
+use crate::protocols::redis::proof::ClientLogin;
 
-impl<'a> Session<'a> {
-    /// Ends the connection of a client that may not use the credentials.
-    pub(super) fn check_client(&mut self) {
-        let credentials = self.gate.settings.credentials();
-        if credentials.is_some_and(|credentials| !credentials.allow(&self.peer.sender())) {
-            self.refuse(&ErrorReply::new(Reason::NotAllowed, EXCLUDED_CLIENT));
-            self.is_ending = true;
-        }
+/// Ends the connection of a client that may not use the credentials.
+pub(super) fn check_client(relay: &mut Relay<'_>) {
+    let credentials = relay.env.gate.settings.credentials();
+    if credentials.is_some_and(|credentials| !credentials.allow(&relay.env.peer.sender())) {
+        relay.refuse(&ErrorReply::new(Reason::NotAllowed, EXCLUDED_CLIENT));
+        relay.is_ending = true;
     }
+}
 
-    /// Logs in on a new connection. No command is sent before the server has agreed, because it would run as
-    /// the default user.
-    pub(super) async fn log_in(&mut self, conn: &mut Conn) -> Result<(), NotSent> {
-        let gate = self.gate;
-        let Some(credentials) = gate.settings.credentials() else {
-            return Ok(());
-        };
-        let (user, patience) = (
-            credentials.current(),
-            gate.settings.keys.upstream.response_timeout,
-        );
-        let login = Box::pin(tokio::time::timeout(patience, control::log_in(conn, &user)));
-        if let Err(error) = self
-            .meanwhile(login)
-            .await?
-            .unwrap_or(Err(ControlError::Late(patience)))
+/// Logs in on a new connection. No command is sent before the server has agreed, because it would run as
+/// the default user.
+pub(super) async fn log_in(relay: &mut Relay<'_>, conn: &mut Conn) -> Result<(), NotSent> {
+    let gate = relay.env.gate;
+    let Some(credentials) = gate.settings.credentials() else {
+        return Ok(());
+    };
+    let user = credentials.current();
+    let patience = gate.settings.keys.upstream.response_timeout;
+    let login = Box::pin(tokio::time::timeout(patience, control::log_in(conn, &user)));
+    let answer = relay.meanwhile(login).await?;
+    if let Err(error) = answer.unwrap_or(Err(ControlError::Late(patience))) {
+        let listener = &*gate.listener.name;
+        paced!(warn, listener, %error, "the gate can't log in with upstream.credentials");
+        return Err(ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into());
+    }
+    relay.server.state.is_authenticated = Some(true);
+    Ok(())
+}
+
+/// A client without the server's password must not be able to raise a mark, and so to lock others out.
+pub(super) fn check_login(relay: &Relay<'_>) -> Result<(), NotSent> {
+    match relay.server.state.is_authenticated {
+        Some(true) => Ok(()),
+        Some(false) => Err(NotSent::Error("NOAUTH Authentication required.".into())),
+        None => Err(NotSent::AwaitsAuth),
+    }
+}
+
+/// The login in an `AUTH` or a `HELLO`, if the gate may need it.
+pub(super) fn login_in(relay: &Relay<'_>, words: &[&[u8]]) -> Option<Arc<User>> {
+    let (username, password) = match words {
+        _ if !shares_logins(relay) => return None,
+        [first, password] if first.eq_ignore_ascii_case(b"auth") => (None, password),
+        [first, username, password] if first.eq_ignore_ascii_case(b"auth") => (Some(username), password),
+        [_, _, option, username, password, ..] | [_, _, _, _, option, username, password]
+            if option.eq_ignore_ascii_case(b"auth") =>
         {
-            let listener = &*gate.listener.name;
-            paced!(warn, listener, %error, "the gate can't log in with upstream.credentials");
-            return Err(ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into());
+            (Some(username), password)
         }
-        self.server.state.is_authenticated = Some(true);
-        Ok(())
-    }
+        _ => return None,
+    };
+    let username = username.map(|name| String::from_utf8(name.to_vec()));
+    Some(Arc::new(User {
+        username: username.transpose().ok()?,
+        password: Secret::of_password(std::str::from_utf8(password).ok()?)?,
+    }))
+}
 
-    /// Logs in again, because `RESET` has logged the connection out.
-    pub(super) fn log_in_again(&mut self) {
-        if let Some(credentials) = self.gate.settings.credentials() {
-            let user = credentials.current();
-            self.send_own(ReplyKind::Login, &user.auth());
-        }
+/// The client comes to a fence. Its login may see old sessions that the gate has not seen.
+pub(super) fn demand_check(relay: &mut Relay<'_>) {
+    let registry = relay.env.keeper.cases();
+    if std::mem::replace(&mut relay.server.demanded_at, registry.count()) != registry.count() {
+        registry.demand(&relay.env.gate.listener.upstream.to_string());
     }
+}
 
-    /// Decides about `AUTH` and `HELLO`. The password is dropped. A token in the user's name counts.
-    pub(super) async fn decide_login(
-        &mut self,
-        command: ConnectionCommand<'_>,
-        words: &[&[u8]],
-    ) -> Result<Decision<'a>, NotSent> {
-        let decision = self.decide_connection_command(command, words, &[]).await?;
-        let Decision::Send(ReplyKind::Naming(naming), ..) = decision else {
-            unreachable!("AUTH and HELLO name the connection, or are refused");
-        };
-        let malformed = NotSent::Error("ERR syntax error".into());
-        if naming.hello {
-            let mut request = Vec::new();
-            write_command(
-                &mut request,
-                hello_without_auth(words).ok_or(malformed)?.into_iter(),
-            );
-            return Ok(Decision::Replace(ReplyKind::Naming(naming), request));
-        }
-        if !matches!(words.len(), 2 | 3) {
-            return Err(malformed);
-        }
-        for change in &naming.changes {
-            self.profile.identity.apply(change);
-        }
-        Ok(Decision::Answer(b"+OK\r\n".to_vec()))
+/// The client waits at a fence. Until the result is dropped, the gate may end old sessions with its login.
+pub(super) fn share_login(relay: &Relay<'_>) -> Option<Arc<ClientLogin>> {
+    let (url, login) = (&relay.env.gate.listener.upstream.url, &relay.server.state.login);
+    let shared = shares_logins(relay).then(|| ClientLogin::new(url, login.clone()))?;
+    let registry = relay.env.keeper.cases();
+    if !registry.unresolved().is_empty() {
+        registry.opened.notify_waiters();
     }
+    Some(shared)
+}
+
+fn shares_logins(relay: &Relay<'_>) -> bool {
+    let settings = &relay.env.gate.settings;
+    settings.keys.upstream.proof && settings.credentials().is_none()
 }

@@ -47,7 +47,7 @@ impl<'a> PendingReplies<'a> {
     #[inline(always)] // so that the entry, which is large, is built in its place and not copied
     pub fn push(
         &mut self,
-        gate: &'a Gate,
+
         kind: ReplyKind,
         mut flight: Flight<'a>,
         place: Range<u64>,
@@ -68,17 +68,15 @@ impl<'a> PendingReplies<'a> {
             sent: None,
             in_transaction: false,
             muted: false,
-            gate,
             resources: Resources::new(),
         });
         self.row.back_mut().expect("pushed above")
     }
 
     /// Adds an answer of the gate's own.
-    pub fn push_own(&mut self, gate: &'a Gate, answer: Vec<u8>, muted: bool) {
+    pub fn push_own(&mut self, answer: Vec<u8>, muted: bool) {
         self.own_bytes += answer.len();
-        self.push(gate, ReplyKind::Own(answer), Flight::unfenced(), 0..0)
-            .muted = muted;
+        self.push(ReplyKind::Own(answer), Flight::unfenced(), 0..0).muted = muted;
     }
 
     /// Notes where the last request ends: it has now come whole from the client.
@@ -394,9 +392,9 @@ impl<'a> PendingReplies<'a> {
     }
 
     /// Gives all replies up. Each write that was sent to the server is in doubt from now on.
-    pub(super) fn give_up(self, reason: &'static str, mut session: Option<&mut Recorded>) {
+    pub(super) fn give_up(self, gate: &Gate, reason: &'static str, mut session: Option<&mut Recorded>) {
         for reply in self.row {
-            reply.lose(reason, session.as_deref_mut());
+            reply.lose(gate, reason, session.as_deref_mut());
         }
     }
 }

@@ -2,93 +2,84 @@
 
 use std::iter::once;
 
-use super::Session;
-use super::commands::{Decision, NotSent};
-use crate::decide::rules::redis::{Act, Identity, Key, Notes};
+use super::backend::reach;
+use super::decision::{Decided, Decision, NotSent};
+use super::login::{check_login, share_login};
+use super::record::Record;
+use super::relay::Relay;
+use crate::decide::rules::redis::{Identity, Key, Notes};
+use crate::decide::rules::verdict::Claims;
 use crate::gate::report::{PROOF_IS_OFF, fencing, proof_of};
+use crate::protocols::redis::classify::Kind;
 use crate::protocols::redis::proof::try_rights;
 use crate::report::{Proof, Report};
 use crate::wire::report::{FENCING_PUSH, Fencing, PROOF};
 
-impl<'a> Session<'a> {
-    /// `arguments` are the words behind `FENCE REPORT`.
-    pub(super) async fn report(&mut self, arguments: &[&[u8]]) -> Result<Decision<'a>, NotSent> {
-        let answer = match arguments {
-            [b"ON"] => {
-                self.push_fencing(Fencing::Ok);
-                "OK".into()
-            }
-            [b"WRITE", command, key] => self.report_on(&String::from_utf8_lossy(command), key).text(),
-            [question] if question.eq_ignore_ascii_case(PROOF.as_bytes()) => {
-                let proof = Some(self.try_proof().await?);
-                Report {
-                    proof,
-                    ..self.report_on("set", b"")
-                }
-                .text()
-            }
-            _ => {
-                return Err(NotSent::Error(
-                    "ERR syntax error; FENCE REPORT is for fencegate hold and verify".into(),
-                ));
-            }
-        };
-        Ok(Decision::Answer(format!("+{answer}\r\n").into()))
-    }
-
-    /// The write that was judged last passes. A client that has asked learns of the first one without a fence.
-    pub(super) fn report_write(&mut self) {
-        match fencing(&self.notes.claims) {
-            Fencing::Ok => {}
-            gap => self.push_fencing(gap),
+/// `arguments` are the words behind `FENCE REPORT`.
+pub(super) async fn decide<'a>(
+    relay: &mut Relay<'a>,
+    record: &mut Record,
+    arguments: &[&[u8]],
+) -> Decided<'a> {
+    let answer = match arguments {
+        [b"ON"] => {
+            push_fencing(relay, Fencing::Ok);
+            "OK".into()
         }
-    }
-
-    fn push_fencing(&mut self, fencing: Fencing) {
-        self.profile.wants_fencing = fencing == Fencing::Ok;
-        self.pending.push_own(
-            self.gate,
-            format!("{FENCING_PUSH}{}\r\n", fencing.word()).into(),
-            false,
-        );
-        self.give_own_answers();
-    }
-
-    fn report_on(&self, command: &str, name: &[u8]) -> Report {
-        let (rules, mut notes) = (&self.gate.settings.rules, Notes::default());
-        let act = Act {
-            name: command,
-            write: true,
-            undeclared: false,
-            identity: &Identity::default(),
-            from: self.peer.sender(),
-        };
-        let key = Key { name, write: true };
-        rules.extract(&act, once(key), &mut notes);
-        self.gate
-            .report_on(&notes.claims, || rules.miss(&act, once(key), &notes.claims))
-    }
-
-    async fn try_proof(&mut self) -> Result<Proof, NotSent> {
-        let gate = self.gate;
-        if !gate.settings.keys.upstream.proof {
-            return Ok(Proof::Unused(PROOF_IS_OFF.into()));
+        [b"WRITE", command, key] => report_on(relay, &String::from_utf8_lossy(command), key).text(),
+        [question] if question.eq_ignore_ascii_case(PROOF.as_bytes()) => {
+            let mut report = report_on(relay, "set", b"");
+            report.proof = Some(try_proof(relay, record).await?);
+            report.text()
         }
-        self.reach().await?;
-        self.identify().await?;
-        self.check_login()?;
-        let own = match self.record.identity() {
-            Ok(own) => own.clone(),
-            Err(why) => return Ok(Proof::Fails(why.into())),
-        };
-        let _shared = self.share_login();
-        let finding = self
-            .meanwhile(try_rights(&gate.listener.upstream, &gate.settings, own))
-            .await?;
-        Ok(proof_of(
-            finding,
-            "the gate knows who the job's connection is, and may send CLIENT KILL",
-            "",
-        ))
+        _ => {
+            return Err(NotSent::Error(
+                "ERR syntax error; FENCE REPORT is for fencegate hold and verify".into(),
+            ));
+        }
+    };
+    Ok(Decision::Answer(format!("+{answer}\r\n").into()))
+}
+
+/// A write with these claims passes. A client that has asked learns of the first one without a fence.
+pub(super) fn report_write(relay: &mut Relay<'_>, claims: &Claims) {
+    match fencing(claims) {
+        Fencing::Ok => {}
+        gap => push_fencing(relay, gap),
     }
+}
+
+fn push_fencing(relay: &mut Relay<'_>, fencing: Fencing) {
+    relay.profile.wants_fencing = fencing == Fencing::Ok;
+    let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());
+    relay.pending.push_own(push.into(), false);
+    relay.give_own_answers();
+}
+
+fn report_on(relay: &Relay<'_>, command: &str, name: &[u8]) -> Report {
+    let (rules, mut notes) = (relay.env.rules(), Notes::default());
+    let nobody = Identity::default();
+    let act = relay.env.act(command, Kind::with_keys(true), &nobody);
+    let key = Key { name, write: true };
+    rules.extract(&act, once(key), &mut notes);
+    let miss = || rules.miss(&act, once(key), &notes.claims);
+    relay.env.gate.report_on(&notes.claims, miss)
+}
+
+async fn try_proof(relay: &mut Relay<'_>, record: &mut Record) -> Result<Proof, NotSent> {
+    let gate = relay.env.gate;
+    if !gate.settings.keys.upstream.proof {
+        return Ok(Proof::Unused(PROOF_IS_OFF.into()));
+    }
+    reach(relay, record, false).await?;
+    record.identify(relay).await?;
+    check_login(relay)?;
+    let own = match record.identity() {
+        Ok(own) => own.clone(),
+        Err(why) => return Ok(Proof::Fails(why.into())),
+    };
+    let _shared = share_login(relay);
+    let trying = try_rights(&gate.listener.upstream, &gate.settings, own);
+    let works = "the gate knows who the job's connection is, and may send CLIENT KILL";
+    Ok(proof_of(relay.meanwhile(trying).await?, works, ""))
 }

@@ -24,7 +24,7 @@ pub struct Resource {
     format: TokenFormat,
     /// The command may change the resource.
     pub write: bool,
-    is_own_read: bool,
+    pub is_own_read: bool,
 }
 
 /// A name in UTF-8. Most names are short enough to need no allocation.

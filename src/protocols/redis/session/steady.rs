@@ -3,91 +3,73 @@
 //! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the steady state, and the session's main loop takes over.
 
 use std::future::poll_fn;
-use std::io;
-use std::task::{Context, Poll};
+use std::task::Poll;
 
-use super::{End, Session};
+use super::End;
+use super::commands::may_take;
+use super::fast_path::FastPath;
+use super::judge::Judge;
+use super::relay::Relay;
 use crate::base::Reason;
 
-impl Session<'_> {
-    #[inline]
-    pub(super) fn is_steady(&self) -> bool {
-        self.client.is_steady()
-            && self.server.is_steady()
-            && self.pending.is_steady()
-            && !self.is_ending
-            && !self.room.is_spare()
-            && !self.serving.is_replaced()
-            && !self.gate.phase.is_closed()
-    }
+#[inline]
+pub(super) fn is_steady(relay: &Relay<'_>) -> bool {
+    relay.client.is_steady()
+        && relay.server.is_steady()
+        && relay.pending.is_steady()
+        && !relay.is_ending
+        && !relay.server.is_spare()
+        && !relay.env.serving.is_replaced()
+        && !relay.env.gate.phase.is_closed()
+}
 
-    /// Serves the session for as long as it is steady.
-    pub(super) async fn serve_steady(&mut self) -> Result<(), End> {
-        let mut is_resting = false;
-        let mut idle_until = self.idle_deadline();
-        poll_fn(|cx| {
-            if std::mem::take(&mut is_resting) && !self.idle.wake() {
-                // The task is about to be ended, and no command has begun.
-                return Poll::Ready(Err(End::Order));
-            }
-            let (mut has_replies, mut has_commands) = (true, true);
-            // This loop is bounded: when the task has used its budget, the runtime reports no socket as ready.
-            loop {
-                if self.pending.poll_lapsed(cx).is_ready() {
-                    return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
-                }
-                if self.open.poll_outdated(cx).is_ready() || !self.is_steady() {
-                    return Poll::Ready(Ok(()));
-                }
-                // A socket that was not ready will wake this task, so it is not asked again.
-                has_replies = has_replies && self.relay_short_replies(cx)?;
-                has_commands = has_commands && self.relay_usual_commands(cx);
-                if !has_replies && !has_commands {
-                    break;
-                }
-                idle_until = self.idle_deadline();
-            }
-            is_resting = self.pending.is_empty();
-            if is_resting && self.must_be_evicted(cx) {
-                return Poll::Ready(Err(End::Order));
-            }
-            let (deadline, end) = match is_resting {
-                true => (idle_until, End::Order),
-                false => (self.reply_deadline(), End::Lost(Reason::UpstreamTimeout)),
-            };
-            if deadline.is_some_and(|deadline| self.alarm.poll(cx, deadline).is_ready()) {
-                return Poll::Ready(Err(end));
-            }
-            if is_resting {
-                self.idle.rest();
-            }
-            Poll::Pending
-        })
-        .await
-    }
-
-    /// False if the server has sent nothing.
-    fn relay_short_replies(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
-        if !self.server.is_ready(true, cx) {
-            return Ok(false);
+/// Serves the session for as long as it is steady.
+pub(super) async fn serve(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<(), End> {
+    let (mut is_resting, mut fast_path) = (false, FastPath::default());
+    let mut idle_until = relay.env.idle_deadline();
+    poll_fn(|cx| {
+        if std::mem::take(&mut is_resting) && !relay.env.idle.wake() {
+            // The task is about to be ended, and no command has begun.
+            return Poll::Ready(Err(End::Order));
         }
-        match self.server.read() {
-            Ok(1..) => {
-                self.settle_short_replies();
-                self.give_replies()?;
+        let (mut has_replies, mut has_commands) = (true, true);
+        // This loop is bounded: when the task has used its budget, the runtime reports no socket as ready.
+        loop {
+            if relay.pending.poll_lapsed(cx).is_ready() {
+                return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Ok(0) | Err(_) => self.server_left()?,
+            if relay.open.poll_outdated(cx).is_ready() || !is_steady(relay) {
+                return Poll::Ready(Ok(()));
+            }
+            // A socket that was not ready will wake this task, so it is not asked again.
+            has_replies = has_replies && relay.server.is_ready(true, cx);
+            if has_replies && relay.read_replies()? && relay.settle_short_replies() {
+                relay.give_replies()?;
+            }
+            has_commands = has_commands && relay.client.is_ready(true, cx);
+            if has_commands && relay.client.read() && may_take(relay) && fast_path.take(relay, judge) {
+                relay.send_requests();
+            }
+            if !has_replies && !has_commands {
+                break;
+            }
+            idle_until = relay.env.idle_deadline();
         }
-        Ok(true)
-    }
-
-    /// False if the client has sent nothing.
-    fn relay_usual_commands(&mut self, cx: &mut Context<'_>) -> bool {
-        let is_ready = self.client.is_ready(true, cx);
-        if is_ready && self.client.read() && self.may_take() && self.take_usual_commands() {
-            self.send_requests();
+        is_resting = relay.pending.is_empty();
+        if is_resting && judge.used.must_be_evicted(relay, cx) {
+            return Poll::Ready(Err(End::Order));
         }
-        is_ready
-    }
+        let (deadline, end) = match is_resting {
+            true => (idle_until, End::Order),
+            false => (relay.reply_deadline(), End::Lost(Reason::UpstreamTimeout)),
+        };
+        if deadline.is_some_and(|deadline| relay.alarm.poll(cx, deadline).is_ready()) {
+            return Poll::Ready(Err(end));
+        }
+        if is_resting {
+            relay.env.idle.rest();
+        }
+        Poll::Pending
+    })
+    .await
 }

@@ -1,4 +1,4 @@
-//! The session step by step, before a server that says nothing; and a gate for the unit tests of its parts.
+//! The session step by step, before a server that says nothing.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Connection, Session};
+use super::commands::take_commands;
+use super::{Connection, Env, Session};
 use crate::base::{Idle, Token, TokenFormat};
 use crate::config;
 use crate::decide::rules::Missing;
@@ -23,11 +24,6 @@ use crate::net::Stream;
 use crate::observe::Metrics;
 use crate::observe::events::Actor;
 use crate::protocols::redis::{Gate, Peer, Redis, tables};
-
-/// A gate that serves nobody.
-pub fn gate() -> Arc<Gate> {
-    gate_before(2)
-}
 
 fn gate_before(port: u16) -> Arc<Gate> {
     let text = format!(
@@ -80,15 +76,24 @@ async fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
     let clients = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (mut client, stream) = pair(&clients).await;
     let connection = Connection::new(Stream::tcp(stream));
-    let mut session = Session::new((&current_gate, &serving), &keeper, (&peer, &idle), connection);
+    let env = Env {
+        current_gate: &current_gate,
+        serving: &serving,
+        gate: &gate,
+        keeper: &keeper,
+        peer: &peer,
+        idle: &idle,
+    };
+    let mut session = Session::new(env, connection);
+    let Session { relay, judge } = &mut session;
     let conn = serving.core.pool.connect(Use::Other, Duration::from_secs(5));
     let (conn, accepted) = tokio::join!(conn, server.accept());
     let mut server = accepted.unwrap().0;
-    session.server.connect(conn.unwrap());
-    session.server.table = Some(Arc::new(tables::tests::redis_7()));
-    session.server.state.is_authenticated = Some(true);
+    relay.server.connect(conn.unwrap());
+    relay.server.table = Some(Arc::new(tables::tests::redis_7()));
+    relay.server.state.is_authenticated = Some(true);
     let token = gate.settings.rules.read_token(Carrier::Fence, b"1").unwrap();
-    session.profile.identity.apply(&token);
+    relay.profile.identity.apply(&token);
 
     // All but its end goes to the server.
     let command = [
@@ -99,9 +104,9 @@ async fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
     .concat();
     let (most, rest) = command.split_at(command.len() - 100);
     client.write_all(most).await.unwrap();
-    while session.server.sent() < most.len() as u64 {
-        session.take_commands().await.unwrap();
-        session.send_requests();
+    while relay.server.sent() < most.len() as u64 {
+        take_commands(relay, judge).await.unwrap();
+        relay.send_requests();
         tokio::task::yield_now().await;
     }
     // Another client presents a newer token.
@@ -116,8 +121,8 @@ async fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
     let mut admission = keeper.admit(&newer, &gate.wait_limit, true, by);
     poll_fn(|cx| Poll::Ready(admission.poll(cx).is_ready())).await;
     client.write_all(rest).await.unwrap();
-    while !session.is_ending {
-        session.take_commands().await.unwrap();
+    while !relay.is_ending {
+        take_commands(relay, judge).await.unwrap();
         tokio::task::yield_now().await;
     }
     let told = async move {

@@ -331,30 +331,10 @@ impl Input {
         }
     }
 
-    // ---- for several commands at once, which stay in the buffer while they are decided
-
-    /// Reads the command that stands at this place. Returns its length if it has come whole and is an array.
+    /// For commands that stay in the buffer while they are decided.
     #[inline]
-    pub fn read_at(&mut self, at: usize) -> Option<usize> {
-        match self.parser.read(&self.bytes.filled()[at..]) {
-            Ok(Read::Command(len)) if !self.parser.is_line() => Some(len),
-            _ => None,
-        }
-    }
-
-    /// A word of the command that was read last. It must stand at this place.
-    #[inline]
-    pub fn word(&self, at: usize, index: usize) -> Option<&[u8]> {
-        self.parser.word(&self.bytes.filled()[at..], index)
-    }
-
-    /// All its words.
-    pub fn words(&self, at: usize) -> Words<'_> {
-        self.parser.words(&self.bytes.filled()[at..]).collect()
-    }
-
-    pub fn bytes(&self) -> &[u8] {
-        self.bytes.filled()
+    pub fn in_place(&mut self) -> (&mut Buf, &mut Requests) {
+        (&mut self.bytes, &mut self.parser)
     }
 
     pub fn consume(&mut self, len: usize) {

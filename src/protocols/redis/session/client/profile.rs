@@ -1,8 +1,9 @@
 //! What a client has set for its connection: its token, whether it wants replies, and its transaction.
 
 use super::elements::OwnElements;
-use crate::decide::rules::redis::{Identity, Place};
+use crate::decide::rules::redis::{Identity, Place, RedisRules};
 use crate::decide::rules::verdict::{Claims, Objection};
+use crate::gate::upstream::Use;
 use crate::observe::statement::Stated;
 use crate::protocols::redis::session::pending::ReplyKind;
 
@@ -48,6 +49,15 @@ impl Profile {
             is_holder: self.is_holder,
             ..Profile::default()
         };
+    }
+
+    /// Which of the connections to the server it may use.
+    pub fn wanted(&self, rules: &RedisRules) -> Use {
+        // If only transactions have tokens, no client can present one before it has a connection.
+        match self.is_holder || !rules.takes_tokens_of_connections() {
+            true => Use::FencedWrite,
+            false => Use::Other,
+        }
     }
 
     /// Who the client says it is.

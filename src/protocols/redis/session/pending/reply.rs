@@ -23,8 +23,6 @@ pub struct PendingReply<'a> {
     pub in_transaction: bool,
     /// The client wants no reply.
     pub muted: bool,
-    /// The gate under which the command began. Its rules hold until the command is settled.
-    pub gate: &'a Gate,
     /// The resources for which the command was compared, in the order of its flight's fences.
     pub resources: Resources,
 }
@@ -138,8 +136,8 @@ impl PendingReply<'_> {
     }
 
     /// A write that was sent is in doubt from now on. With a `session`, proof can end the doubt.
-    pub(crate) fn lose(self, reason: &'static str, session: Option<&mut Recorded>) {
-        let (gate, resources) = (self.gate, &self.resources);
+    pub(crate) fn lose(self, gate: &Gate, reason: &'static str, session: Option<&mut Recorded>) {
+        let resources = &self.resources;
         let lost = Lost {
             reason,
             listener: &gate.listener.name,

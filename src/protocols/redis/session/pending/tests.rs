@@ -1,11 +1,10 @@
 //! Tests of the row of pending replies.
 
 use super::*;
-use crate::protocols::redis::session::tests::gate;
 use crate::wire::resp::Replies;
 
-fn plain<'a>(row: &mut PendingReplies<'a>, gate: &'a Gate, place: Range<u64>) {
-    row.push(gate, ReplyKind::Plain, Flight::unfenced(), place);
+fn plain(row: &mut PendingReplies<'_>, place: Range<u64>) {
+    row.push(ReplyKind::Plain, Flight::unfenced(), place);
 }
 
 fn frame(reply: &[u8]) -> Frame {
@@ -16,10 +15,9 @@ fn frame(reply: &[u8]) -> Frame {
 
 #[test]
 fn a_request_that_is_taken_back_moves_those_behind_it() {
-    let gate = gate();
     let mut row = PendingReplies::default();
     for place in [0..10, 10..30, 30..45, 45..u64::MAX] {
-        plain(&mut row, &gate, place);
+        plain(&mut row, place);
     }
     row.note_sent(10, Instant::now());
     assert_eq!(row.refuse_next(b"-no\r\n".to_vec()), 20);
@@ -35,10 +33,9 @@ fn a_request_that_is_taken_back_moves_those_behind_it() {
 
 #[test]
 fn a_reply_that_comes_before_its_request_has_gone_settles_nothing() {
-    let gate = gate();
     let mut row = PendingReplies::default();
     for place in [0..10, 10..20, 20..30] {
-        plain(&mut row, &gate, place);
+        plain(&mut row, place);
     }
     row.note_sent(20, Instant::now());
     let settled = row.settle_short(b"-ERR\r\n+OK\r\n+OK\r\n", 20, |_, _| {});
@@ -48,25 +45,23 @@ fn a_reply_that_comes_before_its_request_has_gone_settles_nothing() {
 
 #[test]
 fn the_gates_own_answers_fill_the_row_until_they_are_given() {
-    let gate = gate();
     let mut row = PendingReplies::default();
-    row.push_own(&gate, vec![b'x'; OWN_BYTES_MAX], false);
+    row.push_own(vec![b'x'; OWN_BYTES_MAX], false);
     assert!(row.is_full());
     assert!(row.next_own().is_some());
     assert!(!row.is_full());
-    row.push_own(&gate, vec![b'x'; 5], true);
+    row.push_own(vec![b'x'; 5], true);
     assert_eq!(row.next_own(), Some(vec![]), "the client wants none");
 }
 
 #[test]
 fn a_shard_subscription_that_fails_takes_two_replies() {
-    let gate = gate();
     let mut row = PendingReplies::default();
     let kind = ReplyKind::ShardSubscriptions {
         confirmed: false,
         failed: false,
     };
-    row.push(&gate, kind, Flight::unfenced(), 0..10);
+    row.push(kind, Flight::unfenced(), 0..10);
     assert!(row.first().unwrap().is_for_client(true));
     assert!(row.complete_first(&frame(b"-MOVED\r\n")).is_none());
     assert!(!row.first().unwrap().is_for_client(false), "that is the PING's");
@@ -75,10 +70,9 @@ fn a_shard_subscription_that_fails_takes_two_replies() {
 
 #[test]
 fn only_a_blocking_command_that_has_gone_is_ended_and_then_its_error_is_the_gates() {
-    let gate = gate();
     let mut row = PendingReplies::default();
     let kind = ReplyKind::Blocking { unblocking: None };
-    row.push(&gate, kind, Flight::unfenced(), 0..10);
+    row.push(kind, Flight::unfenced(), 0..10);
     row.unblock();
     assert!(!row.is_unblocking(), "the server does not have it");
     row.note_sent(10, Instant::now());

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Context;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use self::subscriptions::Subscriptions;
 use super::pending::{PendingReply, ReplyKind};
@@ -44,7 +44,30 @@ pub struct Server {
     pub heard_at: Option<Instant>,
     /// When the socket took bytes last, or a request was put into an empty outbox.
     pub taken_at: Option<Instant>,
+    /// Until then, a write that has its reply may still take effect.
+    pub runs_until: Option<Instant>,
+    /// The count of the cases when the client's login has last brought a look at old sessions.
+    pub demanded_at: u64,
+    pub spare: Option<Spare>,
 }
+
+/// The connection has no place among `max_connections`: see `room.rs`.
+#[derive(Clone, Copy, Debug)]
+pub struct Spare {
+    pub until: Instant,
+    /// The client has had its try. The connection ends once all its commands are answered.
+    pub is_refused: bool,
+}
+
+impl Spare {
+    pub fn from_now(is_refused: bool) -> Spare {
+        let until = Instant::now() + SPARE_TIME;
+        Spare { until, is_refused }
+    }
+}
+
+/// How long a client can keep a spare connection, apart from one wait for its raise and for a place.
+const SPARE_TIME: Duration = Duration::from_secs(5);
 
 /// The state of the connection at the server, as its replies have told it. It decides what the next bytes
 /// mean.
@@ -112,6 +135,10 @@ impl Server {
         self.plain_replies().is_some_and(<[u8]>::is_empty) && !self.has_requests()
     }
 
+    pub fn is_spare(&self) -> bool {
+        self.spare.is_some()
+    }
+
     pub fn conn(&self) -> Option<&Conn> {
         self.conn.as_ref()
     }
@@ -155,6 +182,19 @@ impl Server {
             write(self.outbox.end());
         }
         begins..self.end()
+    }
+
+    /// Adds the first `len` bytes of `input`, and takes them from there.
+    #[inline]
+    pub fn queue_from(&mut self, input: &mut Buf, len: usize) {
+        if len == input.len() && self.outbox.is_empty() && !self.has_ended {
+            self.taken_at = Some(Instant::now());
+            std::mem::swap(&mut self.outbox, input);
+        } else {
+            self.queue(|out| out.extend_from_slice(&input.filled()[..len]));
+            input.consume(len);
+        }
+        input.release_unless_grown();
     }
 
     /// The number of all bytes for the server, with those that wait.
@@ -404,7 +444,6 @@ mod tests {
     use crate::marks::keeper::Flight;
     use crate::protocols::redis::command::SubscriptionKind;
     use crate::protocols::redis::session::pending::PendingReplies;
-    use crate::protocols::redis::session::tests::gate;
 
     #[test]
     fn nothing_can_be_queued_behind_a_command_that_was_cut_in_the_middle() {
@@ -426,9 +465,8 @@ mod tests {
 
     #[test]
     fn a_subscriber_tells_messages_from_replies() {
-        let gate = gate();
         let mut pending = PendingReplies::default();
-        pending.push(&gate, ReplyKind::Plain, Flight::unfenced(), 0..10);
+        pending.push(ReplyKind::Plain, Flight::unfenced(), 0..10);
         let mut state = ConnectionState::default();
         let message = &b"*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nb\r\n"[..];
         let of = |state: &ConnectionState, bytes: &[u8]| state.recipient(pending.first(), bytes).unwrap();

@@ -3,52 +3,79 @@
 use std::io;
 use std::time::Instant;
 
-use super::client::Transaction;
-use super::pending::{PendingReply, ReplyKind};
-use super::server::Reply;
-use super::{End, Session};
+use super::Relay;
 use crate::base::Reason;
 use crate::observe::paced;
 use crate::protocols::redis::command::SubscriptionKind;
+use crate::protocols::redis::session::End;
+use crate::protocols::redis::session::client::Transaction;
+use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
+use crate::protocols::redis::session::server::Reply;
 use crate::wire::resp::Frame;
 use crate::wire::resp::addresses::Piece;
 
-impl<'a> Session<'a> {
+impl<'a> Relay<'a> {
     /// Takes the server's replies, as long as the client takes them.
-    pub(super) fn take_replies(&mut self) -> Result<bool, End> {
+    pub fn take_replies(&mut self) -> Result<bool, End> {
         let mut moved = false;
         while self.server.is_connected() && self.client.takes_replies() {
             while self.settle_short_replies() || self.take_reply()? {
                 moved = true;
             }
-            match self.server.read() {
-                Ok(1..) => moved = true,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Ok(0) | Err(_) => {
-                    self.server_left()?;
-                    return Ok(true);
-                }
+            if !self.read_replies()? {
+                break;
             }
+            moved = true;
         }
         Ok(moved)
     }
 
-    /// The server has closed the connection. If no reply was to come, the client's connection ends in order.
-    pub(super) fn server_left(&mut self) -> Result<(), End> {
-        if self.pending.awaits_server() || !self.server.is_between_replies() {
-            return Err(End::Lost(Reason::UpstreamFailed));
+    /// Reads from the server. False if nothing has come. If the server closes while no reply is to come, the client's
+    /// connection ends in order.
+    #[inline]
+    pub fn read_replies(&mut self) -> Result<bool, End> {
+        match self.server.read() {
+            Ok(1..) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+            _ if self.pending.awaits_server() || !self.server.is_between_replies() => {
+                return Err(End::Lost(Reason::UpstreamFailed));
+            }
+            Ok(0) | Err(_) => {
+                self.server.disconnect();
+                self.is_ending = true;
+            }
         }
-        self.server.disconnect();
-        self.is_ending = true;
-        Ok(())
+        Ok(true)
+    }
+
+    /// Settles short replies that have come whole. False: there was none, and nothing has changed.
+    pub fn settle_short_replies(&mut self) -> bool {
+        let bytes = self.server.plain_replies().unwrap_or_default();
+        if bytes.is_empty() || self.client.is_gone {
+            return false;
+        }
+        let heard_at = self.server.heard_at.unwrap_or_else(Instant::now);
+        let took = |sent, writes| {
+            let took = heard_at.saturating_duration_since(sent);
+            self.env.gate.metrics.upstream_seconds.observe_many(took, writes);
+        };
+        let (len, fine) = self.pending.settle_short(bytes, self.server.sent(), took);
+        if len == 0 {
+            return false;
+        }
+        self.client.reply(&bytes[..len]);
+        self.server.consume(len);
+        if fine {
+            self.server.state.is_authenticated = Some(true);
+        }
+        self.give_own_answers();
+        true
     }
 
     /// Takes a piece of a reply. False if more bytes must come first.
     fn take_reply(&mut self) -> Result<bool, End> {
-        let is_exec = self
-            .pending
-            .first()
-            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
+        let first = self.pending.first();
+        let is_exec = first.is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
         let give = |piece: Piece<'_>| match (&mut self.profile.transaction, piece) {
             (Some(transaction), Piece::Plain(bytes)) if is_exec => {
                 transaction
@@ -57,14 +84,14 @@ impl<'a> Session<'a> {
             }
             (Some(transaction), Piece::Listing(listing, value)) if is_exec => {
                 self.client
-                    .reply_piece(self.gate, Piece::Listing(listing, value.clone()));
+                    .reply_piece(self.env.gate, Piece::Listing(listing, value.clone()));
                 transaction
                     .own_elements
                     .pass_replaced(&value, |bytes| self.client.reply(bytes));
             }
-            (_, piece) => self.client.reply_piece(self.gate, piece),
+            (_, piece) => self.client.reply_piece(self.env.gate, piece),
         };
-        match self.server.next_reply(self.pending.first(), give) {
+        match self.server.next_reply(first, give) {
             Ok(Reply::None) => return Ok(false),
             Ok(Reply::Part) => {}
             Ok(Reply::Whole(frame)) => self.complete(&frame)?,
@@ -100,7 +127,7 @@ impl<'a> Session<'a> {
     /// Settles a command, and notes what its reply says about the connection.
     fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
         if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
-            self.gate.metrics.upstream_seconds.observe(sent.elapsed());
+            self.env.gate.metrics.upstream_seconds.observe(sent.elapsed());
         }
         let fine = !frame.is_error();
         if fine {
@@ -129,17 +156,20 @@ impl<'a> Session<'a> {
             }
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
-                self.tell_why_unblocked(&reply, self.may_still_run(&reply, frame));
+                self.tell_why_unblocked(&reply, self.last.may_still_run(&reply, frame));
             }
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
             ReplyKind::Discard if fine => self.profile.end_transaction(),
             ReplyKind::Reset if fine => {
                 self.profile.reset();
                 self.server.state.reset();
-                self.log_in_again();
+                // `RESET` has logged the connection out.
+                if let Some(credentials) = self.env.gate.settings.credentials() {
+                    self.send_own(ReplyKind::Login, &credentials.current().auth());
+                }
             }
             ReplyKind::Login if !fine => {
-                let listener = &*self.gate.listener.name;
+                let listener = self.env.listener();
                 paced!(
                     warn,
                     listener,
@@ -167,7 +197,7 @@ impl<'a> Session<'a> {
             // Other commands, and those that have failed, change nothing.
             _ => {}
         }
-        match self.may_still_run(&reply, frame) {
+        match self.last.may_still_run(&reply, frame) {
             true => self.leave_running(reply),
             false => reply.request.flight.settle(),
         }
@@ -196,7 +226,7 @@ impl<'a> Session<'a> {
 
     /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
     /// finished first.
-    pub(super) fn give_own_answers(&mut self) {
+    pub fn give_own_answers(&mut self) {
         while self.server.is_between_replies()
             && let Some(answer) = self.pending.next_own()
         {
@@ -205,7 +235,7 @@ impl<'a> Session<'a> {
     }
 
     /// Writes replies to the client's socket.
-    pub(super) fn give_replies(&mut self) -> Result<bool, End> {
+    pub fn give_replies(&mut self) -> Result<bool, End> {
         let was_full = !self.client.takes_replies();
         let moved = self.client.write();
         if was_full && self.client.takes_replies() {

@@ -3,16 +3,16 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::pending::ReplyKind;
-use super::{End, Session};
+use super::Relay;
 use crate::base::Reason;
-use crate::observe::paced;
+use crate::protocols::redis::session::End;
+use crate::protocols::redis::session::pending::ReplyKind;
 
 /// Which action of the client ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum WakeOn {
+pub enum WakeOn {
     /// It sends something.
     Input,
     /// It leaves. The bytes that it has sent are not read.
@@ -31,22 +31,19 @@ enum Woken<T> {
     Late,
 }
 
-/// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated after this time.
-const UNBLOCK_AGAIN: Duration = Duration::from_millis(20);
-
-impl Session<'_> {
+impl Relay<'_> {
     /// Waits, because nothing can be moved now.
-    pub(super) async fn wait(&mut self) -> Result<(), End> {
-        let gate = self.gate;
+    pub async fn wait(&mut self) -> Result<(), End> {
+        let gate = self.env.gate;
         let is_resting = self.is_resting();
         if is_resting && gate.phase.is_closed() {
             return Err(End::Order);
         }
-        let idle_until = self.idle_deadline().filter(|_| is_resting);
+        let idle_until = self.env.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
-        let may_be_overruled = self.open.is_loose() || is_blocked && self.writes_by_lock;
-        let latest = may_be_overruled.then(|| self.current_gate.get());
+        let may_be_overruled = self.open.is_loose() || is_blocked && self.last.writes_by_lock;
+        let latest = may_be_overruled.then(|| self.env.current_gate.get());
         if latest.is_some() && self.is_overruled() && (is_blocked || !self.client.takes_replies()) {
             self.give_way();
             return Ok(());
@@ -60,14 +57,14 @@ impl Session<'_> {
                 _ => Poll::Pending,
             };
         if is_resting {
-            self.idle.rest();
+            self.env.idle.rest();
         }
         let wake_on = match self.waits_for_new_rules() {
             true => WakeOn::Nothing,
             false => WakeOn::Input,
         };
         let woken = self.pause(wake_on, idle_until, closes).await;
-        if is_resting && !self.idle.wake() {
+        if is_resting && !self.env.idle.wake() {
             // The task is about to be ended, and no command has begun.
             return Err(End::Order);
         }
@@ -87,7 +84,7 @@ impl Session<'_> {
     }
 
     /// Whether no command and no reply is under way, so that the connection can be closed at once.
-    pub(super) fn is_resting(&self) -> bool {
+    pub fn is_resting(&self) -> bool {
         self.pending.is_empty()
             && self.client.has_all_replies()
             && self.client.input.is_idle()
@@ -96,21 +93,21 @@ impl Session<'_> {
 
     /// Waits for a future that has a time limit of its own. Everything but the client's commands goes on
     /// meanwhile, because the future may depend on replies to earlier commands of this connection.
-    pub(super) async fn meanwhile<T>(&mut self, ready: impl Future<Output = T>) -> Result<T, End> {
+    pub async fn meanwhile<T>(&mut self, ready: impl Future<Output = T>) -> Result<T, End> {
         // It ends early only if the client has left.
         let done = self.drive(WakeOn::Nothing, ready).await?;
         done.ok_or(End::Gone)
     }
 
     /// The same. With [`WakeOn::Hangup`] it gives `None` if the client leaves.
-    pub(super) async fn drive<T>(
+    pub async fn drive<T>(
         &mut self,
         wake_on: WakeOn,
         ready: impl Future<Output = T>,
     ) -> Result<Option<T>, End> {
         let mut ready = pin!(ready);
         loop {
-            while self.relay()? {}
+            while self.pump()? {}
             match self.pause(wake_on, None, |cx| ready.as_mut().poll(cx)).await? {
                 Woken::Ready(done) => return Ok(Some(done)),
                 Woken::GoOn | Woken::Late if wake_on == WakeOn::Hangup && self.client.is_gone => {
@@ -121,19 +118,10 @@ impl Session<'_> {
         }
     }
 
-    /// Waits until the server has replied to all commands.
-    pub(super) async fn await_replies(&mut self) -> Result<(), End> {
-        loop {
-            while self.relay()? {}
-            if !self.pending.awaits_server() {
-                return Ok(());
-            }
-            if self.server.is_paused {
-                Box::pin(self.admit_again()).await?;
-            } else {
-                self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
-            }
-        }
+    /// Waits once, and not for the client's commands.
+    pub async fn wait_for_server(&mut self) -> Result<(), End> {
+        let never = |_: &mut Context<'_>| Poll::<()>::Pending;
+        self.pause(WakeOn::Nothing, None, never).await.map(drop)
     }
 
     /// Waits until something can be moved, until `also` is ready, or until the time `until`. No byte is lost
@@ -145,7 +133,7 @@ impl Session<'_> {
         mut also: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Result<Woken<T>, End> {
         let reply_deadline = self.reply_deadline();
-        let spare_until = self.room.spare_until();
+        let spare_until = self.server.spare.map(|spare| spare.until);
         let deadline = reply_deadline.into_iter().chain(until).chain(spare_until).min();
         let takes_replies = self.client.takes_replies();
         let mut watches = self.pending.watches(takes_replies, self.server.is_paused);
@@ -183,17 +171,11 @@ impl Session<'_> {
         };
         if has_left {
             self.client.is_gone = true;
-        } else if is_shut {
-            self.yield_to_raise();
-        }
-        woken
-    }
-
-    /// A raise waits for one of this client's commands, or cuts it.
-    fn yield_to_raise(&mut self) {
-        if !self.cut_if_stale() {
+        } else if is_shut && !self.cut_if_stale() {
+            // A raise waits for one of this client's commands.
             self.give_way();
         }
+        woken
     }
 
     /// Unblocks the client's command or disconnects the client, so that it doesn't delay a raise or a reload.
@@ -205,14 +187,8 @@ impl Session<'_> {
         }
     }
 
-    /// Until when a client that is idle from now on has to send a command.
-    pub(super) fn idle_deadline(&self) -> Option<Instant> {
-        let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
-        idle_timeout.map(|timeout| Instant::now() + timeout)
-    }
-
     /// Until when the server has to send or to take something.
-    pub(super) fn reply_deadline(&self) -> Option<Instant> {
+    pub fn reply_deadline(&self) -> Option<Instant> {
         let first = self.pending.first()?;
         let since = match (first.sent, &first.kind) {
             (None, _) if self.server.has_requests() && !self.server.is_paused => self.server.taken_at?,
@@ -224,32 +200,6 @@ impl Session<'_> {
             }
             (Some(_), _) => return None,
         };
-        Some(since + first.gate.settings.keys.upstream.response_timeout)
-    }
-
-    /// Has the server end the command that blocks.
-    pub(super) async fn unblock(&mut self) -> Result<(), End> {
-        let Some(Some(id)) = self.server.state.client_id else {
-            paced!(
-                info,
-                "a blocking command can't be ended: the backend does not report the connection's client ID"
-            );
-            return Err(End::Lost(Reason::UpstreamFailed));
-        };
-        Box::pin(self.look_at_modules()).await?;
-        let patience = self.gate.settings.keys.upstream.response_timeout;
-        let unblocking = tokio::time::timeout(patience, self.core.control.unblock(id));
-        match self.meanwhile(unblocking).await? {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                paced!(warn, %error, "a blocking command can't be ended");
-                return Err(End::Lost(Reason::UpstreamFailed));
-            }
-            Err(_elapsed) => return Err(End::Lost(Reason::UpstreamTimeout)),
-        }
-        if self.pending.is_unblocking() {
-            self.meanwhile(tokio::time::sleep(UNBLOCK_AGAIN)).await?;
-        }
-        Ok(())
+        Some(since + self.env.gate.settings.keys.upstream.response_timeout)
     }
 }

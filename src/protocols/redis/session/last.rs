@@ -1,18 +1,37 @@
-//! Keeps a blocking pop without a token waiting while a new holder comes. Workers of queues exit after an error.
+//! What a session remembers of its last command, which may still block or still be coming.
 //!
+//! Workers of queues exit after an error, so a blocking pop without a token goes on waiting while a new holder comes.
 //! A raise unblocks the pop like any older write. The server's error proves that it has taken nothing, so it goes
 //! back among the client's commands with the rest of its timeout, and is judged like a new one.
 
 use std::time::{Duration, Instant};
 
-use super::commands::NotSent;
-use super::pending::PendingReply;
-use super::wait::WakeOn;
-use super::{End, Session};
-use crate::base::Reason;
-use crate::marks::keeper::Cut;
+use super::pending::{PendingReply, ReplyKind};
 use crate::protocols::redis::command::lower;
-use crate::wire::resp::write_command;
+use crate::wire::resp::{Frame, write_command};
+
+/// The last command that the rules have judged.
+#[derive(Default)]
+pub(super) struct LastCommand {
+    /// It is a write outside a transaction, and the gate compares no token for one of its keys.
+    pub writes_without_token: bool,
+    /// It is a write outside a transaction, and its token names a lock.
+    pub writes_by_lock: bool,
+    /// It blocks, and may belong to a module that goes on with it after `CLIENT UNBLOCK`.
+    pub blocks_in_module: bool,
+    /// A copy, if it blocks and writes without a token.
+    pub pop: Option<Pop>,
+}
+
+impl LastCommand {
+    /// Whether a command may still take effect after this reply, which the server gave in a module's place.
+    #[inline]
+    pub(super) fn may_still_run(&self, reply: &PendingReply<'_>, frame: &Frame) -> bool {
+        frame.is_broken_off()
+            && reply.is_fenced_write()
+            && (self.blocks_in_module || !matches!(reply.kind, ReplyKind::Blocking { .. }))
+    }
+}
 
 /// A copy of one of the server's own blocking writes.
 pub(super) struct Pop {
@@ -49,7 +68,7 @@ impl Pop {
     }
 
     /// The command with the rest of its timeout. `None` if that is over.
-    fn rest(mut self) -> Option<Vec<u8>> {
+    pub(super) fn rest(mut self) -> Option<Vec<u8>> {
         match self.time_left().map(|left| left.as_millis()) {
             // Some servers round a millisecond down to 0, which means for ever.
             Some(0 | 1) => return None,
@@ -63,47 +82,13 @@ impl Pop {
     }
 }
 
-impl<'a> Session<'a> {
-    /// The gate has unblocked a command, for a `cut` or else for a reload or a stop. False if its client needs an error.
-    pub(super) fn resume_unblocked(&mut self, reply: &PendingReply<'a>, cut: Option<Cut>) -> bool {
-        let may_pass = cut.map_or(!self.profile.identity.carries_token(), |cut| {
-            reply.may_pass_after(cut)
-        });
-        if !may_pass || self.pop.is_none() {
-            return false;
-        }
-        if reply.muted {
-            self.profile.skip_next_reply();
-        }
-        self.resume_pop();
-        true
-    }
-
-    /// Whether the present command is a pop that tries again after this outcome of its admission.
-    pub(super) async fn pop_waits_on(&mut self, not_sent: &NotSent) -> Result<bool, End> {
-        let is_temporary = matches!(not_sent, NotSent::Refused(error)
-            if matches!(error.refusal.reason, Reason::Draining | Reason::StoreUnavailable | Reason::Overloaded));
-        if !is_temporary || self.pop.is_none() || self.is_ending || self.room.is_spare() {
-            return Ok(false);
-        }
-        Ok(self
-            .drive(WakeOn::Hangup, tokio::time::sleep(RETRY_AFTER))
-            .await?
-            .is_some())
-    }
-
-    /// Makes the pop the client's next command, or answers it as the server does after a timeout.
-    pub(super) fn resume_pop(&mut self) {
-        // An element for a client that has left would be lost. After a stop, libraries connect again.
-        self.client.read();
-        self.is_ending |= self.client.input.has_ended || self.gate.phase.is_closed();
-        match self.pop.take().and_then(Pop::rest) {
-            _ if self.is_ending => {}
-            Some(command) => self.client.input.put_first(&command),
-            None if self.server.state.is_resp3 => self.answer(b"_\r\n".to_vec()),
-            None => self.answer(b"*-1\r\n".to_vec()),
-        }
-    }
+/// Whether the server itself runs this blocking command.
+pub(super) fn is_built_in(name: &str) -> bool {
+    matches!(name, "blpop" | "brpop" | "brpoplpush" | "blmove" | "blmpop")
+        || matches!(
+            name,
+            "bzpopmin" | "bzpopmax" | "bzmpop" | "xread" | "xreadgroup" | "wait" | "waitaof"
+        )
 }
 
 /// Where the timeout of an `XREADGROUP` stands. A group or a consumer can have the name of an option.
@@ -121,5 +106,3 @@ fn value_of_block(words: &[&[u8]]) -> Option<usize> {
 }
 
 const BYTES_MAX: usize = 256 * 1024;
-/// Some refusals come without a wait.
-const RETRY_AFTER: Duration = Duration::from_millis(50);

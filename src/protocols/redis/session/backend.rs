@@ -1,0 +1,82 @@
+//! Gets what a command needs of the server: the client's own connection, the command table, and its keys.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use super::decision::NotSent;
+use super::record::Record;
+use super::relay::Relay;
+use super::room::connect;
+use crate::base::Reason;
+use crate::decide::rules::redis::{Table, Touched};
+use crate::observe::paced;
+use crate::protocols::redis::control::ControlError;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::keys::Keys;
+
+/// Opens the connection that belongs to this client, unless it is open.
+/// `logs_in`: the command gives a password or a name, so a token may follow.
+pub(super) async fn reach(relay: &mut Relay<'_>, record: &mut Record, logs_in: bool) -> Result<(), NotSent> {
+    if !relay.server.is_connected() {
+        let conn = connect(relay, logs_in).await?;
+        relay.server.connect(conn);
+        // The table is read at once, so that the first write does not have to wait for it. If this fails,
+        // each command that needs the table asks again.
+        match table(relay).await {
+            Err(NotSent::End(end)) => return Err(end.into()),
+            Err(_) => return Ok(()),
+            Ok(_) => {}
+        }
+    }
+    if !logs_in && record.is_unknown_holder(relay) {
+        record.identify(relay).await?;
+    }
+    Ok(())
+}
+
+/// The server's command table. It is read once for each connection.
+pub(super) async fn table(relay: &mut Relay<'_>) -> Result<Arc<Table>, NotSent> {
+    if let Some(table) = &relay.server.table {
+        return Ok(Arc::clone(table));
+    }
+    let table = ask_control(relay, relay.env.core().control.table()).await?;
+    relay.server.table = Some(Arc::clone(&table));
+    Ok(table)
+}
+
+/// The keys of a command, and a table that has the command if the server knows it.
+pub(super) async fn find_keys(
+    relay: &mut Relay<'_>,
+    words: &[&[u8]],
+    count: usize,
+) -> Result<(Arc<Table>, Keys), NotSent> {
+    let (is_whole, control) = (words.len() == count, &relay.env.core().control);
+    let mut table = table(relay).await?;
+    if table.find(words[0], words.get(1).copied()).is_none() {
+        if !is_whole {
+            return Err(NotSent::NeedsMore);
+        }
+        // It may be new on the server.
+        table = ask_control(relay, control.newer_table()).await?;
+        relay.server.table = Some(Arc::clone(&table));
+    }
+    let command = table.find(words[0], words.get(1).copied());
+    let keys = match command.map_or(Touched::Unclear, |command| command.touched(words, count)) {
+        Touched::Keys(places) => Keys::At(places),
+        Touched::Later | Touched::Unclear if !is_whole => return Err(NotSent::NeedsMore),
+        Touched::Later | Touched::Unclear => ask_control(relay, control.keys(words)).await?,
+    };
+    Ok((table, keys))
+}
+
+/// Waits for an answer on the control connection. Everything else goes on meanwhile.
+async fn ask_control<T>(
+    relay: &mut Relay<'_>,
+    question: impl Future<Output = Result<T, ControlError>>,
+) -> Result<T, NotSent> {
+    relay.meanwhile(question).await?.map_err(|error| {
+        let listener = relay.env.listener();
+        paced!(warn, listener, %error, "the backend can't be asked about its commands");
+        ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into()
+    })
+}

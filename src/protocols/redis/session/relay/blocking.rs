@@ -1,0 +1,103 @@
+//! Ends a blocking command that would delay a raise, a reload or a stop.
+
+use std::time::{Duration, Instant};
+
+use super::Relay;
+use crate::base::Reason;
+use crate::observe::paced;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::proof::parts::ask_modules;
+use crate::protocols::redis::session::last::Pop;
+use crate::protocols::redis::session::pending::PendingReply;
+use crate::protocols::redis::session::{End, RULES_CHANGED};
+
+/// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated after this time.
+const UNBLOCK_AGAIN: Duration = Duration::from_millis(20);
+
+impl<'a> Relay<'a> {
+    /// Has the server end the command that blocks.
+    pub async fn unblock(&mut self) -> Result<(), End> {
+        let Some(Some(id)) = self.server.state.client_id else {
+            paced!(
+                info,
+                "a blocking command can't be ended: the backend does not report the connection's client ID"
+            );
+            return Err(End::Lost(Reason::UpstreamFailed));
+        };
+        let control = &self.env.core().control;
+        if self.last.blocks_in_module
+            && let Ok(modules) = self.meanwhile(Box::pin(ask_modules(control))).await?
+        {
+            self.last.blocks_in_module = self.env.gate.settings.cover().gap(&modules).is_some();
+        }
+        let patience = self.env.gate.settings.keys.upstream.response_timeout;
+        let unblocking = tokio::time::timeout(patience, control.unblock(id));
+        match self.meanwhile(unblocking).await? {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                paced!(warn, %error, "a blocking command can't be ended");
+                return Err(End::Lost(Reason::UpstreamFailed));
+            }
+            Err(_elapsed) => return Err(End::Lost(Reason::UpstreamTimeout)),
+        }
+        if self.pending.is_unblocking() {
+            self.meanwhile(tokio::time::sleep(UNBLOCK_AGAIN)).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the client why the gate has had its blocking command ended, unless the command goes on.
+    pub(super) fn tell_why_unblocked(&mut self, reply: &PendingReply<'a>, may_still_run: bool) {
+        if self.client.is_gone {
+            return;
+        }
+        let flight = &reply.request.flight;
+        let cut = (!flight.is_current()).then(|| flight.cut());
+        let has_token = self.profile.identity.carries_token();
+        if self.last.pop.is_some() && cut.map_or(!has_token, |cut| reply.may_pass_after(cut)) {
+            if reply.muted {
+                self.profile.skip_next_reply();
+            }
+            return self.resume_pop();
+        }
+        let refuse = |reason, detail| self.env.refuse(&ErrorReply::new(reason, detail), &self.profile);
+        let answer = match cut {
+            _ if reply.muted => return,
+            // A refusal would say that the command had no effect.
+            _ if may_still_run => refuse(Reason::UpstreamFailed, MAY_STILL_RUN),
+            None if self.env.gate.phase.is_closed() => refuse(Reason::Draining, "the gate is being stopped"),
+            None => refuse(Reason::Draining, RULES_CHANGED),
+            Some(cut) => self.cut_answer(reply, cut),
+        };
+        self.client.reply(&answer);
+    }
+
+    /// Makes the pop the client's next command, or answers it as the server does after a timeout.
+    pub fn resume_pop(&mut self) {
+        // An element for a client that has left would be lost. After a stop, libraries connect again.
+        self.client.read();
+        self.is_ending |= self.client.input.has_ended || self.env.gate.phase.is_closed();
+        match self.last.pop.take().and_then(Pop::rest) {
+            _ if self.is_ending => {}
+            Some(command) => self.client.input.put_first(&command),
+            None if self.server.state.is_resp3 => self.answer(b"_\r\n".to_vec()),
+            None => self.answer(b"*-1\r\n".to_vec()),
+        }
+    }
+
+    /// Only time settles this write.
+    #[cold]
+    pub(super) fn leave_running(&mut self, reply: PendingReply<'a>) {
+        let listener = &self.env.gate.listener;
+        let resources = reply.resources.iter().map(|resource| resource.ask().name);
+        let why = "a module can go on with it in a thread".into();
+        self.env
+            .keeper
+            .tell_interrupted(&listener.name, resources, listener.upstream.settle_after, &why);
+        reply.lose(self.env.gate, "interrupted", None);
+        let until = Instant::now() + listener.upstream.settle_after;
+        self.server.runs_until = self.server.runs_until.max(Some(until));
+    }
+}
+
+const MAY_STILL_RUN: &str = "the gate has unblocked the command, and its module may still carry it out";

@@ -1,0 +1,89 @@
+//! Takes back requests that may not be sent any more, and answers their clients. A request that needs no token
+//! waits for the raise instead, unless the server has got a part of it (S15).
+
+use super::Relay;
+use crate::base::Reason;
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::Cut;
+use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
+use crate::protocols::redis::session::resource::{asks, error_reply};
+
+impl<'a> Relay<'a> {
+    /// Takes the next request back, if it may not be sent any more. Returns whether it has.
+    pub fn cut_if_stale(&mut self) -> bool {
+        let next = self.pending.next_unsent();
+        let Some(next) = next.filter(|next| next.is_stale() && !self.server.is_paused) else {
+            return false;
+        };
+        let cut = next.request.flight.cut();
+        self.cut_next(cut);
+        true
+    }
+
+    /// Cuts the first request that was not sent whole.
+    pub(super) fn cut_next(&mut self, cut: Cut) {
+        let Some(next) = self.pending.next_unsent() else {
+            return;
+        };
+        let is_torn = self.server.has_part_of(next.request.begins);
+        if !is_torn && next.may_pass_after(cut) {
+            self.server.is_paused = true;
+            return;
+        }
+        // With TLS, the stale request may be a later one that stands in the same record.
+        let stale = self.pending.first_stale().filter(|_| is_torn).unwrap_or(next);
+        let answer = self.cut_answer(stale, cut);
+        if is_torn {
+            let is_stale = std::ptr::eq(stale, next);
+            // The server waits for the rest of this request, so no more bytes may be sent on this connection.
+            self.server.drop_requests();
+            self.is_ending = true;
+            if let Some(torn) = self.pending.drop_unsent()
+                && is_stale
+            {
+                self.pending.push_own(answer, torn.muted);
+            }
+        } else {
+            self.refuse_next(answer);
+        }
+        self.give_own_answers();
+    }
+
+    /// Answers the next request in place of the server, which has got no byte of it.
+    pub fn refuse_next(&mut self, answer: Vec<u8>) {
+        let Some(next) = self.pending.next_unsent() else {
+            return;
+        };
+        let is_exec = matches!(next.kind, ReplyKind::Exec);
+        let still_comes = next.request.ends == u64::MAX;
+        debug_assert_eq!(next.request.begins, self.server.sent(), "it stands at the front");
+        let len = self.pending.refuse_next(answer);
+        self.server.take_back(len);
+        if still_comes {
+            self.client.input.skip_rest();
+        }
+        if is_exec {
+            self.end_transaction();
+        }
+    }
+
+    /// Gives the transaction up, and has the server discard its commands.
+    pub fn end_transaction(&mut self) {
+        self.profile.end_transaction();
+        self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
+    }
+
+    pub(super) fn cut_answer(&self, reply: &PendingReply<'a>, cut: Cut) -> Vec<u8> {
+        let asks = asks(&reply.resources);
+        let refusal = match cut {
+            Cut::Fenced { index } if reply.may_pass_after(cut) => Refusal::new(
+                Reason::Draining,
+                "a new holder has interrupted the command; send it again",
+            )
+            .about(&asks, index),
+            cut => Refusal::cut(cut, &asks, self.env.keeper),
+        };
+        let error = error_reply(refusal, &reply.resources);
+        self.env.refuse(&error, &self.profile)
+    }
+}
