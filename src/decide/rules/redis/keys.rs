@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use super::short::{colon_or_end, is_ascii};
 use crate::decide::rules::fold::fold;
 use crate::decide::rules::foreign::{Foreign, Syntax, warning_about_placeholder};
 use crate::decide::rules::index::Sketch;
@@ -195,7 +196,7 @@ impl KeyPattern {
                     continue;
                 }
                 Part::Text(_) => return false,
-                Part::Capture => memchr::memchr(b':', &key[at..]).map_or(key.len(), |found| at + found),
+                Part::Capture => at + colon_or_end(&key[at..]),
                 Part::CaptureToText => self.end_of_capture(index, key, at).unwrap_or(at),
             };
             if end == at {
@@ -420,7 +421,7 @@ impl KeyTemplate {
 #[inline]
 fn push_readable(bytes: &[u8], into: &mut String) {
     // For a short key, this check is much faster than one for UTF-8 (`cargo bench --bench peers -- redis-p16`).
-    if bytes.is_ascii() {
+    if is_ascii(bytes) {
         // SAFETY: ASCII is valid UTF-8.
         return into.push_str(unsafe { std::str::from_utf8_unchecked(bytes) });
     }

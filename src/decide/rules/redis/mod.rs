@@ -9,6 +9,7 @@ mod precedent;
 mod reach;
 mod renamed;
 mod scope;
+mod short;
 mod table;
 #[cfg(test)]
 pub(super) mod tests;

@@ -69,11 +69,19 @@ impl FastPath {
         let bytes = input.filled();
         let (begins, room) = (server.end(), server.room().min(bytes.len()));
         let (notes, mut at) = (&mut judge.notes, 0);
+        // A pipeline mostly repeats one command.
+        let mut found = (&b""[..], None);
+        let mut find = |name| {
+            if found.0 != name {
+                found = (name, table.find(name, None));
+            }
+            found.1
+        };
         while at < room && !batch.pending.is_full() {
             let rest = &bytes[at..];
             let place = |len: usize| begins + at as u64..begins + (at + len) as u64;
             let taken = if let Some((len, [first, second])) = parser.glance(rest)
-                && let Some(command) = table.find(first, None)
+                && let Some(command) = find(first)
                 && let Some(usual @ Usual { key: 1, .. }) = command.usual
             {
                 let key = Key {

@@ -3,6 +3,7 @@
 //! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the steady state, and the session's main loop takes over.
 
 use std::future::poll_fn;
+use std::mem::take;
 use std::task::Poll;
 
 use super::End;
@@ -28,11 +29,14 @@ pub(super) async fn serve(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<()
     let (mut is_resting, mut fast_path) = (false, FastPath::default());
     let mut idle_until = relay.env.idle_deadline();
     poll_fn(|cx| {
-        if std::mem::take(&mut is_resting) && !relay.env.idle.wake() {
+        if take(&mut is_resting) && !relay.env.idle.wake() {
             // The task is about to be ended, and no command has begun.
             return Poll::Ready(Err(End::Order));
         }
         let (mut has_replies, mut has_commands) = (true, true);
+        // The side whose turn it is has nearly always woken this task, so it is read without a look at its readiness.
+        let (mut expects_replies, mut expects_commands) =
+            (!relay.pending.is_empty(), relay.pending.is_empty());
         // This loop is bounded: when the task has used its budget, the runtime reports no socket as ready.
         loop {
             if relay.pending.poll_lapsed(cx).is_ready() {
@@ -42,18 +46,21 @@ pub(super) async fn serve(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<()
                 return Poll::Ready(Ok(()));
             }
             // A socket that was not ready will wake this task, so it is not asked again.
-            has_replies = has_replies && relay.server.is_ready(true, cx);
-            if has_replies && relay.read_replies()? && relay.settle_short_replies() {
+            has_replies = take(&mut expects_replies) || has_replies && relay.server.is_ready(true, cx);
+            let got_replies = has_replies && relay.read_replies()?;
+            if got_replies && relay.settle_short_replies() {
                 relay.give_replies()?;
             }
-            has_commands = has_commands && relay.client.is_ready(true, cx);
-            if has_commands && relay.client.read() && may_take(relay) && fast_path.take(relay, judge) {
+            has_commands = take(&mut expects_commands) || has_commands && relay.client.is_ready(true, cx);
+            let got_commands = has_commands && relay.client.read();
+            if got_commands && may_take(relay) && fast_path.take(relay, judge) {
                 relay.send_requests();
             }
-            if !has_replies && !has_commands {
+            if got_replies || got_commands {
+                idle_until = relay.env.idle_deadline();
+            } else if !has_replies && !has_commands {
                 break;
             }
-            idle_until = relay.env.idle_deadline();
         }
         is_resting = relay.pending.is_empty();
         if is_resting && judge.used.must_be_evicted(relay, cx) {
