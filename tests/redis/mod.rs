@@ -11,6 +11,7 @@ mod ignored_tokens;
 mod late_writes;
 mod living_sessions;
 mod lock_names;
+mod orders;
 mod pipelines;
 mod plain;
 mod proof;

@@ -183,10 +183,31 @@ impl Seat {
         match self.goal {
             Goal::Away => Plan::Rest,
             Goal::Join(offer) => Plan::Do(joining(offer, around)),
-            Goal::Leave => Plan::Do(vec![Act::Unuse]),
+            Goal::Leave => Plan::Do(vec![self.handing_over(around).unwrap_or(Act::Unuse)]),
             Goal::Here => self.wanting(around).map_or(Plan::Rest, |act| Plan::Do(vec![act])),
             Goal::Conclude => self.concluding(around),
         }
+    }
+
+    /// Finishes another gate's raise while this one leaves. Nobody watches uses, so that gate would not notice a leave.
+    fn handing_over(&self, around: &Around<'_>) -> Option<Act> {
+        let is_awaited = self.own.is_none() && matches!(self.view.want, Some((Want::Raise(_), _)));
+        let finish = self.finishing(around).filter(|_| is_awaited)?;
+        let tests = [self.unchanged(), vec![Test::NoOthers]].concat();
+        Some(Act::If(tests, finish, vec![Act::Unuse]))
+    }
+
+    /// Gives the use up, or takes it again if another gate has finished this one's raise.
+    fn waiting(&self) -> Act {
+        let Some(Own::Raise(own)) = self.own.filter(|_| self.is_wanted) else {
+            return Act::Unuse;
+        };
+        let is_mark = Test::MarkBetween(own.format, own.token, Token(own.token.0.saturating_add(1)));
+        Act::If(
+            vec![Test::WantIs(Revision(0)), is_mark],
+            vec![Act::Use],
+            vec![Act::Unuse],
+        )
     }
 
     fn concluding(&self, around: &Around<'_>) -> Plan {
@@ -204,7 +225,7 @@ impl Seat {
         let cleared: Vec<Act> = settled.take(CLEARED_MAX).map(Act::Clear).collect();
         let wanting = self.wanting(around);
         let has_to_tell = wanting.is_some() || self.is_new || self.view.is_user;
-        let otherwise: Vec<Act> = [Act::Unuse].into_iter().chain(wanting).collect();
+        let otherwise: Vec<Act> = [self.waiting()].into_iter().chain(wanting).collect();
         match self.finishing(around) {
             _ if !cleared.is_empty() => Plan::Do(cleared),
             Some(finish) if has_to_tell || others.is_empty() => {
@@ -276,6 +297,7 @@ impl Seat {
     /// Takes the view after the planned transaction, or a later view if the plan was to wait. Gives the answer for
     /// the fence, if there is one now.
     pub fn see(&mut self, view: View, around: &Around<'_>) -> Option<Standing> {
+        let has_changed = (view.mark, view.want) != (self.view.mark, self.view.want);
         (self.view, self.is_new) = (view, false);
         let View {
             mark, want, is_user, ..
@@ -291,6 +313,7 @@ impl Seat {
         let is_to_come = matches!(self.own, Some(Own::Reset(_))) || self.own_raise(around).is_some();
         let is_joined = match self.goal {
             Goal::Away | Goal::Here => return None,
+            Goal::Leave if has_changed && self.handing_over(around).is_some() => return None,
             Goal::Leave => {
                 self.goal = Goal::Away;
                 // The fence will ask for a reset again, and it must not happen twice.

@@ -46,8 +46,10 @@ const AWAY: u64 = 1 << 58;
 /// One step of the generation, a number of 26 bits that changes each time the door opens.
 const GENERATION: u64 = 1 << 32;
 const GENERATION_MASK: u64 = (AWAY - 1) & !(GENERATION - 1);
-/// The number of committed flights: 32 bits, far more than there can be sockets.
-const COUNT_MASK: u64 = GENERATION - 1;
+/// Set while each request has to pin the fence, so that the gate knows when the last one has ended.
+const BRIEF: u64 = 1 << 31;
+/// The number of committed flights: 31 bits, far more than there can be sockets.
+const COUNT_MASK: u64 = BRIEF - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
@@ -191,6 +193,19 @@ impl Door {
         }
     }
 
+    /// Whether the gate means to leave the resource right after its requests.
+    #[inline]
+    pub(crate) fn is_brief(&self) -> bool {
+        self.word.load(Ordering::Acquire) & BRIEF != 0
+    }
+
+    /// Changes [`Door::is_brief`]. The caller must hold the core's lock, and may set it only before the door opens.
+    pub(crate) fn set_brief(&self, is_brief: bool) {
+        if self.is_brief() != is_brief {
+            self.word.fetch_xor(BRIEF, Ordering::AcqRel);
+        }
+    }
+
     /// Whether a request with this claim needs nothing but the door.
     #[inline]
     #[must_use]
@@ -198,8 +213,8 @@ impl Door {
         self.admits(claim) && !self.is_vacant()
     }
 
-    /// Notes a use, and gives the generation if the resource has a mark. Only the first use after a
-    /// [`Door::doze`] writes.
+    /// Notes a use, and gives the generation if a request needs no pin: the resource has a mark, and is not brief.
+    /// Only the first use after a [`Door::doze`] writes.
     #[inline]
     pub(crate) fn touch(&self) -> Option<Generation> {
         let mut word = self.word.load(Ordering::Acquire);
@@ -207,7 +222,7 @@ impl Door {
             // Either `retire` sees this use, or this use sees the bare door.
             word = self.word.fetch_and(!(IDLE | UNUSED), Ordering::AcqRel);
         }
-        (word & BARE == 0).then(|| Generation::of(word))
+        (word & (BARE | BRIEF) == 0).then(|| Generation::of(word))
     }
 
     /// Whether the door was not used since the last call.
@@ -280,7 +295,8 @@ impl Door {
         self.high.store((mark.0 >> 64) as u64, Ordering::Release);
         self.low.store(mark.0 as u64, Ordering::Release);
         let next = word.wrapping_add(GENERATION) & GENERATION_MASK;
-        self.word.store(next | flags | word & VACANT, Ordering::Release);
+        self.word
+            .store(next | flags | word & (VACANT | BRIEF), Ordering::Release);
     }
 
     fn fits(&self, word: u64, claim: Claim, generation: Option<Generation>) -> bool {

@@ -4,6 +4,7 @@
 //! `forget_after`, and after the longest of their times.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{FenceIndex, Fenced, Mode, NamePattern};
@@ -69,9 +70,18 @@ impl Forgetting {
         self.passing.is_empty()
     }
 
-    /// Each passing resource starts with exactly one of these.
-    pub(crate) fn prefixes(&self) -> Vec<&str> {
-        let mut prefixes: Vec<&str> = self.passing.iter().map(|one| one.pattern.prefix()).collect();
+    /// Each `forget_after` once.
+    pub(crate) fn durations(&self) -> BTreeSet<Duration> {
+        self.passing.iter().map(|one| one.after).collect()
+    }
+
+    /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
+    pub(crate) fn prefixes(&self, after: Option<Duration>) -> Vec<&str> {
+        let chosen = self
+            .passing
+            .iter()
+            .filter(|one| after.is_none_or(|after| after == one.after));
+        let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect();
         prefixes.sort_unstable();
         prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         prefixes
@@ -131,6 +141,7 @@ mod tests {
         assert_eq!(fate("ac1", TokenFormat::Integer), None);
         assert_eq!(fate("ax", TokenFormat::Pair), None);
         assert_eq!(fate("b", TokenFormat::Integer), None);
-        assert_eq!(rules.prefixes(), ["a"]);
+        assert_eq!(rules.prefixes(None), ["a"]);
+        assert_eq!(rules.prefixes(Some(Duration::from_secs(5))), ["ab"]);
     }
 }

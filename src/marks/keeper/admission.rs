@@ -17,7 +17,7 @@ use super::fences::is_away;
 use super::flight::Flight;
 use super::joining::{Begun, Joins};
 use super::ownership::LapseWaiter;
-use super::raises::Access;
+use super::raises::{Access, Source};
 use super::{Deferred, Fence, Keeper};
 use crate::base::Moment;
 use crate::decide::fence::{self, Arrival, Comparison, Effects, Party, Step};
@@ -87,6 +87,18 @@ impl Keeper {
             by,
             statement: None,
         }
+    }
+
+    /// Starts the raise of a request that need not wait any more. False if its token raises nothing.
+    pub(super) fn raise_for(self: &Arc<Self>, ask: Ask<'_>, Source { by, raiser }: Source) -> bool {
+        let (asks, room) = ([ask], WaitLimit::new(1));
+        if self.fences.is_away(asks[0].name) || !self.would_raise(&asks) {
+            return false;
+        }
+        let mut admission = self.admit(&asks, &room, !raiser.read, by);
+        admission.statement = raiser.statement.upgrade();
+        let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
+        admission.raised
     }
 }
 
@@ -212,6 +224,7 @@ impl<'k> Admission<'k, '_> {
         let fence_refs = self
             .waits
             .drain(..)
+            .inspect(|wait| self.keeper.fences.brief.note_admission(&wait.fence))
             .map(|wait| FenceRef::new(wait.fence, self.asks[wait.index].claim))
             .collect();
         Admitted {

@@ -149,6 +149,12 @@ impl Keeper {
             Ok(standing) => {
                 let mark = standing.mark.map(|mark| mark.token);
                 active.note_standing(&fence.door, standing);
+                self.choose_stay(
+                    fence,
+                    &name,
+                    format,
+                    !persist.reset && active.storing_for.is_some(),
+                );
                 active
                     .core
                     .conclude(&fence.door, mark, standing.is_joined, now, hold)

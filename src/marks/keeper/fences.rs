@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::active::{self, ActiveFence};
+use super::brief::BriefUses;
 use super::fence_ref::FenceRef;
 use super::{Ask, Fence, Marks, Refused};
 use crate::base::{Token, TokenFormat};
@@ -18,6 +19,7 @@ pub(crate) struct Fences {
     pub(super) floors: ArcSwap<Floors>,
     /// Held from the moment that fences leave or go away until the ledger has heard of it.
     pub(super) leaving: Mutex<()>,
+    pub(super) brief: BriefUses,
     /// Whether the gate has to join each resource.
     begins_away: bool,
     /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
@@ -34,6 +36,7 @@ impl Fences {
             },
             floors: ArcSwap::from_pointee(floors),
             leaving: Mutex::default(),
+            brief: BriefUses::default(),
             begins_away,
             is_one_of_several: matches!(presence, Presence::Shared(_)),
         }
@@ -56,14 +59,19 @@ impl Fences {
     pub(super) fn open_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let key = self.table.key(ask.name);
         FenceRef::at_a_glance(&self.table, key, ask.claim)
-            .or_else(|| self.bare_fence_ref(key, ask))
+            .or_else(|| self.pinned_ref(key, ask))
             .filter(FenceRef::is_open_at_once)
     }
 
-    /// A resource without a mark admits writes without a token.
-    fn bare_fence_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
-        let fence = ask.is_bare().then(|| self.table.get_or_bare(key))?;
+    /// For a resource without a mark, which admits writes without a token, and for a brief one.
+    fn pinned_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
+        let fence = match ask.is_bare() {
+            true => self.table.get_or_bare(key),
+            false if self.is_one_of_several => self.table.get(key)?,
+            false => return None,
+        };
         fence.door.touch();
+        self.brief.note_admission(&fence);
         let is_below_floor =
             ask.minds_floors() && fence.door.is_bare() && self.floor_refusal(ask, 0).is_some();
         (!is_below_floor).then(|| FenceRef::new(fence, ask.claim))

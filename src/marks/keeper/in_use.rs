@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 
+use super::Keeper;
 use super::active::ActiveFence;
-use super::fences::Fences;
 use crate::decide::fence::Key;
 use crate::decide::proof::{LOST_RESOURCES_MAX, NameId};
 use crate::marks::ledger::Presence;
@@ -29,41 +29,38 @@ impl InUse {
         ids.into_iter().take(LOST_RESOURCES_MAX).collect()
     }
 
-    /// Leaves the resources that were not used since the last call, except those that are held. `before_leave` runs
-    /// for each resource that the gate leaves, before the ledger hears of it.
-    pub(super) fn leave_unused(
-        &self,
-        fences: &Fences,
-        presence: Presence<'_>,
-        is_held: impl Fn(Key) -> bool,
-        before_leave: impl Fn(Key),
-    ) {
-        let keys: Vec<Key> = self.0.lock().keys().copied().collect();
-        for keys in keys.chunks(BATCH) {
-            // A later join of the same resource reaches the ledger after this.
-            let _leaving = fences.leaving.lock();
-            for key in keys {
-                if is_held(*key)
-                    || !fences
-                        .table
-                        .leave(*key, fences.is_one_of_several, ActiveFence::is_idle)
-                {
-                    continue;
-                }
-                before_leave(*key);
-                let id = self.0.lock().remove(key);
-                match (presence, id) {
-                    (Presence::Alone(uses), Some(id)) => uses.leave(id),
-                    (Presence::Shared(crew), Some(id)) => crew.leave(id),
-                    (Presence::Unrecorded, _) | (_, None) => {}
-                }
-            }
-        }
-        let mut in_use = self.0.lock();
-        let room = 2 * in_use.len();
-        in_use.shrink_to(room);
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().len()
     }
 }
 
-/// Raises and joins wait while so many fences are looked at.
-const BATCH: usize = 256;
+impl Keeper {
+    /// Leaves the resources that were not used since the last call.
+    pub(super) fn leave_unused(&self) {
+        let keys: Vec<Key> = self.in_use.0.lock().keys().copied().collect();
+        for key in keys {
+            self.leave_if_unused(key);
+        }
+        let mut in_use = self.in_use.0.lock();
+        let room = 2 * in_use.len();
+        in_use.shrink_to(room);
+    }
+
+    /// The same for one resource. False if the gate stays.
+    pub(super) fn leave_if_unused(&self, key: Key) -> bool {
+        let (fences, evicts) = (&self.fences, self.fences.is_one_of_several);
+        // A later join of the same resource reaches the ledger after this.
+        let _leaving = fences.leaving.lock();
+        if self.doubts.is_held(key) || !fences.table.leave(key, evicts, ActiveFence::is_idle) {
+            return false;
+        }
+        self.doubts.share_sessions_of(key);
+        let id = self.in_use.0.lock().remove(&key);
+        match (self.ledger.footprint().presence, id) {
+            (Presence::Alone(uses), Some(id)) => uses.leave(id),
+            (Presence::Shared(crew), Some(id)) => crew.leave(id),
+            (Presence::Unrecorded, _) | (_, None) => {}
+        }
+        true
+    }
+}

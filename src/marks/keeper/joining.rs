@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
 use super::fences::is_away;
@@ -203,7 +204,7 @@ impl Keeper {
             key,
             name,
             format,
-            offer,
+            mut offer,
         } = request;
         let fence = &self
             .fences
@@ -253,12 +254,13 @@ impl Keeper {
                 active.raised_by = None;
                 fence.door.set_vacant(is_unheld && !has_raised);
                 active.note_standing(&fence.door, standing);
+                self.choose_stay(fence, &name, active.format, *has_raised);
                 let mark = standing.mark.map(|mark| mark.token);
                 active.core.learn(&fence.door, mark, standing.is_joined);
                 if let Some(want) = standing.want {
                     effects = self.follow(fence, active, want);
                 }
-                raise = has_raised.then_some(*before).zip(offer);
+                raise = Some(*before).zip(offer.take_if(|_| *has_raised));
                 if let Some((_, (_, source, has_raised))) = &raise {
                     fence.set_only_read(source.raiser.read);
                     has_raised.store(true, Ordering::Release);
@@ -281,8 +283,18 @@ impl Keeper {
         {
             paced!(error, resource = &*name, %error, "the use of a resource can't be recorded: its requests get 503");
         }
-        waiting.into_iter().for_each(Waker::wake);
         self.carry_out(fence, deferred);
+        // Another user or a new floor was in the way. A pipeline's commands would else raise their marks one by one.
+        if let Some((Offer { level, max_step }, source, has_raised)) = offer {
+            let ask = Ask {
+                name: &name,
+                claim: Claim::Token(level.token),
+                format: level.format,
+                max_step,
+            };
+            has_raised.fetch_or(self.raise_for(ask, source), Ordering::AcqRel);
+        }
+        waiting.into_iter().for_each(Waker::wake);
     }
 
     /// Fails a join that has found a mark which the request's token can't be compared with. The fence stays away.
@@ -351,6 +363,10 @@ impl KeeperHandle for Keeper {
         active::rest(&mut slot);
         drop(slot);
         self.carry_out(&fence, deferred);
+    }
+
+    fn leave_early(&self) -> Option<Instant> {
+        self.end_brief_uses()
     }
 
     fn has_waiters(&self, name: &str) -> bool {

@@ -10,6 +10,7 @@
 mod active;
 mod admission;
 mod ask;
+mod brief;
 mod confirmation;
 mod current;
 mod deferred;

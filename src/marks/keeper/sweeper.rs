@@ -53,6 +53,7 @@ impl Sweeper {
     /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
     pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<Forgetting>) {
         if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
+            keeper.fences.brief.set_rules(rules);
             // Only the store knows whether another gate uses a mark.
             return crew.forget_by(Arc::clone(rules));
         }
@@ -163,7 +164,7 @@ impl Sweep {
     }
 
     fn read_store(&mut self, keeper: &Keeper) -> Result<(), StoreError> {
-        for prefix in Arc::clone(&self.rules).prefixes() {
+        for prefix in Arc::clone(&self.rules).prefixes(None) {
             let mut after = None;
             loop {
                 let page = keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;

@@ -95,12 +95,7 @@ fn run(keeper: &Weak<Keeper>) {
     while let Some(keeper) = keeper.upgrade() {
         if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
             keeper.close_cases();
-            keeper.in_use.leave_unused(
-                &keeper.fences,
-                keeper.ledger.footprint().presence,
-                |key| keeper.doubts.is_held(key),
-                |key| keeper.doubts.share_sessions_of(key),
-            );
+            keeper.leave_unused();
             tidied_at = keeper.clock.now();
         }
         match keeper.timer.next() {

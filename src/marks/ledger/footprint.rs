@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
@@ -122,6 +123,9 @@ pub(crate) trait Crew: Send + Sync {
 pub(crate) trait KeeperHandle: Send + Sync {
     /// Another gate wants to change the mark.
     fn wanted(self: Arc<Self>, name: &str, want: Want);
+
+    /// Leaves the resources whose brief use is over, and says when to call again.
+    fn leave_early(&self) -> Option<Instant>;
 
     /// Whether a request waits for this resource.
     fn has_waiters(&self, name: &str) -> bool;

@@ -241,10 +241,19 @@ fn a_forgotten_mark_that_lets_a_lower_token_in_is_found() {
             (Mutant::IgnoresTheFloor, Rule::Finishes),
         ],
     );
+    let marked = World {
+        marks: vec![Some(1)],
+        ..worlds::forgetting()
+    };
+    must_find(&marked, &[(Mutant::ForgetsALaterMark, Rule::MarksRise)]);
 }
 
 #[test]
 fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
+    must_find(
+        &worlds::early_leaves(),
+        &[(Mutant::LeavesWithoutReading, Rule::Finishes)],
+    );
     must_find(
         &worlds::retirement(false),
         &[

@@ -30,8 +30,10 @@ pub enum Mutant {
     UseHasALease,
     /// A mark is forgotten although a gate uses it.
     ForgetsInUse,
-    /// A mark is forgotten, and its floor stays.
+    /// A mark is forgotten that its floor doesn't cover.
     ForgetsWithoutFloor,
+    /// A mark is forgotten that has changed since its floor rose.
+    ForgetsALaterMark,
 
     // ---- the shell
     /// A seat sees the view of a transaction whose turn was over.
@@ -44,6 +46,8 @@ pub enum Mutant {
     IgnoresNews,
     /// A gate leaves when it hears of a want, and drains afterwards.
     LeavesBeforeTheDrain,
+    /// A gate that leaves doesn't read the want.
+    LeavesWithoutReading,
     /// The plans don't know that a run without recorded uses may still write.
     IgnoresTheHold,
     /// The reset of a retired gate stays in the store.

@@ -1,7 +1,7 @@
 //! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
 //! plans to the store, and passes on the answers and the news of wants.
 
-use fencegate::decide::crew::{Around, GateId, Plan, Seat, Standing, Want};
+use fencegate::decide::crew::{Act, Around, GateId, Plan, Seat, Standing, View, Want};
 use fencegate::decide::owner::Revision;
 
 use super::mutants::Mutant;
@@ -66,6 +66,7 @@ impl World {
         let is_due = |resource: &usize| match self.plan(state, gate, *resource) {
             _ if own.answer.is_some() => false,
             Plan::Rest => false,
+            Plan::Wait if self.never_polls && state.store.resources[*resource].want.is_some() => false,
             Plan::Wait => own.retired_for.is_none() || self.breaks(Mutant::ReadsWithoutTheTurnKey),
             // Retiring has deleted the turn key.
             Plan::Do(_) => own.retired_for.is_none(),
@@ -102,13 +103,38 @@ impl World {
             return;
         }
         self.hear_of_lost(state, gate);
-        let view = |part: &Part| (part.resource, state.store.resources[part.resource].view(gate));
+        let view = |part: &Part| (part.resource, self.view_after(state, gate, part));
         let views = transaction.parts.iter().map(view).collect();
         let floor = state.store.floor;
         state.gates[gate].answer = Some(Answer { views, floor });
         if !self.has_slow_answers {
             self.receive(state, gate);
         }
+    }
+
+    /// A plain leave reads only the want.
+    fn view_after(&self, state: &State, gate: usize, part: &Part) -> View {
+        let (place, view) = (
+            &state.gates[gate].places[part.resource],
+            state.store.resources[part.resource].view(gate),
+        );
+        if part.acts != [Act::Unuse] || place.callback.is_some() {
+            return view;
+        }
+        View {
+            mark: place.seat.view().mark,
+            want: view.want.filter(|_| !self.breaks(Mutant::LeavesWithoutReading)),
+            ..View::default()
+        }
+    }
+
+    pub fn may_hear_of_end(&self, state: &State, gate: usize, resource: usize) -> bool {
+        let (own, want) = (&state.gates[gate], state.store.resources[resource].want);
+        let seat = &own.places[resource].seat;
+        own.answer.is_none()
+            && seat.has_own()
+            && seat.view().want != want
+            && self.plan(state, gate, resource) == Plan::Wait
     }
 
     pub fn receive(&self, state: &mut State, gate: usize) {

@@ -32,6 +32,8 @@ pub enum Action {
     Retry(usize, usize),
     Announce(usize),
     Hear(usize, usize),
+    /// The want has gone that a seat waits for.
+    HearOfEnd(usize, usize),
     /// With the index among the resource's old wants.
     HearOld(usize, usize, usize),
     LeaveIdle(usize, usize),
@@ -43,7 +45,8 @@ pub enum Action {
     PlanLift(usize),
     LandLift,
     /// With the resource.
-    Forget(usize),
+    RaiseFloor(usize),
+    Forget,
     Crash(usize),
     RetireCrashed(usize),
     RetireWrongly(usize),
@@ -91,6 +94,7 @@ impl World {
             flights: vec![Flight::default(); self.requests.len()],
             orders: vec![Order::default(); self.resets.len()],
             lift: None,
+            deletion: None,
             faults_left: self.faults,
             broken: 0,
             admitted: 0,
@@ -120,8 +124,8 @@ impl World {
             }
         }
         for (at, resource) in state.store.resources.iter().enumerate() {
-            let may_forget = state.faults_left.forgettings > 0 && self.may_forget(resource);
-            all.chance(may_forget, Action::Forget(at));
+            let may_forget = state.faults_left.forgettings > 0 && resource.mark.is_some();
+            all.chance(may_forget, Action::RaiseFloor(at));
             all.chance(state.faults_left.lifts > 0, Action::PlanLift(at));
             all.cleanup(
                 resource.want.is_some() && !self.breaks(Mutant::OrphansStay),
@@ -129,6 +133,7 @@ impl World {
             );
         }
         all.chance(state.lift.is_some(), Action::LandLift);
+        all.chance(state.deletion.is_some(), Action::Forget);
         let has_timer = state.store.is_held
             || self.has_no_user
             || state.flights.iter().any(|flight| flight.phase == Phase::InDoubt)
@@ -211,6 +216,7 @@ impl World {
             }
             let is_news = resource.want.is_some() && resource.want != place.seat.view().want;
             all.progress(is_news, Action::Hear(gate, at));
+            all.chance(self.may_hear_of_end(state, gate, at), Action::HearOfEnd(gate, at));
             for old in 0..resource.old_wants.len() {
                 all.chance(true, Action::HearOld(gate, at, old));
             }
@@ -271,6 +277,7 @@ impl World {
                     (state.store.resources.iter_mut()).for_each(|resource| resource.old_wants.clear());
                 }
             }
+            Action::HearOfEnd(gate, resource) => state.gates[gate].places[resource].seat.conclude(None),
             Action::LeaveIdle(gate, resource) => self.leave_unused(state, gate, resource),
             Action::ClearUp(gate) => self.clear_up(state, gate),
             Action::FinishOrphan(resource) => {
@@ -283,7 +290,8 @@ impl World {
                 let lift = state.lift.take().unwrap();
                 self.execute(state, NOBODY, &lift);
             }
-            Action::Forget(resource) => self.forget(state, resource),
+            Action::RaiseFloor(resource) => self.raise_floor(state, resource),
+            Action::Forget => self.forget(state),
             Action::Crash(gate) => self.stop(state, gate),
             Action::RetireCrashed(gate) | Action::RetireWrongly(gate) => self.retire(state, gate),
             Action::LookForSessions(gate) => self.look(&mut state.gates[gate]),
@@ -303,7 +311,7 @@ impl State {
             Action::LoseAnswer(_) => &mut left.lost_answers,
             Action::TimeOut(..) => &mut left.store_failures,
             Action::HearOld(..) => &mut left.old_news,
-            Action::Forget(_) => &mut left.forgettings,
+            Action::RaiseFloor(_) => &mut left.forgettings,
             Action::PlanLift(_) => &mut left.lifts,
             Action::Crash(_) => &mut left.crashes,
             Action::RetireWrongly(_) => &mut left.wrong_retirements,

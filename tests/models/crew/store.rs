@@ -127,15 +127,25 @@ impl World {
         }
     }
 
-    pub fn may_forget(&self, resource: &Resource) -> bool {
+    fn may_forget(&self, resource: &Resource) -> bool {
         let is_unused = resource.users == [false; 3] || self.breaks(Mutant::ForgetsInUse);
         resource.mark.is_some() && resource.want.is_none() && is_unused
     }
 
-    pub fn forget(&self, state: &mut State, resource: usize) {
-        let mark = state.store.resources[resource].mark.take();
+    /// The floor rises in a transaction of its own, to a mark that was idle a moment ago.
+    pub fn raise_floor(&self, state: &mut State, resource: usize) {
+        let (level, revision) = state.store.resources[resource].mark.unwrap();
         if !self.breaks(Mutant::ForgetsWithoutFloor) {
-            state.store.floor = state.store.floor.max(mark.map(|mark| mark.0.token));
+            state.store.floor = state.store.floor.max(Some(level.token));
+        }
+        state.deletion = Some((resource, revision));
+    }
+
+    pub fn forget(&self, state: &mut State) {
+        let (resource, revision) = state.deletion.take().unwrap();
+        let resource = &mut state.store.resources[resource];
+        if self.may_forget(resource) {
+            (resource.mark).take_if(|mark| mark.1 == revision || self.breaks(Mutant::ForgetsALaterMark));
         }
     }
 }

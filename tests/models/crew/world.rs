@@ -36,6 +36,8 @@ pub struct World {
     pub has_slow_announcements: bool,
     /// Gates leave and tidy up at any time, and not only while nothing waits.
     pub has_early_cleanup: bool,
+    /// A seat that waits reads the store again only when its want has gone.
+    pub never_polls: bool,
     pub mutant: Option<Mutant>,
 }
 
@@ -99,6 +101,8 @@ pub struct State {
     pub orders: Vec<Order>,
     /// A lift that is on its way to the store.
     pub lift: Option<Transaction>,
+    /// A deletion that is on its way to the store: the resource, and the revision of its mark.
+    pub deletion: Option<(usize, Revision)>,
     pub faults_left: Faults,
     /// The rules that the last step has broken, as bits. The search takes them out.
     pub broken: u8,

@@ -71,6 +71,18 @@ pub fn three_holders() -> World {
     }
 }
 
+/// Two gates leave a resource while a new holder comes to the third. No timer helps that holder.
+pub fn early_leaves() -> World {
+    World {
+        gates: 3,
+        users: vec![(0, 0), (1, 0)],
+        has_early_cleanup: true,
+        has_slow_answers: true,
+        never_polls: true,
+        ..pair(vec![write(0, 1), write(2, 2)], Faults::default())
+    }
+}
+
 /// The first token of a resource meets a write without a token. Gates leave at any time.
 pub fn first_token() -> World {
     let requests = vec![write_without_token(0, true), write(1, 2), read(0, 1)];
@@ -203,6 +215,7 @@ pub fn three_gates_and_two_resources() -> World {
 pub fn small() -> Vec<(&'static str, World)> {
     vec![
         ("three holders", three_holders()),
+        ("early leaves", early_leaves()),
         ("first token", first_token()),
         ("late transactions", late_transactions()),
         ("crash", retirement(false)),
@@ -326,6 +339,7 @@ pub fn random(random: &mut Random) -> World {
         has_slow_answers: below(3) > 0,
         has_slow_announcements: below(3) == 0,
         has_early_cleanup: below(3) > 0,
+        never_polls: false,
         mutant: None,
     }
 }

@@ -267,7 +267,7 @@ fn still_used<S>(entry: &Entry<S>) -> Usage {
 }
 
 impl<S> Held<'_, S> {
-    /// The same fence, without a pin if it has a mark. The caller must know its generation from before.
+    /// The same fence, without a pin if it needs none. The caller must know its generation from before.
     #[inline]
     pub(crate) fn loosely(&self) -> Self {
         match self.door.touch() {

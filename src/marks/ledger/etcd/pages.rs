@@ -95,6 +95,56 @@ impl Pages<'_> {
     }
 }
 
+/// All keys that start with a prefix, in small pages, for a reader with little memory. So that etcd doesn't visit all
+/// later keys for each page, the range ends where the keys stop beginning like those of the last page.
+pub(super) struct SmallPages<'c> {
+    pages: Pages<'c>,
+    /// What all keys of the present range begin with.
+    shared: Vec<u8>,
+    prefix_len: usize,
+}
+
+impl<'c> SmallPages<'c> {
+    pub(super) fn below(cluster: &'c Cluster, prefix: String) -> SmallPages<'c> {
+        let shared = prefix.into_bytes();
+        let range = (shared.clone(), after_all_that_start_with(&shared));
+        SmallPages {
+            pages: Pages {
+                is_sized: true,
+                ..Pages::new(cluster, range, usize::MAX, 0)
+            },
+            prefix_len: shared.len(),
+            shared,
+        }
+    }
+
+    /// The next page; `None` after the last one. Each may be of another revision.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
+        let mut widening = 1;
+        loop {
+            self.pages.end = after_all_that_start_with(&self.shared);
+            let page = self.pages.next().await?.unwrap_or_default();
+            if let Some((first, last)) = page.first().zip(page.last()) {
+                if !self.pages.ended {
+                    let same = first
+                        .key()
+                        .iter()
+                        .zip(last.key())
+                        .take_while(|(one, other)| one == other);
+                    self.shared = same.map(|(byte, _)| *byte).collect();
+                }
+                return Ok(Some(page));
+            }
+            if self.shared.len() <= self.prefix_len {
+                return Ok(None);
+            }
+            self.shared
+                .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
+            (self.pages.ended, widening) = (false, 2 * widening);
+        }
+    }
+}
+
 /// How many keys a page needs, so that `count` keys of about `bytes` each fit into [`PAGES`] pages.
 fn page_max(count: i64, bytes: usize) -> i64 {
     let fit = i64::try_from(PAGE_BYTES_MAX / bytes.max(1)).unwrap_or(i64::MAX);
@@ -185,7 +235,7 @@ pub(super) async fn all_below(cluster: &Cluster, prefix: &str) -> Result<Vec<Key
     Ok(found)
 }
 
-async fn latest(cluster: &Cluster) -> Result<i64, Failure> {
+pub(super) async fn latest(cluster: &Cluster) -> Result<i64, Failure> {
     Ok(cluster.get(cluster.keys.marker(), None).await?.origin()?.revision)
 }
 

@@ -2,9 +2,7 @@
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
-use super::values::{
-    EMPTY, LOST, none_newer, order, read_level, read_want, revision_is, write_level, write_want,
-};
+use super::values::{LOST, none_newer, order, read_level, read_want, revision_is, write_level, write_want};
 use crate::decide::crew::{Act, GateId, Level, Test, View};
 use crate::decide::owner::Revision;
 use crate::decide::proof::NameId;
@@ -166,7 +164,7 @@ impl<'s> Subject<'s> {
                         .or_else(self.acts(otherwise)),
                 )
             }
-            Act::Use => TxnOp::put(keys.used_by(self.id, self.me), EMPTY, None),
+            Act::Use => TxnOp::put(keys.used_by(self.id, self.me), "", None),
             Act::Unuse => TxnOp::delete(keys.used_by(self.id, self.me), None),
             Act::Clear(gate) => TxnOp::delete(keys.used_by(self.id, *gate), None),
             Act::Mark(level) => TxnOp::put(keys.mark(self.name), write_level(*level), None),

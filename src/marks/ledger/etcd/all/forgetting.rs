@@ -1,251 +1,333 @@
 //! Forgets the marks that no gate has used for their `forget_after`. The oldest gate does it for all.
 //!
-//! It watches the marks and the uses, and counts each mark's time from its latest change on its own clock. Safety
-//! doesn't rest on that: one transaction raises the floor and deletes a mark that is unchanged, unused and unwanted.
+//! It watches the leaves, and reads through the marks four times in each `forget_after`. Safety doesn't rest on that:
+//! a transaction deletes only a mark that is unchanged, unused, unwanted, and covered by the floors.
+//!
+//! The floors rise before, once for many marks, because each change fails the first marks that are on their way.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_client::{Client, EventType, KeyValue, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchStream};
-use tokio::time::{sleep, timeout_at};
+use etcd_client::{Client, KeyValue, Txn, TxnOp, TxnResponse, WatchFilterType, WatchOptions};
+use futures_util::future::join_all;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
 
+use super::idle::Idleness;
 use super::membership::Membership;
-use super::values::{USE, mark_of, none_below, read_level, revision_is};
+use super::values::{USE, mark_of, nested, none_below, revision_is};
+use crate::base::Token;
 use crate::decide::crew::Level;
+use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
-use crate::decide::rules::Forgetting;
+use crate::decide::rules::{Expiry, Forgetting};
 use crate::marks::ledger::Floor;
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pages::{ReadError, all_below};
+use crate::marks::ledger::etcd::pages::{ReadError, SmallPages, latest};
 use crate::marks::ledger::etcd::settings::DEADLINE;
-use crate::marks::ledger::etcd::values::after_all_that_start_with;
+use crate::marks::ledger::etcd::values::read_mark;
 use crate::observe::paced;
 
 /// Never returns.
 pub(super) async fn run(member: &Membership) -> WriterExit {
-    let mut idle = Idle::default();
     loop {
         let rules = Arc::clone(&member.forgetting.borrow());
-        if rules != idle.rules || member.rank() != Some(0) {
-            idle = Idle {
-                rules,
-                ..Idle::default()
-            };
-        }
-        if idle.is_on_duty(member)
-            && let Err(error) = idle.follow(member).await
+        if is_on_duty(member, &rules)
+            && let Ok(revision) = latest(&member.cluster).await
         {
-            paced!(debug, %error, "no mark is forgotten while the store fails");
+            let deleting = Mutex::new(());
+            let sweeper = |after| Sweeper {
+                member,
+                rules: &rules,
+                deleting: &deleting,
+                idleness: RefCell::new(Idleness::new(after)),
+            };
+            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
+            let duty = async {
+                while is_on_duty(member, &rules) {
+                    sleep(TICK).await;
+                }
+            };
+            tokio::select! {
+                () = duty => {}
+                () = Box::pin(follow(member, &sweepers, revision)) => {}
+            }
         }
         sleep(TICK).await;
     }
 }
 
-/// The marks that may go.
-#[derive(Default)]
-struct Idle {
-    rules: Arc<Forgetting>,
-    marks: HashMap<NameId, Passing>,
-    agenda: BTreeSet<(Instant, NameId)>,
-    /// The revision up to which all changes are known. Zero before the marks are read.
-    known_at: i64,
+fn is_on_duty(member: &Membership, rules: &Arc<Forgetting>) -> bool {
+    let present = member.forgetting.borrow();
+    !rules.is_empty() && (Arc::ptr_eq(&present, rules) || *present == *rules) && member.rank() == Some(0)
 }
 
-struct Passing {
+/// Runs the sweepers while the leaves after `known_at` are watched. Returns if etcd has compacted some that were
+/// missed, so that all times have to begin again.
+async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64) {
+    loop {
+        tokio::select! {
+            biased;
+            watched = watch(member, sweepers, &mut known_at) => match watched {
+                Ok(()) => return,
+                Err(error) => paced!(debug, %error, "no mark is forgotten while the store fails"),
+            },
+            _never = join_all(sweepers.iter().map(Sweeper::run)) => {}
+        }
+        sleep(TICK).await;
+    }
+}
+
+async fn watch(member: &Membership, sweepers: &[Sweeper<'_>], known_at: &mut i64) -> Result<(), Failure> {
+    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+    let options = WatchOptions::new()
+        .with_prefix()
+        .with_filters([WatchFilterType::NoPut])
+        .with_start_revision(*known_at + 1);
+    let open = async |client: Client| {
+        let mut watcher = client.watch_client().max_decoding_message_size(NEWS_BYTES_MAX);
+        watcher.watch(keys.at(USE), Some(options.clone())).await
+    };
+    let mut news = cluster.on(cluster.preferred(), DEADLINE, open).await?;
+    while let Some(heard) = news.message().await.map_err(|error| Failure::of(&error))?
+        && !heard.canceled()
+    {
+        for kv in heard.events().iter().filter_map(|event| event.kv()) {
+            *known_at = kv.mod_revision().max(*known_at);
+            if let Some((id, _)) = keys.read_use(kv.key()) {
+                sweepers
+                    .iter()
+                    .for_each(|sweeper| sweeper.idleness.borrow_mut().note_use(id));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Forgets the marks of one `forget_after`.
+struct Sweeper<'m> {
+    member: &'m Membership,
+    rules: &'m Arc<Forgetting>,
+    /// Held by the sweeper that rests on the present floors.
+    deleting: &'m Mutex<()>,
+    idleness: RefCell<Idleness>,
+}
+
+/// A mark whose time is over, unless a gate uses it now.
+struct Due<'m> {
     name: Arc<str>,
-    level: Level,
+    id: NameId,
+    token: Token,
     revision: i64,
-    after: Duration,
-    due: Instant,
+    expiry: Expiry<'m>,
 }
 
-impl Idle {
-    fn is_on_duty(&self, member: &Membership) -> bool {
-        !self.rules.is_empty() && *member.forgetting.borrow() == self.rules && member.rank() == Some(0)
+impl<'m> Sweeper<'m> {
+    async fn run(&self) {
+        // After a break, the watch first has to catch up.
+        let mut pause = match self.idleness.borrow().has_begun() {
+            true => self.period().min(DEADLINE),
+            false => Duration::ZERO,
+        };
+        loop {
+            sleep(pause).await;
+            pause = self.sweep().await.unwrap_or_else(|error| {
+                paced!(debug, %error, "no mark is forgotten while the store fails");
+                self.period().min(DEADLINE)
+            });
+        }
     }
 
-    async fn follow(&mut self, member: &Membership) -> Result<(), ReadError> {
-        let (cluster, keys) = (&member.cluster, &member.cluster.keys);
-        if self.known_at == 0 {
-            let revision = cluster.get(keys.marker(), None).await?.origin()?.revision;
-            for prefix in Arc::clone(&self.rules).prefixes() {
-                for part in all_below(cluster, &keys.mark(prefix)).await?.chunks(1000) {
-                    part.iter().for_each(|kv| self.note_mark(member, kv));
-                    // This thread also renews the membership.
-                    tokio::task::yield_now().await;
-                }
-            }
-            self.known_at = revision;
+    fn period(&self) -> Duration {
+        (self.idleness.borrow().after / 4).max(TICK)
+    }
+
+    /// Reads through the marks once, and says how long to wait then.
+    async fn sweep(&self) -> Result<Duration, ReadError> {
+        let (cluster, after) = (&self.member.cluster, self.idleness.borrow().after);
+        let (revision, began) = (latest(cluster).await?, Instant::now());
+        if !self.idleness.borrow_mut().begin_period(revision, began) {
+            return Ok(self.period());
         }
-        let mut news = self.watch(member).await?;
-        while self.is_on_duty(member) {
-            let until = tokio::time::Instant::now() + TICK;
-            while let Ok(heard) = timeout_at(until, news.message()).await {
-                let heard = heard.map_err(|error| Failure::of(&error))?;
-                let Some(heard) = heard.filter(|heard| !heard.canceled()) else {
-                    // etcd has compacted what was missed, so all times begin again.
-                    self.known_at = 0;
-                    return Err(Failure::Compacted.into());
-                };
-                for event in heard.events() {
-                    event.kv().inspect(|kv| self.hear(member, event.event_type(), kv));
+        let (mut due, mut bytes, mut staying) = (Vec::new(), 0, 0_u32);
+        for prefix in self.rules.prefixes(Some(after)) {
+            let mut pages = SmallPages::below(cluster, cluster.keys.mark(prefix));
+            while let Some(page) = pages.next().await? {
+                for kv in page
+                    .iter()
+                    .filter(|kv| self.idleness.borrow().is_old(kv.mod_revision()))
+                {
+                    match self.due(kv) {
+                        Some(mark) => {
+                            bytes += size_of::<Due<'_>>() + mark.name.len();
+                            due.push(mark);
+                        }
+                        None => staying += 1,
+                    }
+                }
+                if bytes > DUE_BYTES_MAX {
+                    bytes = 0;
+                    self.forget(std::mem::take(&mut due), began).await?;
                 }
             }
-            while self.forget(member).await? && until.elapsed() < 4 * TICK {}
+        }
+        self.forget(due, began).await?;
+        Ok(self
+            .period()
+            .saturating_sub(began.elapsed())
+            .max(PAUSE_PER_MARK * staying))
+    }
+
+    /// `None` if the mark is not this sweeper's.
+    fn due(&self, kv: &KeyValue) -> Option<Due<'m>> {
+        let name = self.member.cluster.keys.inside("mark/", kv.key())?;
+        let mark = read_mark(kv.value()).ok()?;
+        let expiry = self.rules.fate(name, mark.format)?;
+        (expiry.after == self.idleness.borrow().after).then(|| Due {
+            name: name.into(),
+            id: NameId::of(name),
+            token: mark.token,
+            revision: kv.mod_revision(),
+            expiry,
+        })
+    }
+
+    async fn forget(&self, mut due: Vec<Due<'_>>, began: Instant) -> Result<(), ReadError> {
+        due.retain(|mark| !self.idleness.borrow_mut().was_used(mark.id));
+        if due.is_empty() {
+            return Ok(());
+        }
+        let _deleting = self.deleting.lock().await;
+        let floors = self.raise_floors(&mut due).await?;
+        let mut batches = due.chunks(fitting(&due, DELETIONS_MAX)).peekable();
+        while batches.peek().is_some() {
+            // Requests wait behind a deletion. But marks must go faster than any number of gates makes them.
+            let lateness = 2 * began.elapsed().as_millis() / self.period().as_millis();
+            let at_once = batches.by_ref().take(1 << lateness.min(4));
+            let deleted = join_all(at_once.map(|batch| self.delete(batch, floors))).await;
+            deleted.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())
     }
 
-    /// One watch from `mark/` to the end of `use:`, so that its news have one order.
-    async fn watch(&self, member: &Membership) -> Result<WatchStream, Failure> {
-        let (cluster, keys) = (&member.cluster, &member.cluster.keys);
-        let end = after_all_that_start_with(keys.at(USE).as_bytes());
-        let options = WatchOptions::new()
-            .with_range(end)
-            .with_start_revision(self.known_at + 1);
-        let open = async |client: Client| {
-            let mut watcher = client.watch_client().max_decoding_message_size(NEWS_BYTES_MAX);
-            watcher.watch(keys.mark(""), Some(options.clone())).await
-        };
-        cluster.on(cluster.preferred(), DEADLINE, open).await
-    }
-
-    fn hear(&mut self, member: &Membership, event: EventType, kv: &KeyValue) {
-        self.known_at = self.known_at.max(kv.mod_revision());
-        let keys = &member.cluster.keys;
-        match (keys.inside("mark/", kv.key()), event) {
-            (Some(_), EventType::Put) => self.note_mark(member, kv),
-            (Some(name), EventType::Delete) => drop(self.remove(NameId::of(name))),
-            (None, _) => keys
-                .read_use(kv.key())
-                .into_iter()
-                .for_each(|(id, _)| self.begin_again(id)),
-        }
-    }
-
-    fn note_mark(&mut self, member: &Membership, kv: &KeyValue) {
-        let Some(name) = member.cluster.keys.inside("mark/", kv.key()) else {
-            return;
-        };
-        let id = NameId::of(name);
-        self.remove(id);
-        if let Ok(level) = read_level(kv)
-            && let Some(fate) = self.rules.fate(name, level.format)
-        {
-            let passing = Passing {
-                name: name.into(),
-                level,
-                revision: kv.mod_revision(),
-                after: fate.after,
-                due: Instant::now() + fate.after,
-            };
-            self.add(id, passing);
-        }
-    }
-
-    fn add(&mut self, id: NameId, passing: Passing) {
-        self.agenda.insert((passing.due, id));
-        self.marks.insert(id, passing);
-    }
-
-    fn remove(&mut self, id: NameId) -> Option<Passing> {
-        let passing = self.marks.remove(&id)?;
-        self.agenda.remove(&(passing.due, id));
-        Some(passing)
-    }
-
-    fn begin_again(&mut self, id: NameId) {
-        if let Some(passing) = self.remove(id) {
-            let due = Instant::now() + passing.after;
-            self.add(id, Passing { due, ..passing });
-        }
-    }
-
-    /// Deletes some marks whose time is over. False if there are none.
-    async fn forget(&mut self, member: &Membership) -> Result<bool, ReadError> {
-        let (cluster, keys, now) = (&member.cluster, &member.cluster.keys, Instant::now());
-        let mut bytes = 0;
-        let due = self.agenda.iter().take_while(|(due, id)| {
-            bytes += 2 * self.marks[id].name.len();
-            *due <= now && bytes < BATCH_BYTES_MAX
-        });
-        let due: Vec<NameId> = due.take(BATCH_MAX).map(|(_, id)| *id).collect();
-        if due.is_empty() || member.is_held(None, Wait::Unchecked) {
-            return Ok(false);
-        }
-        // A mark that is in use must not lift the floor. So the same tests run twice, first without a write.
-        let tests = |id: &NameId| {
-            Txn::new().when([
-                revision_is(keys.mark(&self.marks[id].name), self.marks[id].revision),
-                revision_is(keys.want(*id), 0),
-                none_below(keys.uses(*id)),
-            ])
-        };
-        let trial: Vec<TxnOp> = due.iter().map(|id| TxnOp::txn(tests(id))).collect();
-        let unused = passed(
-            &due,
-            cluster
-                .transact(&Txn::new().and_then(trial))
-                .await?
-                .op_responses(),
-        );
-        let mut gone = Vec::new();
-        if !unused.is_empty() {
-            let held = HeldFloors::read(cluster, 0).await?;
-            let (mut floors, mut writes) = (held.floors.clone(), Vec::new());
-            for id in &unused {
-                let Passing { name, level, .. } = &self.marks[id];
-                let fate = self
-                    .rules
-                    .fate(name, level.format)
-                    .expect("only passing marks are kept");
-                let mark = mark_of(Level {
-                    format: fate.format,
-                    ..*level
-                });
-                floors.raise(&Floor {
-                    pattern: fate.pattern.clone(),
-                    mark,
-                });
-                writes.push(TxnOp::txn(
-                    tests(id).and_then([TxnOp::delete(keys.mark(name), None)]),
-                ));
+    /// Makes the floors cover these marks, and gives their revision. A mark that is in use must not lift its floor, so
+    /// the highest ones are tested first. Those that fail are taken out.
+    async fn raise_floors(&self, due: &mut Vec<Due<'_>>) -> Result<Revision, ReadError> {
+        let (cluster, keys) = (&self.member.cluster, &self.member.cluster.keys);
+        let mut held = HeldFloors::read(cluster, 0).await?;
+        let (before, width) = (held.floors.clone(), fitting(due, GROUP));
+        due.sort_unstable_by_key(|mark| mark.token);
+        let mut untested = std::mem::take(due);
+        while !untested.is_empty() {
+            let highest = untested.split_off(untested.len().saturating_sub(width));
+            if highest
+                .iter()
+                .all(|mark| held.cover(&mark.name, mark.token, mark.expiry.format))
+            {
+                due.extend(highest);
+                continue;
             }
-            writes.extend(held.writes(keys, &floors));
-            let unchanged = Txn::new().when([revision_is(keys.floors(), held.revision.0)]);
-            gone = passed(
-                &unused,
-                cluster
-                    .transact(&unchanged.and_then(writes))
-                    .await?
-                    .op_responses(),
-            );
+            let trial: Vec<TxnOp> = highest.iter().map(|mark| TxnOp::txn(self.tests(mark))).collect();
+            let answer = cluster.transact(&Txn::new().and_then(trial)).await?;
+            for (mark, tested) in highest.into_iter().zip(nested(&answer)) {
+                if self.has_passed(&mark, &tested) {
+                    held.floors.raise(&mark.floor());
+                    due.push(mark);
+                }
+            }
         }
-        let names: Vec<Arc<str>> = gone
-            .into_iter()
-            .filter_map(|id| Some(self.remove(id)?.name))
+        if held.floors == before {
+            return Ok(held.revision);
+        }
+        let answer = self.write(held.revision, held.writes(keys, &held.floors)).await?;
+        Ok(Revision(answer.origin()?.revision))
+    }
+
+    /// Deletes marks that the floors of this revision cover.
+    async fn delete(&self, batch: &[Due<'_>], floors: Revision) -> Result<(), Failure> {
+        let keys = &self.member.cluster.keys;
+        let idle: Vec<&Due<'_>> = batch
+            .iter()
+            .filter(|mark| !self.idleness.borrow_mut().was_used(mark.id))
             .collect();
-        due.into_iter().for_each(|id| self.begin_again(id));
-        member.keeper().inspect(|keeper| keeper.forgotten(&names));
-        Ok(true)
+        let deletion = |mark: &&Due<'_>| {
+            TxnOp::txn(
+                self.tests(mark)
+                    .and_then([TxnOp::delete(keys.mark(&mark.name), None)]),
+            )
+        };
+        let group = |marks: &[&Due<'_>]| {
+            TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect::<Vec<_>>()))
+        };
+        let answer = self
+            .write(floors, idle.chunks(GROUP).map(group).collect())
+            .await?;
+        let tested = idle.iter().zip(nested(&answer).flat_map(|group| nested(&group)));
+        let gone = tested.filter(|(mark, tested)| self.has_passed(mark, tested));
+        let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect();
+        self.member.keeper().inspect(|keeper| keeper.forgotten(&names));
+        Ok(())
+    }
+
+    /// Fails if the floors have changed: an operator may have lowered them.
+    async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, Failure> {
+        let (member, cluster) = (self.member, &self.member.cluster);
+        if !is_on_duty(member, self.rules) || member.is_held(None, Wait::Unchecked) {
+            return Err(Failure::Busy);
+        }
+        let unchanged = Txn::new().when([revision_is(cluster.keys.floors(), floors.0)]);
+        let answer = cluster.transact(&unchanged.and_then(writes)).await?;
+        answer.succeeded().then_some(answer).ok_or(Failure::Busy)
+    }
+
+    fn tests(&self, mark: &Due<'_>) -> Txn {
+        let keys = &self.member.cluster.keys;
+        Txn::new().when([
+            revision_is(keys.mark(&mark.name), mark.revision),
+            revision_is(keys.want(mark.id), 0),
+            none_below(keys.uses(mark.id)),
+        ])
+    }
+
+    /// If the tests have failed, the mark's time begins again.
+    fn has_passed(&self, mark: &Due<'_>, tested: &TxnResponse) -> bool {
+        if !tested.succeeded() {
+            self.idleness.borrow_mut().note_use(mark.id);
+        }
+        tested.succeeded()
     }
 }
 
-/// The resources whose tests have held.
-fn passed(ids: &[NameId], answers: Vec<TxnOpResponse>) -> Vec<NameId> {
-    let has_passed =
-        |answer: &TxnOpResponse| matches!(answer, TxnOpResponse::Txn(tested) if tested.succeeded());
-    let both = ids.iter().zip(answers);
-    both.filter(|(_, answer)| has_passed(answer))
-        .map(|(id, _)| *id)
-        .collect()
+impl Due<'_> {
+    fn floor(&self) -> Floor {
+        let (token, format, is_vacant) = (self.token, self.expiry.format, false);
+        Floor {
+            pattern: self.expiry.pattern.clone(),
+            mark: mark_of(Level {
+                token,
+                format,
+                is_vacant,
+            }),
+        }
+    }
+}
+
+/// How many of these marks fit into one request, whichever they are.
+fn fitting(due: &[Due<'_>], at_most: usize) -> usize {
+    let longest = due.iter().map(|mark| mark.name.len()).max().unwrap_or(0);
+    (NAMES_BYTES_MAX / (2 * longest + 1)).clamp(1, at_most)
 }
 
 const TICK: Duration = Duration::from_millis(100);
-const BATCH_MAX: usize = 120;
-const BATCH_BYTES_MAX: usize = 512 * 1024;
+/// etcd limits the operations on the longest way into a transaction, so groups make room for more.
+const GROUP: usize = 32;
+const DELETIONS_MAX: usize = 16 * GROUP;
+const NAMES_BYTES_MAX: usize = 512 * 1024;
+const DUE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Many marks of other rules below the same prefix make the reads rarer, so that they don't keep etcd busy.
+const PAUSE_PER_MARK: Duration = Duration::from_micros(100);
 const NEWS_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -9,6 +9,8 @@ mod acts;
 mod entering;
 mod forgetting;
 mod heartbeat;
+mod idle;
+mod leaves;
 mod link;
 mod lost;
 mod membership;

@@ -3,11 +3,16 @@
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use etcd_client::TxnOp;
+use etcd_client::{Txn, TxnOp, TxnOpResponse};
 
-use super::values::{ABOUT, AboutValue, GATE, GateValue};
+use super::entering::compare_rules;
+use super::link::Declared;
+use super::membership::Membership;
+use super::turn::{Missed, Turn};
+use super::values::{ABOUT, AboutValue, GATE, GateValue, none_newer};
 use crate::decide::crew::GateId;
 use crate::decide::proof::Reach;
+use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::values::{Keys, json};
 use crate::marks::ledger::{StoreError, ms_up};
 
@@ -61,24 +66,52 @@ impl Record {
         }
     }
 
-    pub(super) fn has_rules(&self, rules: &str) -> bool {
-        self.about.rules == rules
-    }
-
-    pub(super) fn with_rules(&self, rules: &str) -> AboutValue {
-        AboutValue {
-            rules: rules.to_owned(),
+    /// Publishes new rules, unless another gate's don't go with them.
+    pub(super) async fn declare(
+        &mut self,
+        member: &Membership,
+        turn: &mut Turn,
+        declared: Declared,
+    ) -> Result<(), String> {
+        let mut outcome = Err(Failure::Busy.to_string());
+        let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+        let about = AboutValue {
+            rules: declared.rules.clone(),
             ..self.about.clone()
+        };
+        for _ in 0..ROUNDS_MAX {
+            if self.about.rules == declared.rules {
+                outcome = Ok(());
+                break;
+            }
+            let revision = match compare_rules(cluster, &declared, Some(member.id)).await {
+                Ok(revision) => revision,
+                Err(why) => {
+                    outcome = Err(why.to_string());
+                    break;
+                }
+            };
+            let unchanged = Txn::new().when([none_newer(keys.at(ABOUT), revision)]);
+            let write = unchanged.and_then([TxnOp::put(keys.of_gate(ABOUT, member.id), json(&about), None)]);
+            match turn.take(cluster, vec![TxnOp::txn(write)], true).await {
+                Ok((mut answers, _)) => {
+                    if matches!(answers.next(), Some(TxnOpResponse::Txn(written)) if written.succeeded()) {
+                        self.about.rules.clone_from(&declared.rules);
+                    }
+                }
+                Err(Missed::Overtaken | Missed::Retired) => {}
+                Err(Missed::Failure(failure)) => {
+                    outcome = Err(failure.to_string());
+                    break;
+                }
+            }
         }
-    }
-
-    /// etcd has these rules.
-    pub(super) fn set_rules(&mut self, rules: &str) {
-        rules.clone_into(&mut self.about.rules);
-    }
-
-    pub(super) fn store_again(&mut self) {
-        self.is_new = true;
+        match outcome {
+            Ok(()) => member.crew_state.declared.lock().0 = Some(declared),
+            // The new rules may stand in etcd.
+            Err(_) => self.is_new = true,
+        }
+        outcome
     }
 
     pub(super) fn tell_when_stored(&mut self, reply: SyncSender<Result<(), StoreError>>) {
@@ -112,3 +145,4 @@ impl Record {
 
 /// Beyond this, a backend counts as one that can write every resource.
 const REACHES_BYTES_MAX: usize = 128 * 1024;
+const ROUNDS_MAX: usize = 12;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::leaves::Leaves;
 use super::link::JoinWaiter;
 use super::lost;
 use super::membership::Membership;
@@ -21,8 +22,7 @@ pub(super) struct Seats {
     pub floors: Floors,
     places: HashMap<NameId, Place>,
     agenda: BTreeSet<(Instant, NameId)>,
-    /// The seats that leave. Nobody waits for them, so they come last.
-    leaving: BTreeSet<NameId>,
+    pub leaves: Leaves,
     waiting: BTreeSet<NameId>,
 }
 
@@ -52,7 +52,7 @@ impl Seats {
             floors,
             places: HashMap::new(),
             agenda: BTreeSet::new(),
-            leaving: BTreeSet::new(),
+            leaves: Leaves::default(),
             waiting: BTreeSet::new(),
         }
     }
@@ -84,7 +84,7 @@ impl Seats {
 
     fn ask(&mut self, name: Arc<str>, level: Option<Level>, waiter: JoinWaiter) -> (NameId, &mut Place) {
         let id = NameId::of(&name);
-        self.leaving.remove(&id);
+        self.leaves.remove(id);
         let place = self.places.entry(id).or_insert_with(|| Place {
             name,
             audit: None,
@@ -119,7 +119,10 @@ impl Seats {
     pub(super) fn leave(&mut self, id: NameId) {
         if let Some(place) = self.places.get_mut(&id).filter(|place| place.seat.is_here()) {
             place.seat.leave();
-            self.leaving.insert(id);
+            match place.want() {
+                Some(_) => self.schedule(id, Duration::ZERO),
+                None => self.leaves.add(id),
+            }
         }
     }
 
@@ -130,6 +133,12 @@ impl Seats {
             self.hear(id);
             let is_over = !self.member.roster.borrow().wants.contains_key(&id);
             if is_over && self.waiting.contains(&id) {
+                // The new holder's gate joins in the transaction that reads the outcome.
+                if let Some(place) = self.places.get_mut(&id).filter(|place| place.seat.has_own()) {
+                    place.seat.conclude(None);
+                }
+                self.schedule(id, Duration::ZERO);
+            } else if !is_over && self.leaves.remove(id) {
                 self.schedule(id, Duration::ZERO);
             }
         }
@@ -177,23 +186,46 @@ impl Seats {
         self.agenda.first().map(|(at, _)| *at)
     }
 
-    pub(super) fn has_leaving(&self) -> bool {
-        !self.leaving.is_empty()
+    /// Takes the next seat that only deletes its use. The caller must answer as after [`Seats::next`].
+    pub(super) fn next_leave(&mut self) -> Option<NameId> {
+        loop {
+            let id = self.leaves.pop()?;
+            if matches!(self.take(id), Plan::Do(acts) if acts == [Act::Unuse]) {
+                return Some(id);
+            }
+            self.schedule(id, Duration::ZERO);
+        }
+    }
+
+    /// Takes the want that a leave has found. The mark is the one that the gate has used.
+    pub(super) fn see_leave(&mut self, id: NameId, want: Option<(Want, Revision)>, revision: Revision) {
+        let mark = self.place(id).seat.view().mark;
+        self.see(
+            id,
+            View {
+                mark,
+                want,
+                ..View::default()
+            },
+            None,
+            revision,
+        );
+    }
+
+    fn take(&mut self, id: NameId) -> Plan {
+        self.leaves.remove(id);
+        if let Some(due) = self.places.get_mut(&id).and_then(|place| place.due.take()) {
+            self.agenda.remove(&(due, id));
+        }
+        self.with(id, |seat, around| seat.plan(around))
     }
 
     /// Takes the next seat that is due, with its acts. Without acts it only reads. The caller must answer with
     /// [`Seats::see`], [`Seats::again`] or [`Seats::fail`] before anything else changes the seat.
-    pub(super) fn next(&mut self, now: Instant, with_leaving: bool) -> Option<(NameId, Vec<Act>)> {
+    pub(super) fn next(&mut self, now: Instant) -> Option<(NameId, Vec<Act>)> {
         loop {
-            let id = match self.agenda.first() {
-                Some((at, id)) if *at <= now => *id,
-                _ => *self.leaving.first().filter(|_| with_leaving)?,
-            };
-            self.leaving.remove(&id);
-            if let Some(due) = self.places.get_mut(&id).and_then(|place| place.due.take()) {
-                self.agenda.remove(&(due, id));
-            }
-            match self.with(id, |seat, around| seat.plan(around)) {
+            let (_, id) = *self.agenda.first().filter(|(at, _)| *at <= now)?;
+            match self.take(id) {
                 Plan::Do(acts) => return Some((id, acts)),
                 Plan::Wait => return Some((id, Vec::new())),
                 Plan::Rest => self.drop_if_empty(id),
@@ -242,7 +274,7 @@ impl Seats {
         if place.seat.is_here() {
             self.schedule(id, PAUSE_MAX);
         } else {
-            self.leaving.insert(id);
+            self.leaves.add(id);
         }
         self.tell(id, Err(error.clone()));
     }

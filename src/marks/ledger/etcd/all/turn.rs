@@ -5,7 +5,7 @@
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 
-use super::values::{EMPTY, revision_is};
+use super::values::revision_is;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 
@@ -47,7 +47,7 @@ impl Turn {
     ) -> Result<Answers, Missed> {
         let writes = writes || self.is_unsure;
         if writes {
-            operations.push(TxnOp::put(self.key.clone(), EMPTY, None));
+            operations.push(TxnOp::put(self.key.clone(), "", None));
         }
         let answers = self.send(cluster, operations, writes).await?;
         if writes {

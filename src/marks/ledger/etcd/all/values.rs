@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{Compare, CompareOp, DeleteOptions, KeyValue, TxnOp};
+use etcd_client::{Compare, CompareOp, DeleteOptions, KeyValue, TxnOp, TxnOpResponse, TxnResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +95,17 @@ pub(super) fn none_newer(prefix: String, revision: i64) -> Compare {
 
 pub(super) fn delete_below(prefix: String) -> TxnOp {
     TxnOp::delete(prefix, Some(DeleteOptions::new().with_prefix()))
+}
+
+/// The answers of the transactions inside this one.
+pub(super) fn nested(answer: &TxnResponse) -> impl Iterator<Item = TxnResponse> + use<> {
+    answer
+        .op_responses()
+        .into_iter()
+        .filter_map(|answer| match answer {
+            TxnOpResponse::Txn(nested) => Some(nested),
+            TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) => None,
+        })
 }
 
 /// The value of `all:gate/ID`.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
@@ -13,17 +12,15 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::acts::{self, Subject};
-use super::entering::{EnterError, Entered, compare_rules};
-use super::link::{Declared, JoinWaiter, Order};
+use super::entering::Entered;
+use super::link::{JoinWaiter, Order};
 use super::membership::Membership;
 use super::record::Record;
 use super::seats::Seats;
 use super::turn::{Answers, Missed, RETIRED, Turn};
 use super::unpublished::Unpublished;
-use super::values::{
-    ABOUT, ALIVE, GATE, LostValue, State, TURN, delete_below, mark_of, none_newer, revision_is,
-};
-use super::{lost, outside, pending};
+use super::values::{ALIVE, GATE, LostValue, State, TURN, delete_below, mark_of, revision_is};
+use super::{leaves, lost, outside, pending};
 use crate::decide::crew::{Act, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Session};
@@ -58,6 +55,7 @@ pub(super) struct TransactionWriter {
 #[derive(Default)]
 struct Batch {
     seats: Vec<(NameId, Vec<Act>)>,
+    leaves: Vec<NameId>,
     sessions: Vec<(u64, (Session, Caller))>,
     lost: Unpublished,
     erased: Vec<String>,
@@ -68,6 +66,11 @@ struct Batch {
 impl Batch {
     fn len(&self) -> usize {
         self.seats.len() + self.sessions.len() + self.lost.len() + self.erased.len()
+    }
+
+    fn writes(&self) -> bool {
+        self.seats.iter().any(|(_, acts)| !acts.is_empty())
+            || self.len() + self.leaves.len() > self.seats.len()
     }
 }
 
@@ -100,7 +103,8 @@ impl TransactionWriter {
     /// Works until the membership is over or the ledger is closed.
     pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>) -> WriterExit {
         loop {
-            let due = self.due();
+            let next_look = self.member.keeper().and_then(|keeper| keeper.leave_early());
+            let due = self.due().into_iter().chain(next_look).min();
             tokio::select! {
                 biased;
                 job = jobs.recv() => if let Err(written) = self.do_job(job).await {
@@ -128,11 +132,11 @@ impl TransactionWriter {
 
     fn due(&self) -> Option<Instant> {
         let has_new_floors = self.member.floors_listed.get() > self.floors_revision.0;
-        let has_lazy =
-            self.seats.has_leaving() || !self.erased.is_empty() || self.record.is_new() || has_new_floors;
+        let has_lazy = !self.erased.is_empty() || self.record.is_new() || has_new_floors;
         let is_urgent = !self.sessions.is_empty() || self.record.is_awaited();
         let dues = [
             self.seats.next_due(),
+            self.seats.leaves.due(),
             is_urgent.then(Instant::now),
             (has_lazy || !self.lost.is_empty()).then_some(self.lazy_at),
         ];
@@ -186,7 +190,7 @@ impl TransactionWriter {
                 self.lazy_at = Instant::now();
             }
             Order::Erase(number) => {
-                if self.erased.is_empty() && self.lost.is_empty() && !self.seats.has_leaving() {
+                if self.erased.is_empty() && self.lost.is_empty() {
                     self.lazy_at = Instant::now() + LAZY_PAUSE;
                 }
                 self.sessions.remove(&number);
@@ -207,7 +211,9 @@ impl TransactionWriter {
             Order::Pending(prefix, limit, reply) => {
                 spawn_local(pending::tell(Rc::clone(&self.member), prefix, limit, reply));
             }
-            Order::Declare(declared, reply) => self.declare(declared, &reply).await,
+            Order::Declare(declared, reply) => {
+                let _gone = reply.send(self.record.declare(&self.member, &mut self.turn, declared).await);
+            }
         }
     }
 
@@ -222,11 +228,10 @@ impl TransactionWriter {
             batch.sessions.push(session);
         }
         let (mut bytes, mut audits) = (self.record.bytes(), false);
-        let with_leaving = self.lazy_at <= now;
         // No use may go before etcd has all lost sessions.
         while self.lost.is_empty()
             && batch.len() < self.width
-            && let Some((id, acts)) = self.seats.next(now, with_leaving)
+            && let Some((id, acts)) = self.seats.next(now)
         {
             bytes += acts::bytes(&self.seats.place(id).name);
             let is_second_reset = acts::audits(&acts) && std::mem::replace(&mut audits, true);
@@ -238,15 +243,18 @@ impl TransactionWriter {
         }
         let room = (self.width + ERASED_MIN).saturating_sub(batch.len());
         batch.erased = self.erased.split_off(self.erased.len().saturating_sub(room));
+        if self.lost.is_empty() && (batch.writes() || self.seats.leaves.due().is_some_and(|due| due <= now)) {
+            batch.leaves = std::iter::from_fn(|| self.seats.next_leave())
+                .take(self.width * 3 / 2)
+                .collect();
+        }
         batch
     }
 
     /// Sends one transaction, and passes its answers on. An error ends the membership.
     async fn transact(&mut self) -> Result<(), WriterExit> {
         let (batch, started) = (self.gather(), Instant::now());
-        let writes = batch.seats.iter().any(|(_, acts)| !acts.is_empty())
-            || batch.len() > batch.seats.len()
-            || self.record.is_new();
+        let writes = batch.writes() || self.record.is_new();
         let answers = match self.operations(&batch).await {
             Ok(operations) => self.turn.take(&self.member.cluster, operations, writes).await,
             Err(failure) => Err(Missed::Failure(failure)),
@@ -265,7 +273,7 @@ impl TransactionWriter {
                 sleep(BUSY_PAUSE).await;
             }
             Err(Missed::Failure(Failure::TooManyOperations | Failure::RequestTooLarge))
-                if batch.len() > ERASED_MIN + 1 =>
+                if batch.len() + batch.leaves.len() > ERASED_MIN + 2 =>
             {
                 self.width = (self.width / 2).max(1);
                 self.put_back(batch);
@@ -287,7 +295,8 @@ impl TransactionWriter {
         }
     }
 
-    /// First the floors if they have changed, then one operation for each seat, the other writes, and the lost sessions.
+    /// First the floors if they have changed, then one operation for each seat, one for the leaves, the other writes, and
+    /// the lost sessions.
     async fn operations(&self, batch: &Batch) -> Result<Vec<TxnOp>, Failure> {
         let (keys, me) = (&self.member.cluster.keys, self.member.id);
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
@@ -302,6 +311,7 @@ impl TransactionWriter {
             }
             operations.push(subject.operation(acts));
         }
+        operations.extend(leaves::operation(keys, me, &batch.leaves));
         let recorded = batch.sessions.iter();
         operations.extend(recorded.map(|(number, (value, _))| {
             TxnOp::put(keys.session(me, *number), values::write_session(value), None)
@@ -343,6 +353,11 @@ impl TransactionWriter {
                     .fail_for_good(id, &StoreError::Failed(error.to_string())),
             }
         }
+        let mut wants = leaves::wants(answers.next()).into_iter();
+        for id in batch.leaves {
+            self.seats
+                .see_leave(id, wants.next().flatten(), Revision(revision));
+        }
         for (_, (_, mut caller)) in batch.sessions {
             caller.tell(Ok(()));
         }
@@ -351,6 +366,7 @@ impl TransactionWriter {
 
     fn put_back(&mut self, batch: Batch) {
         batch.seats.iter().for_each(|(id, _)| self.seats.again(*id));
+        batch.leaves.iter().for_each(|id| self.seats.leaves.add(*id));
         self.sessions.extend(batch.sessions);
         self.lost.put_back(batch.lost);
         self.erased.extend(batch.erased);
@@ -359,8 +375,14 @@ impl TransactionWriter {
     /// Fails the batch, and all that has queued up behind it.
     fn give_up(&mut self, batch: Batch, error: &StoreError) {
         let now = Instant::now();
-        let queued: Vec<_> = std::iter::from_fn(|| self.seats.next(now, false)).collect();
-        for (id, _) in batch.seats.iter().chain(&queued) {
+        let queued: Vec<_> = std::iter::from_fn(|| self.seats.next(now)).collect();
+        for id in batch
+            .seats
+            .iter()
+            .chain(&queued)
+            .map(|(id, _)| id)
+            .chain(&batch.leaves)
+        {
             self.seats.fail(*id, error);
         }
         for (_, (_, mut caller)) in batch
@@ -374,46 +396,7 @@ impl TransactionWriter {
         self.lost.put_back(batch.lost);
         self.record.stored(&Err(error.clone()));
         self.lazy_at = now + LAZY_PAUSE;
-    }
-
-    /// Publishes new rules, unless another gate's don't go with them.
-    async fn declare(&mut self, declared: Declared, reply: &SyncSender<Result<(), String>>) {
-        let (member, mut outcome) = (Rc::clone(&self.member), Err(Failure::Busy.to_string()));
-        let (cluster, keys) = (&member.cluster, &member.cluster.keys);
-        let about = self.record.with_rules(&declared.rules);
-        for _ in 0..ROUNDS_MAX {
-            if self.record.has_rules(&declared.rules) {
-                outcome = Ok(());
-                break;
-            }
-            let revision = match compare_rules(cluster, &declared, Some(member.id)).await {
-                Ok(revision) => revision,
-                Err(why) => {
-                    outcome = Err(EnterError::to_string(&why));
-                    break;
-                }
-            };
-            let unchanged = Txn::new().when([none_newer(keys.at(ABOUT), revision)]);
-            let write = unchanged.and_then([TxnOp::put(keys.of_gate(ABOUT, member.id), json(&about), None)]);
-            match self.turn.take(cluster, vec![TxnOp::txn(write)], true).await {
-                Ok((mut answers, _)) => {
-                    if matches!(answers.next(), Some(TxnOpResponse::Txn(written)) if written.succeeded()) {
-                        self.record.set_rules(&declared.rules);
-                    }
-                }
-                Err(Missed::Overtaken | Missed::Retired) => {}
-                Err(Missed::Failure(failure)) => {
-                    outcome = Err(failure.to_string());
-                    break;
-                }
-            }
-        }
-        match outcome {
-            Ok(()) => member.crew_state.declared.lock().0 = Some(declared),
-            // The new rules may stand in etcd.
-            Err(_) => self.record.store_again(),
-        }
-        let _gone = reply.send(outcome);
+        self.seats.leaves.put_off(self.lazy_at);
     }
 
     /// Ends the membership, and tells the others. `clean` says that all writes have settled.
@@ -476,7 +459,6 @@ const WIDTH_USUAL: usize = 84;
 const BYTES_MAX: usize = 1024 * 1024;
 /// So many records of sessions can go also with a full transaction.
 const ERASED_MIN: usize = 4;
-const ROUNDS_MAX: usize = 12;
 const LAZY_PAUSE: Duration = Duration::from_millis(500);
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// The longest time that a stop waits for an etcd that doesn't answer.

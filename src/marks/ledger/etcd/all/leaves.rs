@@ -1,0 +1,76 @@
+//! The leaves that nobody waits for. They go with the gate's next write, in a part of the transaction that is theirs
+//! alone. It takes more of them than the rest takes joins, so they never pile up.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use etcd_client::{Txn, TxnOp, TxnOpResponse};
+
+use super::values::{nested, read_want};
+use crate::decide::crew::{GateId, Want};
+use crate::decide::owner::Revision;
+use crate::decide::proof::NameId;
+use crate::marks::ledger::etcd::cluster::keys_read;
+use crate::marks::ledger::etcd::values::Keys;
+
+#[derive(Default)]
+pub(super) struct Leaves {
+    ids: BTreeSet<NameId>,
+    /// When they get a transaction of their own.
+    due: Option<Instant>,
+}
+
+impl Leaves {
+    pub(super) fn add(&mut self, id: NameId) {
+        if self.ids.is_empty() {
+            self.due = Some(Instant::now() + WAIT_FOR_A_WRITE);
+        }
+        self.ids.insert(id);
+    }
+
+    pub(super) fn put_off(&mut self, until: Instant) {
+        self.due = Some(until);
+    }
+
+    pub(super) fn remove(&mut self, id: NameId) -> bool {
+        self.ids.remove(&id)
+    }
+
+    pub(super) fn pop(&mut self) -> Option<NameId> {
+        self.ids.pop_first()
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.due.filter(|_| !self.ids.is_empty())
+    }
+}
+
+/// One operation that deletes these uses, and reads the wants of their resources.
+pub(super) fn operation(keys: &Keys, me: GateId, ids: &[NameId]) -> Option<TxnOp> {
+    let group = |operations: Vec<TxnOp>| TxnOp::txn(Txn::new().and_then(operations));
+    let leave = |id: &NameId| {
+        [
+            TxnOp::delete(keys.used_by(*id, me), None),
+            TxnOp::get(keys.want(*id), None),
+        ]
+    };
+    let groups = ids
+        .chunks(GROUP)
+        .map(|ids| group(ids.iter().flat_map(leave).collect()));
+    (!ids.is_empty()).then(|| group(groups.collect()))
+}
+
+/// The wants in the answer to [`operation`]. One that can't be read is left to its own gate.
+pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Option<(Want, Revision)>> {
+    let Some(TxnOpResponse::Txn(all)) = answer else {
+        return Vec::new();
+    };
+    nested(&all)
+        .flat_map(|group| keys_read(&group))
+        .map(|kv| kv.and_then(|kv| Some((read_want(&kv).ok()?.0, Revision(kv.mod_revision())))))
+        .collect()
+}
+
+/// etcd limits the operations on the longest way into a transaction, so groups make room for more.
+const GROUP: usize = 8;
+const WAIT_FOR_A_WRITE: Duration = Duration::from_millis(10);
