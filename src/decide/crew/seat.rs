@@ -297,7 +297,6 @@ impl Seat {
     /// Takes the view after the planned transaction, or a later view if the plan was to wait. Gives the answer for
     /// the fence, if there is one now.
     pub fn see(&mut self, view: View, around: &Around<'_>) -> Option<Standing> {
-        let has_changed = (view.mark, view.want) != (self.view.mark, self.view.want);
         (self.view, self.is_new) = (view, false);
         let View {
             mark, want, is_user, ..
@@ -313,7 +312,7 @@ impl Seat {
         let is_to_come = matches!(self.own, Some(Own::Reset(_))) || self.own_raise(around).is_some();
         let is_joined = match self.goal {
             Goal::Away | Goal::Here => return None,
-            Goal::Leave if has_changed && self.handing_over(around).is_some() => return None,
+            Goal::Leave if self.view.others.is_empty() && self.handing_over(around).is_some() => return None,
             Goal::Leave => {
                 self.goal = Goal::Away;
                 // The fence will ask for a reset again, and it must not happen twice.

@@ -23,7 +23,8 @@ pub(super) struct BriefUses(Mutex<State>);
 struct State {
     rules: Arc<Forgetting>,
     uses: HashMap<Key, Use>,
-    next_look: Option<Instant>,
+    /// The shortest stay. It grows while more than about a tenth of the holders come again.
+    stay: Duration,
 }
 
 #[derive(Debug)]
@@ -47,20 +48,22 @@ impl BriefUses {
         }
     }
 
-    /// If a look is due: the fences that may go, and those that have been in use for too long.
+    /// A join has found its request's token as the mark.
+    pub(super) fn note_return(&self) {
+        let stay = &mut self.0.lock().stay;
+        *stay = (*stay + *stay / 8 + STAY_STEP).min(BRIEF_MAX / 2);
+    }
+
+    /// The fences that may go, and those that have been in use for too long.
     fn look(&self) -> (Vec<Key>, Vec<Key>) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
-        if state.next_look.is_none_or(|at| now < at) {
-            return (Vec::new(), Vec::new());
-        }
-        let lasting = state.uses.extract_if(|_, brief| now > brief.since + BRIEF_MAX);
+        let (State { uses, stay, .. }, now) = (&mut *self.0.lock(), Instant::now());
+        let lasting = uses.extract_if(|_, brief| now > brief.since + BRIEF_MAX);
         let lasting = lasting.map(|(key, _)| key).collect();
-        let latest = state.uses.values().map(|brief| brief.since).max();
-        state.next_look = latest.map(|since| now + LOOK_PAUSE_MIN.max((now - since) / 4));
-        let room = 4 * state.uses.len() + MANY;
-        state.uses.shrink_to(room);
-        let admitted = state.uses.iter().filter(|(_, brief)| brief.has_admitted);
-        (admitted.map(|(key, _)| *key).collect(), lasting)
+        uses.shrink_to(4 * uses.len() + MANY);
+        let over = uses
+            .iter()
+            .filter(|(_, brief)| brief.has_admitted && now >= brief.since + *stay);
+        (over.map(|(key, _)| *key).collect(), lasting)
     }
 }
 
@@ -78,26 +81,32 @@ impl Keeper {
         if is_brief {
             let (since, has_admitted) = (Instant::now(), false);
             state.uses.insert(fence.key(), Use { since, has_admitted });
-            state.next_look = state.next_look.into_iter().chain([since + LOOK_PAUSE_MIN]).min();
+            state.stay = state.stay * 63 / 64;
         } else {
             state.uses.remove(&fence.key());
         }
     }
 
-    /// Leaves the brief resources at the second look without a use, and says when to look again. Only the thread of
-    /// [`Keeper::choose_stay`] may call it, so that no fence stops being brief meanwhile.
-    pub(super) fn end_brief_uses(&self) -> Option<Instant> {
-        let (mut admitted, lasting) = self.fences.brief.look();
+    /// Leaves the brief resources that no request uses, and gives the age of the youngest other one. Only the thread
+    /// of [`Keeper::choose_stay`] may call it, so that no fence stops being brief meanwhile.
+    pub(super) fn end_brief_uses(&self) -> Option<Duration> {
+        let (mut over, lasting) = self.fences.brief.look();
         for fence in lasting.into_iter().filter_map(|key| self.fences.at(key)) {
             let _locked = fence.active();
             fence.door.set_brief(false);
         }
-        admitted.retain(|key| self.leave_if_unused(*key));
+        // A door goes at the second look without a use.
+        over.retain(|key| (0..2).any(|_| self.leave_if_unused(*key)));
         let mut state = self.fences.brief.0.lock();
-        for key in &admitted {
+        for key in &over {
             state.uses.remove(key);
         }
-        state.next_look.filter(|_| !state.uses.is_empty())
+        state
+            .uses
+            .values()
+            .map(|brief| brief.since)
+            .max()
+            .map(|since| since.elapsed())
     }
 }
 
@@ -105,4 +114,4 @@ impl Keeper {
 const MANY: usize = 64;
 /// A resource that is in use for longer gets the usual stay, and its requests need no pin any more.
 const BRIEF_MAX: Duration = Duration::from_secs(1);
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(2);
+const STAY_STEP: Duration = Duration::from_micros(200);

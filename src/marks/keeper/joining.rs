@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::Duration;
 
 use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
 use super::fences::is_away;
@@ -260,6 +260,13 @@ impl Keeper {
                 if let Some(want) = standing.want {
                     effects = self.follow(fence, active, want);
                 }
+                if !has_raised
+                    && offer
+                        .as_ref()
+                        .is_some_and(|(offer, ..)| Some(offer.level.token) == mark)
+                {
+                    self.fences.brief.note_return();
+                }
                 raise = Some(*before).zip(offer.take_if(|_| *has_raised));
                 if let Some((_, (_, source, has_raised))) = &raise {
                     fence.set_only_read(source.raiser.read);
@@ -365,7 +372,7 @@ impl KeeperHandle for Keeper {
         self.carry_out(&fence, deferred);
     }
 
-    fn leave_early(&self) -> Option<Instant> {
+    fn leave_early(&self) -> Option<Duration> {
         self.end_brief_uses()
     }
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::Duration;
 
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
@@ -124,8 +124,8 @@ pub(crate) trait KeeperHandle: Send + Sync {
     /// Another gate wants to change the mark.
     fn wanted(self: Arc<Self>, name: &str, want: Want);
 
-    /// Leaves the resources whose brief use is over, and says when to call again.
-    fn leave_early(&self) -> Option<Instant>;
+    /// Leaves the resources whose brief use is over, and gives the age of the youngest one that goes on.
+    fn leave_early(&self) -> Option<Duration>;
 
     /// Whether a request waits for this resource.
     fn has_waiters(&self, name: &str) -> bool;

@@ -261,7 +261,7 @@ fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
             (Mutant::IgnoresNews, Rule::Finishes),
             (Mutant::NoClear, Rule::Finishes),
             (Mutant::NoClearingUp, Rule::NothingIsLeft),
-            (Mutant::OrphansStay, Rule::NothingIsLeft),
         ],
     );
+    must_find(&worlds::orphan(), &[(Mutant::OrphansStay, Rule::NothingIsLeft)]);
 }

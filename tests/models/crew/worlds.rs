@@ -126,6 +126,11 @@ pub fn proof() -> World {
     }
 }
 
+/// The only user crashes during its own raise.
+pub fn orphan() -> World {
+    pair(vec![write(0, 1), read(0, 2)], faults(|most| most.crashes = 1))
+}
+
 /// A statement outlasts `settle_after`, and only a holder's login can end it. The store fails, and a gate is retired.
 pub fn long_statement() -> World {
     let faults = faults(|most| (most.wrong_retirements, most.lost_answers, most.store_failures) = (1, 1, 1));
@@ -220,6 +225,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("late transactions", late_transactions()),
         ("crash", retirement(false)),
         ("wrong retirement", retirement(true)),
+        ("orphan", orphan()),
         ("proof", proof()),
         ("long statement", long_statement()),
         ("reset and raise", reset_and_raise()),

@@ -16,20 +16,28 @@ use crate::marks::ledger::etcd::values::Keys;
 #[derive(Default)]
 pub(super) struct Leaves {
     ids: BTreeSet<NameId>,
-    /// When they get a transaction of their own.
-    due: Option<Instant>,
+    /// After a failure, they get no transaction of their own before this moment.
+    retry_at: Option<Instant>,
+    /// When the keeper is asked for more, if no transaction comes before.
+    look_at: Option<Instant>,
 }
 
 impl Leaves {
     pub(super) fn add(&mut self, id: NameId) {
-        if self.ids.is_empty() {
-            self.due = Some(Instant::now() + WAIT_FOR_A_WRITE);
-        }
         self.ids.insert(id);
     }
 
     pub(super) fn put_off(&mut self, until: Instant) {
-        self.due = Some(until);
+        self.retry_at = Some(until);
+    }
+
+    /// Takes the age of the youngest brief use. The longer they last, the rarer the looks get.
+    pub(super) fn expect(&mut self, age: Option<Duration>) {
+        self.look_at = age.map(|age| Instant::now() + LOOK_PAUSE_MIN.max(age / 4));
+    }
+
+    pub(super) fn look_at(&self) -> Option<Instant> {
+        self.look_at
     }
 
     pub(super) fn remove(&mut self, id: NameId) -> bool {
@@ -40,8 +48,8 @@ impl Leaves {
         self.ids.pop_first()
     }
 
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.due.filter(|_| !self.ids.is_empty())
+    pub(super) fn due(&self, now: Instant) -> Option<Instant> {
+        (!self.ids.is_empty()).then(|| self.retry_at.unwrap_or(now))
     }
 }
 
@@ -73,4 +81,4 @@ pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Option<(Want, Revision
 
 /// etcd limits the operations on the longest way into a transaction, so groups make room for more.
 const GROUP: usize = 8;
-const WAIT_FOR_A_WRITE: Duration = Duration::from_millis(10);
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(5);

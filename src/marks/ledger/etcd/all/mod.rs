@@ -16,6 +16,7 @@ mod lost;
 mod membership;
 mod news;
 mod outside;
+mod pace;
 mod pending;
 mod record;
 mod retiring;

@@ -186,6 +186,15 @@ impl Seats {
         self.agenda.first().map(|(at, _)| *at)
     }
 
+    /// How many seats are due, as far as that matters for the pace.
+    pub(super) fn count_due(&self, now: Instant) -> usize {
+        self.agenda
+            .iter()
+            .take(32)
+            .take_while(|(at, _)| *at <= now)
+            .count()
+    }
+
     /// Takes the next seat that only deletes its use. The caller must answer as after [`Seats::next`].
     pub(super) fn next_leave(&mut self) -> Option<NameId> {
         loop {

@@ -15,6 +15,7 @@ use super::acts::{self, Subject};
 use super::entering::Entered;
 use super::link::{JoinWaiter, Order};
 use super::membership::Membership;
+use super::pace::Pace;
 use super::record::Record;
 use super::seats::Seats;
 use super::turn::{Answers, Missed, RETIRED, Turn};
@@ -36,6 +37,7 @@ pub(super) struct TransactionWriter {
     member: Rc<Membership>,
     orders: UnboundedReceiver<Order>,
     turn: Turn,
+    pace: Pace,
     seats: Seats,
     floors_revision: Revision,
     record: Record,
@@ -89,6 +91,7 @@ impl TransactionWriter {
             seats: Seats::new(Rc::clone(&member), entered.floors.clone()),
             floors_revision: entered.floors_revision,
             record: Record::new(entered.gate.clone(), entered.about.clone()),
+            pace: Pace::default(),
             member,
             orders,
             sessions: BTreeMap::new(),
@@ -103,26 +106,26 @@ impl TransactionWriter {
     /// Works until the membership is over or the ledger is closed.
     pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>) -> WriterExit {
         loop {
-            let next_look = self.member.keeper().and_then(|keeper| keeper.leave_early());
-            let due = self.due().into_iter().chain(next_look).min();
+            let due = self.due().into_iter().chain(self.seats.leaves.look_at()).min();
             tokio::select! {
                 biased;
                 job = jobs.recv() => if let Err(written) = self.do_job(job).await {
                     return written;
                 },
                 Some(order) = self.orders.recv() => self.take(order).await,
-                () = std::future::ready(()), if due.is_some_and(|due| due <= Instant::now()) => {}
+                () = std::future::ready(()), if has_come(due) => {}
                 () = self.member.wake_writer.notified() => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
             }
-            for _ in 0..self.orders.len() {
-                if let Ok(order) = self.orders.try_recv() {
-                    self.take(order).await;
-                }
-            }
+            self.take_queued().await;
             self.seats.listen();
             self.record.cover(self.member.cluster.settings.settle_after.get());
-            if self.due().is_some_and(|due| due <= Instant::now())
+            if has_come(self.due()) || has_come(self.seats.leaves.look_at()) {
+                let age = self.member.keeper().and_then(|keeper| keeper.leave_early());
+                self.seats.leaves.expect(age);
+                self.take_queued().await;
+            }
+            if has_come(self.due())
                 && let Err(exit) = self.transact().await
             {
                 return exit;
@@ -130,17 +133,29 @@ impl TransactionWriter {
         }
     }
 
+    async fn take_queued(&mut self) {
+        for _ in 0..self.orders.len() {
+            if let Ok(order) = self.orders.try_recv() {
+                self.take(order).await;
+            }
+        }
+    }
+
     fn due(&self) -> Option<Instant> {
+        let now = Instant::now();
         let has_new_floors = self.member.floors_listed.get() > self.floors_revision.0;
         let has_lazy = !self.erased.is_empty() || self.record.is_new() || has_new_floors;
         let is_urgent = !self.sessions.is_empty() || self.record.is_awaited();
         let dues = [
             self.seats.next_due(),
-            self.seats.leaves.due(),
-            is_urgent.then(Instant::now),
+            self.seats.leaves.due(now),
+            is_urgent.then_some(now),
             (has_lazy || !self.lost.is_empty()).then_some(self.lazy_at),
         ];
-        dues.into_iter().flatten().min()
+        let paced = self
+            .pace
+            .waits_until(self.seats.count_due(now) + self.sessions.len());
+        Some(dues.into_iter().flatten().min()?).max(paced)
     }
 
     async fn do_job(&mut self, job: Option<Job>) -> Result<(), WriterExit> {
@@ -243,7 +258,9 @@ impl TransactionWriter {
         }
         let room = (self.width + ERASED_MIN).saturating_sub(batch.len());
         batch.erased = self.erased.split_off(self.erased.len().saturating_sub(room));
-        if self.lost.is_empty() && (batch.writes() || self.seats.leaves.due().is_some_and(|due| due <= now)) {
+        if self.lost.is_empty()
+            && (batch.writes() || self.seats.leaves.due(now).is_some_and(|due| due <= now))
+        {
             batch.leaves = std::iter::from_fn(|| self.seats.next_leave())
                 .take(self.width * 3 / 2)
                 .collect();
@@ -263,7 +280,10 @@ impl TransactionWriter {
             Ok(answers) => {
                 if writes {
                     (self.on_commit)(started.elapsed());
+                    let requests = batch.seats.len() + self.orders.len();
+                    self.pace.note(started.elapsed(), requests, Instant::now());
                 }
+                self.seats.leaves.expect(Some(Duration::ZERO));
                 return self.landed(batch, answers);
             }
             Err(Missed::Retired) => return Err(over(RETIRED)),
@@ -442,6 +462,10 @@ impl TransactionWriter {
             .await
             .unwrap_or_else(|_| Err(late()))
     }
+}
+
+fn has_come(moment: Option<Instant>) -> bool {
+    moment.is_some_and(|moment| moment <= Instant::now())
 }
 
 fn refuse_long(name: &str, mut waiter: JoinWaiter) {
