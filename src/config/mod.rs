@@ -35,6 +35,7 @@ mod store_folder;
 mod syntax;
 mod tls;
 mod tree;
+mod unasked;
 mod units;
 mod url;
 mod url_options;
@@ -223,6 +224,7 @@ fn read_root<S>(
     reader.guards = locks::guards(entries.unwrap_or_default());
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
+    unasked::check(reader, &listeners);
     // There is only one version, so nothing depends on it.
     let () = keys.version;
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));

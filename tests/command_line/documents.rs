@@ -123,11 +123,16 @@ const SHARED: &str = "| | | See [";
 
 #[test]
 fn the_configurations_in_the_documents_are_right() {
+    let password = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&password, "a-secret-that-is-long-enough").unwrap();
     let mut seen = 0;
     for (path, text) in pages::all() {
         for block in pages::blocks(&text) {
             if block.language == "yaml" && block.text.starts_with("version: 1") {
-                valid_config(&path, &block.text);
+                let text = block
+                    .text
+                    .replace("gate.password", password.path().to_str().unwrap());
+                valid_config(&path, &text);
                 seen += 1;
             }
         }

@@ -1,6 +1,7 @@
 //! After a lost answer or a crash, a new holder waits for proof that the old session is gone, and not for a time.
 //! Unless a test sets `settle_after`, that time is longer than the test.
 
+mod after_kill;
 mod remote_work;
 
 use std::process::Command;

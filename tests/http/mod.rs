@@ -26,7 +26,7 @@ mod rules;
 mod s3;
 mod second_places;
 mod signed_chunks;
-mod standby;
+pub mod standby;
 mod staying_up;
 mod stopping;
 mod tls;

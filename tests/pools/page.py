@@ -47,6 +47,11 @@ def configuration(ports):
     return with_ports(re.search(r"(?ms)^```yaml\n(.*?)^```", TEXT)[1], ports)
 
 
+def gate_user(server):
+    """The statements that create the gate's own user."""
+    return re.search(rf"(?m)^-- In {server}.*\n(.*\n)", TEXT)[1]
+
+
 def refusal(client):
     """The expression that is true if `error` is a refusal."""
     return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", TEXT)[1]

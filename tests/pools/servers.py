@@ -81,13 +81,15 @@ class Site:
         # After KILL, its shared memory would stay.
         self.serve("postgres", command, lambda: self.sql("postgres", "CREATE DATABASE shop", "postgres"), signal.SIGQUIT)
         self.sql("postgres", TABLE)
+        self.sql("postgres", page.gate_user("PostgreSQL"))
 
     def start_mysql(self):
         # At its start, MariaDB deletes all temporary tables in its `tmpdir`, also those of other servers.
         options = ["--no-defaults", f"--datadir={self.folder}/mysql", f"--tmpdir={self.folder}", "--innodb-log-file-size=4M"]
         self.run([PROGRAMS["mariadb-install-db"], *options, "--skip-test-db"])
         users = self.folder / "users.sql"
-        users.write_text("CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n")
+        shop = "CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n"
+        users.write_text(shop + page.gate_user("MariaDB").replace("; ", ";\n"))
         options += ["--bind-address=127.0.0.1", f"--port={self.ports[3306]}", f"--socket={self.folder}/mysql.socket"]
         options += ["--skip-name-resolve", f"--init-file={users}", "--innodb-flush-log-at-trx-commit=0"]
         # With this setting, newer versions would refuse some of the stale writes themselves.
@@ -113,6 +115,7 @@ class Site:
     def start_gate(self):
         admin = f"127.0.0.1:{self.ports[ADMIN]}"
         (self.folder / "fence.yaml").write_text(page.configuration(self.ports) + QUEUES + f'admin: {{ bind: "{admin}" }}\n')
+        (self.folder / "gate.password").write_text("SECRET")
         web = build_opener(ProxyHandler({}))
         command = [self.program, "serve", "-c", "fence.yaml"]
         self.serve("gate", command, lambda: web.open(f"http://{admin}/readyz").close(), user={})

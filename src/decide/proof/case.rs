@@ -140,6 +140,16 @@ impl Case {
         state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.was_passed, true)
     }
 
+    /// Whether the session is gone, or its time is over and it is not seen alive. A crash doesn't begin that time again.
+    pub(crate) fn has_settled(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        match state.finding {
+            Some(Finding::Gone) => true,
+            Some(Finding::Alive) => false,
+            Some(Finding::Unprovable(_)) | None => state.until <= now,
+        }
+    }
+
     pub(crate) fn wait(&self, registry: &CaseRegistry, now: Instant) -> Wait {
         let state = self.state.lock();
         let timed = Wait::timed(state.until, now);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::checker::Checker;
 pub(crate) use self::case::{Case, CaseRegistry, Finding, NoProof, Wait};
-pub(crate) use self::unclean_run::{Leftovers, UncleanRun};
+pub(crate) use self::unclean_run::{Leftovers, Settled, UncleanRun};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
@@ -26,6 +26,23 @@ pub(crate) struct Session {
     pub(crate) upstream: String,
     /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
     pub(crate) identity: Option<String>,
+}
+
+/// A session as a store keeps it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct SessionRecord {
+    #[serde(flatten)]
+    pub(crate) session: Session,
+    /// See [`Case::has_settled`]. Versions before 0.7.0 ignore it, and wait again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) settled: bool,
+}
+
+impl From<Session> for SessionRecord {
+    fn from(session: Session) -> SessionRecord {
+        let settled = false;
+        SessionRecord { session, settled }
+    }
 }
 
 /// The resources that a run of a gate can write at one backend.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Case, CaseRegistry, NameId, Reach, Session, Wait};
+use super::{Case, CaseRegistry, NameId, Reach, SessionRecord, Wait};
 use crate::decide::rules::NamePattern;
 
 /// What the store knows of such a run. The default knows nothing, so that every raise waits.
@@ -13,10 +13,36 @@ pub(crate) struct Leftovers {
     /// The resources that were in use. `None` means all.
     pub(crate) used: Option<HashSet<NameId>>,
     pub(crate) reaches: Vec<Reach>,
-    pub(crate) sessions: Vec<Session>,
+    pub(crate) sessions: Vec<SessionRecord>,
     /// Whether the run could write only as `reaches` and `sessions` say. If not, a session can make the wait
     /// longer, but never shorter.
     pub(crate) is_complete: bool,
+}
+
+/// Which parts of [`Leftovers`] have settled.
+#[derive(Clone, Debug)]
+pub(crate) struct Settled {
+    /// In the order of the sessions.
+    sessions: Vec<bool>,
+    /// The writes outside of these sessions.
+    unrecorded: bool,
+}
+
+impl Settled {
+    pub(crate) fn is_all(&self) -> bool {
+        self.unrecorded && !self.sessions.contains(&false)
+    }
+}
+
+impl Leftovers {
+    /// False if that is no news.
+    pub(crate) fn note(&mut self, settled: &Settled) -> bool {
+        let mut is_news = settled.unrecorded && !std::mem::replace(&mut self.is_complete, true);
+        for (record, settled) in self.sessions.iter_mut().zip(&settled.sessions) {
+            is_news |= std::mem::replace(&mut record.settled, *settled) != *settled;
+        }
+        is_news
+    }
 }
 
 /// The wait for one run.
@@ -31,10 +57,12 @@ pub(crate) struct UncleanRun {
 }
 
 impl UncleanRun {
-    /// Opens a case for each session. Without proof, the run's writes count as settled at `until`.
+    /// Opens a case for each session. Without proof, the run's writes count as settled when `wait` has passed
+    /// after `since`.
     pub(crate) fn new(
         left: Leftovers,
-        until: Instant,
+        since: Instant,
+        wait: Duration,
         settle_after: Duration,
         registry: &CaseRegistry,
     ) -> UncleanRun {
@@ -46,7 +74,14 @@ impl UncleanRun {
                 .collect();
             (reach, patterns)
         };
-        let open = |session| registry.open(session, until, settle_after);
+        let until = since + wait;
+        let open = |record: SessionRecord| {
+            registry.open(
+                record.session,
+                if record.settled { since } else { until },
+                settle_after,
+            )
+        };
         let unclean_run = UncleanRun {
             used: left.used,
             reaches: left.reaches.into_iter().map(with_patterns).collect(),
@@ -70,16 +105,25 @@ impl UncleanRun {
         if !self.used.as_ref().is_none_or(is_used) {
             return Wait::Over;
         }
-        let reaches: Vec<&Reach> = self.reaches_of(name).collect();
-        let is_provable =
-            self.is_complete && !reaches.is_empty() && reaches.iter().all(|reach| reach.records_sessions);
-        let least = match is_provable {
-            true => Wait::Over,
-            false => Wait::timed(self.until, now),
-        };
         self.cases_of(name)
             .map(|case| case.wait(registry, now))
-            .fold(least, Wait::max)
+            .fold(self.wait_for_unrecorded(name, now), Wait::max)
+    }
+
+    pub(crate) fn settled(&self, now: Instant) -> Settled {
+        Settled {
+            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect(),
+            unrecorded: self.wait_for_unrecorded(None, now) == Wait::Over,
+        }
+    }
+
+    /// The wait for writes outside of the recorded sessions.
+    fn wait_for_unrecorded(&self, name: Option<&str>, now: Instant) -> Wait {
+        let reaches: Vec<&Reach> = self.reaches_of(name).collect();
+        match self.is_complete && !reaches.is_empty() && reaches.iter().all(|reach| reach.records_sessions) {
+            true => Wait::Over,
+            false => Wait::timed(self.until, now),
+        }
     }
 
     /// What the sessions add to the reason for a wait, for people.
@@ -119,8 +163,8 @@ impl UncleanRun {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{CaseRegistry, Leftovers, NameId, Reach, Session, UncleanRun, Wait};
-    use crate::decide::proof::Finding;
+    use super::{CaseRegistry, Leftovers, NameId, Reach, SessionRecord, UncleanRun, Wait};
+    use crate::decide::proof::{Finding, Session};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -133,10 +177,10 @@ mod tests {
         Leftovers {
             used: Some(["db/1", "files/1", "both"].map(NameId::of).into()),
             reaches: vec![reach("db", "db/*", true), reach("files", "files/*", false)],
-            sessions: vec![Session {
+            sessions: vec![SessionRecord::from(Session {
                 upstream: "db".into(),
                 identity: Some("7".into()),
-            }],
+            })],
             is_complete: true,
         }
     }
@@ -144,7 +188,7 @@ mod tests {
     #[test]
     fn proof_ends_the_wait_only_where_every_upstream_has_given_it() {
         let (registry, now) = (CaseRegistry::default(), Instant::now());
-        let unclean_run = UncleanRun::new(left(), now + MINUTE, MINUTE, &registry);
+        let unclean_run = UncleanRun::new(left(), now, MINUTE, MINUTE, &registry);
         let waits =
             || ["db/1", "db/2", "files/1", "both"].map(|name| unclean_run.wait(Some(name), &registry, now));
         let timed = Wait::Until(now + MINUTE);
@@ -162,7 +206,7 @@ mod tests {
             is_complete: false,
             ..left()
         };
-        let unclean_run = UncleanRun::new(left, now + MINUTE, MINUTE, &registry);
+        let unclean_run = UncleanRun::new(left, now, MINUTE, MINUTE, &registry);
         let after = |minutes| unclean_run.wait(Some("db/1"), &registry, now + minutes * MINUTE);
         assert_eq!(after(2), Wait::Unchecked);
         registry.unresolved()[0].note(Finding::Alive, now);

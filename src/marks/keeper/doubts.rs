@@ -49,6 +49,8 @@ pub(super) struct LostSession {
     pub(super) ends: Vec<Moment>,
     /// Whether other gates were asked to look for it.
     pub(super) is_shared: bool,
+    /// What the ledger was last told.
+    pub(super) has_settled: bool,
 }
 
 impl LostSession {
@@ -77,7 +79,7 @@ impl Doubts {
         let (sessions, cases) = (ledger.footprint().sessions, CaseRegistry::default());
         let left = sessions.and_then(|sessions| sessions.left()).unwrap_or_default();
         let unclean_run = (!hold.is_zero() || !left.sessions.is_empty())
-            .then(|| UncleanRun::new(left, begun + hold, hold.max(OUT_OF_SIGHT_MIN), &cases));
+            .then(|| UncleanRun::new(left, begun, hold, hold.max(OUT_OF_SIGHT_MIN), &cases));
         if unclean_run.is_none() {
             sessions.inspect(|sessions| sessions.drop_left());
         }
@@ -173,7 +175,17 @@ impl Doubts {
             Wait::Until(_) | Wait::Proof => false,
         };
         let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
-        lost.iter_mut().for_each(|lost| self.share(lost));
+        for lost in lost.iter_mut() {
+            self.share(lost);
+            let has_settled = lost.case.has_settled(now);
+            if std::mem::replace(&mut lost.has_settled, has_settled) != has_settled {
+                sessions.inspect(|sessions| sessions.settle(lost.number, has_settled));
+            }
+        }
+        // Under the lock too, so that the ledger hears the latest finding last.
+        if let Some((sessions, run)) = sessions.zip(self.unclean_run.load_full()) {
+            sessions.settle_left(run.settled(now));
+        }
         let has_lost = lost.iter().any(|lost| !lost.doubts.is_empty());
         self.has_lost.store(has_lost, Ordering::SeqCst);
         drop(lost);

@@ -159,6 +159,7 @@ impl Drop for Recorded {
             doubts: std::mem::take(&mut self.doubts),
             ends: std::mem::take(&mut self.ends),
             is_shared: false,
+            has_settled: false,
         });
     }
 }

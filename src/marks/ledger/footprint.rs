@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
 use crate::decide::crew::{Level, Offer, Own, Standing, Want};
-use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session};
+use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
 use crate::decide::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
@@ -47,6 +47,13 @@ pub(crate) trait Sessions: Send + Sync {
 
     /// No write of this session can take effect any more. Its record may go at any later time.
     fn erase(&self, number: u64);
+
+    /// Notes whether a lost session has settled, so that nobody waits for it again after a crash. A record that is never
+    /// complete has no use for this. Never blocks on I/O.
+    fn settle(&self, _number: u64, _has_settled: bool) {}
+
+    /// The same for [`Sessions::left`].
+    fn settle_left(&self, _settled: Settled) {}
 
     /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
     /// until [`Sessions::drop_left`], or a clean stop without [`Sessions::keep`].

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::OpenError;
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Marker;
-use crate::decide::proof::Session;
+use crate::decide::proof::{Session, SessionRecord};
 use crate::decide::rules::NamePattern;
 use crate::locks::random_id;
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
@@ -299,18 +299,18 @@ pub fn read_marker(value: &[u8]) -> Result<MarkerValue, DecodeError> {
 struct SessionValue {
     format: u32,
     #[serde(flatten)]
-    session: Session,
+    record: SessionRecord,
 }
 
 pub fn write_session(session: &Session) -> Vec<u8> {
     json(&SessionValue {
         format: FORMAT,
-        session: session.clone(),
+        record: session.clone().into(),
     })
 }
 
-pub fn read_session(value: &[u8]) -> Result<Session, DecodeError> {
-    Ok(read::<SessionValue>(value)?.session)
+pub fn read_session(value: &[u8]) -> Result<SessionRecord, DecodeError> {
+    Ok(read::<SessionValue>(value)?.record)
 }
 
 pub fn read_identity(value: &[u8]) -> Result<IdentityValue, DecodeError> {

@@ -8,7 +8,7 @@ use super::FileLedger;
 use super::inbox::Cover;
 use super::journal_state::Note;
 use super::writer::Job;
-use crate::decide::proof::{Leftovers, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session, Settled};
 use crate::marks::ledger::{Done, Sessions, StoreError, Uses};
 
 impl FileLedger {
@@ -68,6 +68,16 @@ impl Sessions for FileLedger {
 
     fn erase(&self, number: u64) {
         self.post(Note::Erase(number), None);
+    }
+
+    fn settle(&self, number: u64, has_settled: bool) {
+        self.post(Note::Settle(number, has_settled), None);
+    }
+
+    fn settle_left(&self, settled: Settled) {
+        if self.left.lock().as_mut().is_some_and(|left| left.note(&settled)) {
+            self.post(Note::SettleLeft(settled), None);
+        }
     }
 
     fn left(&self) -> Option<Leftovers> {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::FileError;
 use super::record::{Head, seal, unseal};
-use crate::decide::proof::{Leftovers, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, SessionRecord};
 
 /// What a commit does to the journal.
 #[derive(Debug, Default)]
@@ -37,7 +37,10 @@ pub(super) struct Facts<R, S> {
 }
 
 impl Entry {
-    pub(super) fn new<'i>(facts: &Facts<&Reach, &Session>, used: impl Iterator<Item = &'i NameId>) -> Entry {
+    pub(super) fn new<'i>(
+        facts: &Facts<&Reach, &SessionRecord>,
+        used: impl Iterator<Item = &'i NameId>,
+    ) -> Entry {
         let mut bytes = serde_json::to_vec(facts).expect("texts and flags can be written as JSON");
         bytes.push(0);
         used.for_each(|id| bytes.extend_from_slice(&id.0));
@@ -101,7 +104,7 @@ pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Res
 /// `None` if the entry can't be read.
 fn add(left: &mut Leftovers, body: &[u8]) -> Option<()> {
     let end = body.iter().position(|byte| *byte == 0)?;
-    let facts: Facts<Reach, Session> = serde_json::from_slice(&body[..end]).ok()?;
+    let facts: Facts<Reach, SessionRecord> = serde_json::from_slice(&body[..end]).ok()?;
     let (ids, []) = body[end + 1..].as_chunks() else {
         return None;
     };

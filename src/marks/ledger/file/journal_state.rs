@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use super::journal::{Edit, Entry, Facts};
-use crate::decide::proof::{Leftovers, NameId, Reach, Session};
+use crate::decide::proof::{Leftovers, NameId, Reach, Session, SessionRecord, Settled};
 
 /// One call of [`crate::marks::ledger::Sessions`] or [`crate::marks::ledger::Uses`].
 #[derive(Debug)]
@@ -17,6 +17,8 @@ pub(super) enum Note {
     Begin,
     Describe(Vec<Reach>),
     Record(u64, Session),
+    Settle(u64, bool),
+    SettleLeft(Settled),
     Erase(u64),
     Join(NameId),
     Leave(NameId),
@@ -28,7 +30,7 @@ pub(super) struct JournalState {
     has_begun: bool,
     left: Option<Leftovers>,
     reaches: Vec<Reach>,
-    sessions: BTreeMap<u64, Session>,
+    sessions: BTreeMap<u64, SessionRecord>,
     used: HashSet<NameId>,
     /// What was added since the last edit.
     new_sessions: Vec<u64>,
@@ -98,8 +100,19 @@ impl JournalState {
             Note::Begin => self.must_rewrite |= !std::mem::replace(&mut self.has_begun, true),
             Note::Describe(reaches) => self.must_rewrite |= add_new(&mut self.reaches, reaches),
             Note::Record(number, session) => {
-                self.sessions.insert(number, session);
+                self.sessions.insert(number, session.into());
                 self.new_sessions.push(number);
+            }
+            Note::Settle(number, has_settled) => {
+                if let Some(record) = self.sessions.get_mut(&number) {
+                    record.settled = has_settled;
+                    self.rewrite_soon(now);
+                }
+            }
+            Note::SettleLeft(settled) => {
+                if self.left.as_mut().is_some_and(|left| left.note(&settled)) {
+                    self.rewrite_soon(now);
+                }
             }
             Note::Join(id) => {
                 self.has_joins |= self.add_use(id);

@@ -69,7 +69,7 @@ fn complete(used: &[&str], sessions: &[u64]) -> Leftovers {
     Leftovers {
         used: Some(used.iter().copied().map(NameId::of).collect()),
         reaches: vec![reach()],
-        sessions: sessions.iter().copied().map(session).collect(),
+        sessions: sessions.iter().map(|number| session(*number).into()).collect(),
         is_complete: true,
     }
 }
@@ -233,7 +233,7 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
         for _ in 0..2 {
             let left = left_in(folder.path()).unwrap();
             let found = (left.used, left.is_complete, left.sessions);
-            assert_eq!(found, (None, false, vec![session(1)]), "{what}");
+            assert_eq!(found, (None, false, vec![session(1).into()]), "{what}");
         }
     }
 }

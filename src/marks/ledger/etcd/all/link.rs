@@ -1,6 +1,6 @@
 //! What the other threads see of the crew, and how they give orders to the agent's thread.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
@@ -132,12 +132,16 @@ impl Drop for JoinWaiter {
     }
 }
 
+/// The calls of [`Sessions::settle`] that etcd doesn't have yet.
+pub(super) type Notes = Arc<Mutex<BTreeMap<u64, bool>>>;
+
 /// The way from a keeper to its membership.
 pub(in crate::marks::ledger::etcd) struct Link {
     crew_state: Arc<CrewState>,
     orders: UnboundedSender<Order>,
     /// Whether the keeper may have got a resource.
     has_joined: AtomicBool,
+    pub(super) settled: Notes,
 }
 
 impl Link {
@@ -147,6 +151,7 @@ impl Link {
             crew_state: Arc::clone(crew_state),
             orders,
             has_joined: AtomicBool::new(false),
+            settled: Notes::default(),
         }
     }
 
@@ -213,6 +218,10 @@ impl Sessions for Link {
 
     fn record(&self, number: u64, session: Session, done: Done) {
         self.send(Order::Record(number, session, Caller::new(done)));
+    }
+
+    fn settle(&self, number: u64, has_settled: bool) {
+        self.settled.lock().insert(number, has_settled);
     }
 
     fn keep(&self) {

@@ -3,7 +3,7 @@
 //! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
 //! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
-//! `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
+//! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
 mod entering;
@@ -19,6 +19,7 @@ mod record;
 mod retiring;
 mod roster;
 mod seats;
+mod settling;
 mod turn;
 mod unpublished;
 mod values;
@@ -45,6 +46,7 @@ pub(super) struct Service {
     member: Rc<Membership>,
     writer: TransactionWriter,
     entered: Entered,
+    settled: link::Notes,
 }
 
 impl Service {
@@ -63,6 +65,7 @@ impl Service {
                 member,
                 writer,
                 entered,
+                settled: Arc::clone(&link.settled),
             },
             link,
         )
@@ -80,6 +83,7 @@ impl Service {
             written = Box::pin(self.writer.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
             never = Box::pin(lost::run(&self.member)) => never,
+            never = Box::pin(settling::run(&self.member, &self.settled)) => never,
             never = Box::pin(news::run(&self.member)) => never,
             never = Box::pin(forgetting::run(&self.member)) => never,
         }

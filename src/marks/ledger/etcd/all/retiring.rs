@@ -12,12 +12,12 @@ use tokio::time::sleep;
 
 use super::link::{Member, MemberState};
 use super::membership::Membership;
-use super::outside;
 use super::roster::Gate;
 use super::values::{
     self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, SESSION, State, TURN, USE, delete_below,
     revision_is,
 };
+use super::{outside, settling};
 use crate::decide::crew::{GateId, Want};
 use crate::decide::proof::{Leftovers, UncleanRun, Wait};
 use crate::marks::ledger::etcd::jobs::WriterExit;
@@ -103,9 +103,8 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
     };
     for (id, gate, revision) in lasting(member, &mut HashMap::new(), Duration::ZERO, is_unread) {
         let Some(keeper) = member.keeper() else { break };
-        let left = left_by(member, id, &gate, revision).await?;
+        let (left, wait) = left_by(member, id, &gate, revision).await?;
         if let Some(known) = member.roster.borrow_mut().gates.get_mut(&id) {
-            let wait = gate.overlap() + gate.settle_after();
             tracing::warn!(
                 gate = %id,
                 who = gate.who,
@@ -114,7 +113,8 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
             );
             known.unclean_run = Some(UncleanRun::new(
                 left,
-                known.seen_at + wait,
+                known.seen_at,
+                wait,
                 // A clean stop records no time, but a session that is seen alive can get out of sight again.
                 match gate.settle_after() {
                     Duration::ZERO => cluster.settings.settle_after.get(),
@@ -144,13 +144,14 @@ async fn sessions_of(
     Ok(all)
 }
 
-/// Reads what an ended gate has recorded. Another gate may be deleting that, but only when all has settled.
+/// Reads what an ended gate has recorded, and how long the wait without proof is. Another gate may be deleting that, but
+/// only when all has settled.
 async fn left_by(
     member: &Membership,
     id: GateId,
     gate: &GateValue,
     revision: i64,
-) -> Result<Leftovers, ReadError> {
+) -> Result<(Leftovers, Duration), ReadError> {
     // The news of its end may have come from a watch, and a stale read could lack its last sessions.
     member.cluster.catch_up().await?;
     let stored = sessions_of(member, id, gate, revision).await?;
@@ -162,16 +163,21 @@ async fn left_by(
         .cluster
         .get(member.cluster.keys.of_gate(ABOUT, id), None)
         .await?;
+    let wait = match about.kvs().first().is_some_and(settling::is_settled) {
+        true => Duration::ZERO,
+        false => gate.overlap() + gate.settle_after(),
+    };
     let about = about
         .kvs()
         .first()
         .and_then(|kv| values::read::<AboutValue>(kv).ok());
-    Ok(Leftovers {
+    let left = Leftovers {
         used: None,
         is_complete: about.is_some() && sessions.len() == stored.len(),
         reaches: about.map(|about| about.reaches).unwrap_or_default(),
         sessions,
-    })
+    };
+    Ok((left, wait))
 }
 
 /// Deletes the keys of the gates that nothing waits for. The record goes last, because it explains the others.
@@ -244,6 +250,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
     }
     let shown = |(id, gate): (&GateId, &Gate)| {
         let until = gate.seen_at + gate.value.overlap() + gate.value.settle_after();
+        let until = gate.unclean_run.as_ref().map_or(until, UncleanRun::until);
         let unclean_run = gate.unclean_run.as_ref().zip(keeper.as_ref());
         let state = match (gate.value.state, member.wait_for(gate, None)) {
             (State::Active, _) => MemberState::Active,

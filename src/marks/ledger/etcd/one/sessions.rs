@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::decide::proof::{Leftovers, Reach, Session};
+use crate::decide::proof::{Leftovers, Reach, Session, SessionRecord};
 use crate::marks::ledger::etcd::cluster::Cluster;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::jobs::Caller;
@@ -30,7 +30,7 @@ use crate::marks::ledger::{Done, Sessions, StoreError};
 pub(in crate::marks::ledger::etcd) struct OwnSessions {
     notes: UnboundedSender<Note>,
     /// The sessions of earlier runs. `None` if they have left no key.
-    left: Mutex<Option<Vec<Session>>>,
+    left: Mutex<Option<Vec<SessionRecord>>>,
     keeps: Arc<AtomicBool>,
 }
 
