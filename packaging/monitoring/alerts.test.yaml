@@ -24,6 +24,14 @@ tests:
         values: 0x20 1x20
       - series: 'fencegate_store_commit_seconds_sum{job="fencegate",instance="a"}'
         values: 0x20 60+60x20
+      - series: 'fencegate_etcd_size_bytes{job="fencegate",instance="a"}'
+        values: 79x20 81x20
+      - series: 'fencegate_etcd_quota_bytes{job="fencegate",instance="a"}'
+        values: 100x41
+      - series: 'fencegate_etcd_size_bytes{job="fencegate",instance="b"}'
+        values: 500x41
+      - series: 'fencegate_etcd_quota_bytes{job="fencegate",instance="b"}'
+        values: 0x41
       - series: 'fencegate_lock_service_up{job="fencegate",instance="a"}'
         values: 1x20 0x20
       - series: 'fencegate_lock_service_went_back{job="fencegate",instance="a"}'
@@ -50,6 +58,7 @@ tests:
           - { labels: '{alertname="FencegateUnavailable"}', value: 1 }
           - { labels: '{alertname="FencegateWritesInDoubt"}', value: 1 }
           - { labels: '{alertname="FencegateSlowCommits"}', value: 1 }
+          - { labels: '{alertname="FencegateEtcdNearlyFull"}', value: 1 }
           - { labels: '{alertname="FencegateLockServiceDown"}', value: 1 }
           - { labels: '{alertname="FencegateTokensWentBack"}', value: 1 }
           - { labels: '{alertname="FencegateReloadRefused"}', value: 1 }

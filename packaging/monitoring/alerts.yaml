@@ -66,6 +66,13 @@ groups:
           summary: "{{ $labels.instance }} saves marks slowly."
           description: "New holders have to wait. Look at the disk of the marks, or at etcd."
 
+      - alert: FencegateEtcdNearlyFull
+        expr: max by (job) (fencegate_etcd_size_bytes / (fencegate_etcd_quota_bytes > 0)) >= 0.8
+        labels: { severity: critical }
+        annotations:
+          summary: "The etcd of {{ $labels.job }} has used over 80% of its quota."
+          description: "New holders can't begin once it is full. Compact and defragment it, and keep less history or raise the quota."
+
       - alert: FencegateLockServiceDown
         expr: fencegate_lock_service_up == 0
         for: 2m

@@ -18,13 +18,18 @@ pub(super) struct Arguments {
     /// As --ready, but also fail if a listener has no primary, or leads to a replica.
     #[arg(long)]
     upstreams: bool,
+    /// As --ready, but also fail if marks can't be saved, so that no new holder could begin.
+    #[arg(long)]
+    store: bool,
 }
 
 /// Succeeds if the gate is alive, or ready.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let path = match (arguments.upstreams, arguments.ready) {
-        (true, _) => "/readyz?upstreams",
-        (false, true) => "/readyz",
+    let path = match (arguments.upstreams, arguments.store) {
+        (true, true) => "/readyz?upstreams&store",
+        (true, false) => "/readyz?upstreams",
+        (false, true) => "/readyz?store",
+        (false, false) if arguments.ready => "/readyz",
         (false, false) => "/healthz",
     };
     let client = arguments.admin.client()?;

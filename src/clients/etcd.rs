@@ -9,8 +9,17 @@ use crate::net::{Check, Checked, ClientTls, Contents, Like, Unfit};
 
 /// `name` is what the members' certificates must be for, if that is not their host.
 pub(crate) fn tls(contents: Contents, name: Option<&str>) -> Result<ClientTls, Unfit> {
+    tls_for("h2", contents, name)
+}
+
+/// The same for this protocol of ALPN.
+pub(crate) fn tls_for(
+    alpn: &'static str,
+    contents: Contents,
+    name: Option<&str>,
+) -> Result<ClientTls, Unfit> {
     let check = Check::new(&contents, Like::Go, Checked::OriginAndName)?;
-    ClientTls::of_contents(contents, check, name, Some("h2"))
+    ClientTls::of_contents(contents, check, name, Some(alpn))
 }
 
 /// Logs in with a user and a password. All clones of a client share the login.
@@ -19,6 +28,26 @@ pub(crate) async fn log_in(client: &Client, login: Option<(String, String)>) -> 
         // This etcd has no users, so no login is needed. etcdctl goes on too.
         Err(error) if error.to_string().contains("authentication is not enabled") => Ok(()),
         done => done,
+    }
+}
+
+/// gRPC's code as the member has sent it. etcd's gRPC proxy passes on only the words of an error.
+pub(crate) fn code_of(status: &tonic::Status) -> i32 {
+    let words = status.message().strip_prefix("etcdserver: ");
+    match words.filter(|_| status.code() as i32 == UNKNOWN) {
+        Some("invalid auth token") => UNAUTHENTICATED,
+        Some("permission denied") => PERMISSION_DENIED,
+        Some("requested lease not found") => NOT_FOUND,
+        Some("mvcc: database space exceeded" | "too many requests") => RESOURCE_EXHAUSTED,
+        Some("mvcc: required revision has been compacted") => OUT_OF_RANGE,
+        Some(
+            "too many operations in txn request"
+            | "request is too large"
+            | "revision of auth store is old"
+            | "user name is empty"
+            | "authentication failed, invalid user ID or password",
+        ) => INVALID_ARGUMENT,
+        Some(_) | None => status.code() as i32,
     }
 }
 
@@ -56,4 +85,6 @@ const UNKNOWN: i32 = 2;
 pub(crate) const INVALID_ARGUMENT: i32 = 3;
 pub(crate) const NOT_FOUND: i32 = 5;
 pub(crate) const PERMISSION_DENIED: i32 = 7;
+pub(crate) const RESOURCE_EXHAUSTED: i32 = 8;
+pub(crate) const OUT_OF_RANGE: i32 = 11;
 const UNAUTHENTICATED: i32 = 16;

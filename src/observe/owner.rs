@@ -1,4 +1,4 @@
-//! The metrics of ownership, for instances that share a store.
+//! The metrics of ownership and of etcd, for instances that share a store.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -43,6 +43,8 @@ pub struct OwnerMetrics {
     turns: Family<Labels<1>, Counter>,
     owner: Gauge,
     gates: Family<Labels<1>, Gauge>,
+    etcd_size: Gauge,
+    etcd_quota: Gauge,
 }
 
 impl OwnerMetrics {
@@ -57,6 +59,16 @@ impl OwnerMetrics {
                 registry,
                 "gates",
                 "The gates with store.active: all that this one knows, by their state",
+            ),
+            etcd_size: register(
+                registry,
+                "etcd_size_bytes",
+                "The database of the member of etcd that is nearest to its quota; 0 if unknown",
+            ),
+            etcd_quota: register(
+                registry,
+                "etcd_quota_bytes",
+                "The quota of that member of etcd; 0 if there is none, or if it is unknown",
             ),
             turns: register(
                 registry,
@@ -90,6 +102,11 @@ impl OwnerMetrics {
         self.gates
             .get_or_create(&[("state", state.to_owned())])
             .set(count);
+    }
+
+    pub(crate) fn set_etcd_bytes(&self, size: i64, quota: i64) {
+        self.etcd_size.set(size);
+        self.etcd_quota.set(quota);
     }
 
     pub(super) fn set(&self, owner: bool) {

@@ -215,6 +215,7 @@ fn a_store_that_fails_is_told_and_raises_are_done_when_it_takes_them_again() {
         (200, &"failing".into()),
         "requests with an equal token still pass"
     );
+    assert_eq!(gate.get("/readyz?store").status, 503);
     let reset = json!({ "resource": "object/a", "token": "0", "reason": "why", "timeout": "50ms" });
     let answer = gate.post(RESET, &reset);
     assert_eq!(
@@ -224,6 +225,7 @@ fn a_store_that_fails_is_told_and_raises_are_done_when_it_takes_them_again() {
 
     gate.let_the_store_fail(false);
     gate.wait_for_store("ok");
+    assert_eq!(gate.get("/readyz?store").status, 200);
     let done = gate.post(RAISE, &json!({ "resource": "object/z", "token": "1" }));
     assert_eq!(done.status, 200, "{done:?}");
 }

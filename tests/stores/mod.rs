@@ -7,6 +7,7 @@ mod configured_store;
 mod etcd;
 mod etcd_away;
 mod etcd_chaos;
+mod etcd_health;
 mod etcd_leases;
 mod etcd_pages;
 mod etcd_sessions;

@@ -4,11 +4,11 @@ use etcd_client::Error;
 
 use super::super::Trouble;
 use crate::clients::etcd::{
-    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over, with_causes,
+    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, code_of, is_login_over, with_causes,
 };
 
 pub(super) fn needs_login(error: &Error) -> bool {
-    matches!(error, Error::GRpcStatus(status) if is_login_over(status.code() as i32, status.message()))
+    matches!(error, Error::GRpcStatus(status) if is_login_over(code_of(status), status.message()))
 }
 
 /// Whether the error comes from etcd itself and has these words. Then the connection works.
@@ -19,7 +19,7 @@ pub(super) fn etcd_says(error: &Error, words: &str) -> bool {
 
 pub(super) fn is_lease_gone(error: &Error) -> bool {
     match error {
-        Error::GRpcStatus(status) => status.code() as i32 == NOT_FOUND,
+        Error::GRpcStatus(status) => code_of(status) == NOT_FOUND,
         Error::LeaseKeepAliveError(text) => text.contains("not found"),
         _ => false,
     }
@@ -34,7 +34,7 @@ impl From<Error> for Trouble {
             return Trouble::Away(chain(&error));
         };
         let text = with_causes(status.message().to_owned(), std::error::Error::source(status));
-        match status.code() as i32 {
+        match code_of(status) {
             // The users were changed once more during the last login.
             _ if needs_login(&error) => Trouble::Away(text),
             INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => Trouble::Refused(format!(

@@ -92,6 +92,9 @@ pub(super) fn why_standing_by(admin: &Admin) -> String {
 }
 
 pub(super) fn set_gauges(admin: &Admin) {
+    let space = admin.agent.as_ref().and_then(|agent| agent.space());
+    let (size, quota) = space.map_or((0, 0), |space| (space.size, space.quota()));
+    admin.metrics.owner.set_etcd_bytes(size, quota);
     if let Some(members) = members(admin) {
         for state in ["active", "stopped", "retired"] {
             let count = members.iter().filter(|one| word(&one.state) == state).count();

@@ -133,17 +133,39 @@ fn router(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// Answers 200 as long as writes can be admitted. A store that fails changes nothing: writes with the highest
-/// token go on, and another instance could not help. The wait after a crash changes nothing either, because
-/// only raises have to wait. A listener without a primary counts only with `?upstreams`: the others go on.
+/// Answers 200 as long as writes can be admitted. A store that fails counts only with `?store`: writes with the highest
+/// token go on. A listener without a primary counts only with `?upstreams`: the others go on. The wait after a crash
+/// changes nothing, because only raises have to wait, and another instance could not help.
 async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    let (mut code, body) = readiness(&admin);
-    let mut options = query.as_deref().unwrap_or_default().split('&');
-    let asks = options.any(|option| option.split('=').next() == Some("upstreams"));
-    if asks && body["upstreams"] == "failing" {
+    let (mut code, mut body) = readiness(&admin);
+    let options = query.as_deref().unwrap_or_default().split('&');
+    let asks = |name| {
+        options
+            .clone()
+            .any(|option| option.split('=').next() == Some(name))
+    };
+    if asks("upstreams") && body["upstreams"] == "failing" {
         code = StatusCode::SERVICE_UNAVAILABLE;
     }
+    if asks("store")
+        && let Some(why) = why_unwritable(&admin)
+    {
+        code = StatusCode::SERVICE_UNAVAILABLE;
+        body["store_trouble"] = json!(why);
+        if body["store"] == "ok" {
+            body["store"] = json!("failing");
+        }
+    }
     (code, Json(body)).into_response()
+}
+
+/// Why no mark could be saved now.
+fn why_unwritable(admin: &Admin) -> Option<String> {
+    let of_disk = || "the marks can't be saved; check the disk's free space, and the log".to_owned();
+    match &admin.agent {
+        Some(agent) => agent.why_unwritable(),
+        None => admin.keeper().store_is_failing().then(of_disk),
+    }
 }
 
 /// The body of `/readyz`, and more about this instance.
@@ -160,6 +182,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["log_lines_dropped"] = json!(admin.log.dropped());
     body["listeners"] = upstreams::listed(&admin);
     body["warnings"] = listeners::warnings(&admin.gates.load());
+    body["store_warning"] = json!(admin.agent.as_ref().and_then(|agent| agent.space()?.warning()));
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
         .map(|(name, trouble)| json!({ "name": name, "trouble": trouble, "went_back": metrics.locks.went_back(&name) }))

@@ -19,6 +19,8 @@ use crate::harness::processes::{send_signal, tied_to_thread};
 #[derive(Clone, Default)]
 pub struct Setup {
     pub members: usize,
+    /// Another etcd than the usual one.
+    pub program: Option<PathBuf>,
     pub flags: Vec<String>,
     /// If this is set, clients connect by TLS and use these options.
     pub tls: Option<TlsOptions>,
@@ -153,7 +155,7 @@ impl Etcd {
             .append(true)
             .open(self.folder.path().join(format!("{}.log", member.name)))
             .unwrap();
-        let mut command = tied_to_thread(binary("etcd"));
+        let mut command = tied_to_thread(self.program());
         command
             .args(["--name", &member.name, "--data-dir"])
             .arg(self.data(n))
@@ -180,6 +182,10 @@ impl Etcd {
             .stdout(Stdio::null())
             .stderr(log);
         self.members[n].child = Some(command.spawn().expect("can't run etcd: `.ci/setup` installs it"));
+    }
+
+    pub fn program(&self) -> PathBuf {
+        self.setup.program.clone().unwrap_or_else(|| binary("etcd"))
     }
 
     /// Where the other members reach this one.

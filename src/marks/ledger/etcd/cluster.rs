@@ -279,12 +279,9 @@ impl Cluster {
                 .keep_alive_while_idle(false)
                 .connect_timeout(DEADLINE)
         };
-        let load = || self.settings.tls.clone().unwrap_or_default().load();
-        let tls = member
-            .endpoint
-            .starts_with("https://")
-            .then(load)
-            .transpose()
+        let tls = self
+            .settings
+            .tls_of(&member.endpoint, "h2")
             .map_err(Failure::Unreachable)?;
         let client = etcd::client(&member.endpoint, tls.as_ref(), tune)
             .await

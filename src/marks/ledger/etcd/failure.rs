@@ -4,7 +4,8 @@
 use etcd_client::Error;
 
 use crate::clients::etcd::{
-    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, is_login_over, with_causes,
+    INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, chain, code_of,
+    is_login_over, with_causes,
 };
 use crate::marks::ledger::StoreError;
 
@@ -54,7 +55,7 @@ impl Failure {
     /// Reads an error of the client. If it is not known to be harmless, it becomes [`Failure::Unreachable`].
     pub(super) fn of(error: &Error) -> Failure {
         match error {
-            Error::GRpcStatus(status) => match of_status(status.code() as i32, status.message()) {
+            Error::GRpcStatus(status) => match of_status(code_of(status), status.message()) {
                 Failure::Unreachable(text) => {
                     Failure::Unreachable(with_causes(text, std::error::Error::source(status)))
                 }
@@ -107,10 +108,6 @@ fn of_status(code: i32, text: &str) -> Failure {
         _ => Failure::Unreachable(text.to_owned()),
     }
 }
-
-// gRPC's codes.
-const RESOURCE_EXHAUSTED: i32 = 8;
-const OUT_OF_RANGE: i32 = 11;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,4 @@
-//! The leases that a standby instance sees on the owner's key: it measures those of others, and gives its own
-//! back.
+//! Renews leases and gives them back. A standby instance also measures those that it sees on the owner's key.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -56,6 +55,22 @@ impl Leases {
     }
 }
 
+/// Renews a lease at one member, for as long as it was granted.
+///
+/// Each renewal has a stream of its own. On an open stream, etcd's gRPC proxy answers only once in a third of the
+/// lease, and goes on renewing for an instance that is paused.
+pub(super) async fn keep_alive(
+    cluster: &Cluster,
+    at: usize,
+    lease: i64,
+    deadline: Duration,
+) -> Result<(), Failure> {
+    let renewing = cluster.on(at, deadline.max(KEEP_ALIVE_MIN), async move |mut client| {
+        client.lease_keep_alive(lease).await.map(drop)
+    });
+    Box::pin(renewing).await
+}
+
 /// Gives a lease back. If that fails, the lease runs out by itself.
 pub(super) async fn revoke(cluster: &Cluster, lease: i64) {
     for at in cluster.order() {
@@ -70,3 +85,6 @@ pub(super) async fn revoke(cluster: &Cluster, lease: i64) {
         }
     }
 }
+
+/// etcd's gRPC proxy passes renewals on only twice a second.
+const KEEP_ALIVE_MIN: Duration = Duration::from_millis(750);

@@ -20,7 +20,9 @@ mod memos;
 mod one;
 mod pages;
 mod pause;
+mod probe;
 mod settings;
+mod space;
 mod standby;
 mod tenure;
 mod values;
@@ -46,7 +48,9 @@ use self::jobs::{Caller, Job, Pending};
 use self::leases::Leases;
 use self::lifecycle::Lifecycle;
 use self::one::sessions::OwnSessions;
+use self::probe::Probe;
 pub use self::settings::{Login, Settings, Tls};
+use self::space::{Space, Spaces};
 use self::tenure::Tenure;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
@@ -166,6 +170,8 @@ pub struct Agent {
     crew_state: Option<Arc<CrewState>>,
     barred: Arc<Mutex<Option<String>>>,
     memos: Arc<Memos>,
+    probe: Arc<Probe>,
+    spaces: Arc<Spaces>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -211,8 +217,16 @@ impl Agent {
             too_slow: Cell::new(false),
         };
         let (memos, serve_memos) = memos::open(Arc::clone(&cluster));
+        let (probe, spaces) = (Arc::<Probe>::default(), Arc::<Spaces>::default());
+        let shared = (Arc::clone(&cluster), Arc::clone(&probe), Arc::clone(&spaces));
         let thread = spawn(|| async move {
             serve_memos();
+            // These tasks end with the thread.
+            let (cluster, probe, spaces) = shared;
+            for at in cluster.order() {
+                task::spawn_local(Arc::clone(&spaces).run(Arc::clone(&cluster), at));
+            }
+            task::spawn_local(probe.run(cluster));
             Box::pin(lifecycle.run()).await;
         })?;
         Ok(Agent {
@@ -221,6 +235,8 @@ impl Agent {
             crew_state,
             barred,
             memos: Arc::new(memos),
+            probe,
+            spaces,
             stop,
             thread: Mutex::new(Some(thread)),
         })
@@ -233,6 +249,16 @@ impl Agent {
             unreachable: self.cluster.trouble(),
             ..self.status.lock().clone()
         }
+    }
+
+    /// Why etcd would not take a write now. The answer is at most some seconds old.
+    pub(crate) fn why_unwritable(&self) -> Option<String> {
+        self.probe.trouble()
+    }
+
+    /// The database of the member that is nearest to its quota.
+    pub(crate) fn space(&self) -> Option<Space> {
+        self.spaces.fullest()
     }
 
     /// The memos of the prefix.

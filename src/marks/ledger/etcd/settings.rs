@@ -71,6 +71,12 @@ impl Settings {
         Ok(())
     }
 
+    /// TLS towards this member, if it speaks that.
+    pub(super) fn tls_of(&self, endpoint: &str, alpn: &'static str) -> Result<Option<ClientTls>, String> {
+        let load = || self.tls.clone().unwrap_or_default().load(alpn);
+        endpoint.starts_with("https://").then(load).transpose()
+    }
+
     /// The lease in etcd's unit, rounded up.
     pub(super) fn ttl_seconds(&self) -> i64 {
         let whole = self.owner_ttl.as_millis().div_ceil(1000);
@@ -93,13 +99,13 @@ impl Login {
 }
 
 impl Tls {
-    pub(super) fn load(&self) -> Result<ClientTls, String> {
+    pub(super) fn load(&self, alpn: &'static str) -> Result<ClientTls, String> {
         let files = ClientFiles {
             ca: self.ca_file.clone(),
             pair: self.pair.clone(),
             alpn: None,
         };
-        etcd::tls(files.read(), self.server_name.as_deref())
+        etcd::tls_for(alpn, files.read(), self.server_name.as_deref())
             .map_err(|unfit| format!("store.tls.{}: {unfit}", unfit.key))
     }
 }

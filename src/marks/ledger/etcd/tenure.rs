@@ -1,7 +1,7 @@
 //! One tenure: the time from the transaction that made this instance the owner until this instance loses the
 //! prefix or gives it up. This file answers the gates that ask before each fenced byte, and renews the lease.
 //!
-//! A renewal counts from before it was sent, for as long as its answer says. It only counts if the same
+//! A renewal counts from before it was sent, for as long as the lease was granted. It only counts if the same
 //! member shows after it that the owner's key is still this tenure's own. A former leader can still answer
 //! both, so a request through etcd's log has to come before that read.
 //!
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd_client::{Client, LeaseKeepAliveStream, LeaseKeeper};
 use parking_lot::Mutex;
 
 use super::cluster::Cluster;
 use super::failure::Failure;
+use super::leases::keep_alive;
 use super::pause::Pause;
 use super::settings::DEADLINE;
 use crate::base::clock::boot_now;
@@ -178,9 +178,6 @@ pub(super) struct Renewal<'t> {
     pub(super) too_slow: &'t Cell<bool>,
 }
 
-/// An open stream of renewals, with no request under way.
-type Stream = (LeaseKeeper, LeaseKeepAliveStream);
-
 /// Why a renewal failed.
 pub(super) enum Missed {
     /// The tenure is over, for this reason.
@@ -198,7 +195,6 @@ impl Renewal<'_> {
             tell,
         };
         let owner_ttl = self.cluster.settings.owner_ttl;
-        let mut stream: Option<Stream> = None;
         let mut pause = Pause::new(PAUSE_MIN, (owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX));
         let mut order = self.cluster.order().collect::<Vec<_>>();
         let mut wait = owner_ttl / 3;
@@ -209,7 +205,7 @@ impl Renewal<'_> {
             self.tenure
                 .is_long_lapsed
                 .store(is_long_lapsed, Ordering::Relaxed);
-            let (at, open) = (order[0], stream.take());
+            let at = order[0];
             let renewal = async {
                 // A renewal without an answer may still arrive and keep the lease alive. Then no instance
                 // could admit writes. So after a long lapse, only a member that answers gets renewals.
@@ -219,16 +215,16 @@ impl Renewal<'_> {
                     answered?;
                 }
                 let sent_at = boot_now();
-                Ok((sent_at, self.renew(at, open).await?))
+                self.renew(at).await.map(|()| sent_at)
             };
             match watch.while_looking(renewal).await {
-                Ok((sent_at, (open, ttl))) => {
+                Ok(sent_at) => {
+                    let ttl = self.tenure.lease.ttl;
                     watch.renewed(sent_at, ttl);
-                    stream = Some(open);
                     pause.reset();
                     chances = LAST_CHANCES;
                     self.tenure.is_long_lapsed.store(false, Ordering::Relaxed);
-                    wait = owner_ttl.min(ttl) / 3;
+                    wait = (owner_ttl.min(ttl) / 3).saturating_sub(boot_now().since(sent_at));
                 }
                 Err(Missed::Over(reason)) => return reason,
                 Err(Missed::Failure(failure)) if chances == 0 => {
@@ -248,11 +244,16 @@ impl Renewal<'_> {
     }
 
     /// One renewal at one member.
-    async fn renew(&self, at: usize, stream: Option<Stream>) -> Result<(Stream, Duration), Missed> {
-        let (renewed, caught_up) = tokio::join!(
-            self.ask(at, stream),
-            self.cluster.catch_up_at(at, self.deadline())
-        );
+    async fn renew(&self, at: usize) -> Result<(), Missed> {
+        let (renewed, caught_up) = tokio::try_join!(
+            async { Ok(keep_alive(self.cluster, at, self.tenure.lease.id, self.deadline()).await) },
+            async {
+                match self.cluster.catch_up_at(at, self.deadline()).await {
+                    Err(silent @ Failure::Unreachable(_)) => Err(Missed::Failure(silent)),
+                    answered => Ok(answered),
+                }
+            }
+        )?;
         let renewed = match renewed {
             Err(failure) if failure != Failure::LeaseGone => return Err(Missed::Failure(failure)),
             renewed => renewed,
@@ -261,38 +262,6 @@ impl Renewal<'_> {
         self.still_owner(at, self.deadline()).await?;
         caught_up.map_err(Missed::Failure)?;
         renewed.map_err(|_gone| Missed::Over("the lease has run out or was revoked".to_owned()))
-    }
-
-    /// Renews the lease over the open stream, or over a new one. Gives the time that the lease has now.
-    async fn ask(&self, at: usize, stream: Option<Stream>) -> Result<(Stream, Duration), Failure> {
-        let (mut keeper, mut answers) = match stream {
-            Some(open) => open,
-            None => {
-                // This renews the lease too, but the answer is not available here, so it doesn't count.
-                let lease = self.tenure.lease.id;
-                let open = async move |mut client: Client| client.lease_keep_alive(lease).await;
-                self.cluster.on(at, self.deadline(), open).await?
-            }
-        };
-        let answer = tokio::time::timeout(self.deadline(), async {
-            keeper.keep_alive().await?;
-            answers.message().await
-        });
-        // After a failure the stream is dropped. Otherwise a late answer could be taken for the answer to a
-        // later request.
-        match answer.await {
-            Ok(Ok(Some(answer))) if answer.ttl() > 0 => {
-                let ttl = Duration::from_secs(answer.ttl().unsigned_abs());
-                // The next owner waits only for the lease that the marker records.
-                Ok(((keeper, answers), ttl.min(self.tenure.lease.ttl)))
-            }
-            Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
-            Ok(Ok(None)) => Err(Failure::Unreachable(
-                "the stream of renewals has ended".to_owned(),
-            )),
-            Ok(Err(error)) => Err(Failure::of(&error)),
-            Err(_) => Err(Failure::Unreachable("a renewal had no answer in time".to_owned())),
-        }
     }
 
     /// Reads the owner's key at one member.

@@ -4,13 +4,14 @@
 //! this gate send for `owner_ttl`, counted from before both. The lease of `all:alive/ID` and the watch only make things
 //! quick. If the watch misses something, the next listing has it.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use etcd_client::{
-    Client, Compare, CompareOp, EventType, GetOptions, KeyValue, LeaseKeepAliveStream, LeaseKeeper,
-    PutOptions, Txn, TxnOp, WatchOptions, WatchResponse, WatchStream,
+    Client, Compare, CompareOp, EventType, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp,
+    WatchOptions, WatchResponse, WatchStream,
 };
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::entering::grant;
 use super::membership::Membership;
@@ -19,8 +20,9 @@ use super::values::{ALIVE, EMPTY, FLOORS, TURN, WATCHED};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::decide::owner::{Turn, Validity};
-use crate::marks::ledger::etcd::cluster::{Answer, ranges_read};
+use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::leases::keep_alive;
 use crate::marks::ledger::etcd::standby::{LookError, look};
 use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
 
@@ -37,7 +39,6 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
         order: member.cluster.order().collect(),
         streams: None,
         next_listing: Instant::now(),
-        next_beat: Instant::now(),
     };
     loop {
         match watch.while_looking(heartbeat.step()).await {
@@ -66,12 +67,14 @@ struct Heartbeat<'m> {
     lease: Lease,
     /// The first member of etcd is the one in use.
     order: Vec<usize>,
-    streams: Option<(WatchStream, LeaseKeeper, LeaseKeepAliveStream)>,
+    streams: Option<(WatchStream, Beats<'m>)>,
     next_listing: Instant,
-    next_beat: Instant,
 }
 
-impl Heartbeat<'_> {
+/// Renews the lease until that fails. It runs beside the watch, so that a slow renewal delays no news.
+type Beats<'m> = Pin<Box<dyn Future<Output = Failure> + 'm>>;
+
+impl<'m> Heartbeat<'m> {
     /// Does what is due next. After a listing, it gives the moment before that was sent.
     async fn step(&mut self) -> Result<Option<Moment>, Missed> {
         if self.next_listing <= Instant::now() {
@@ -81,13 +84,13 @@ impl Heartbeat<'_> {
             self.replace_lease().await.map_err(Missed::Failure)?;
             return Ok(None);
         }
-        let Some((news, ..)) = &mut self.streams else {
+        let Some((news, beats)) = &mut self.streams else {
             self.connect().await.map_err(Missed::Failure)?;
             return Ok(None);
         };
         tokio::select! {
             biased;
-            () = sleep_until(self.next_beat) => self.beat().await.map_err(Missed::Failure)?,
+            failure = beats => return Err(Missed::Failure(failure)),
             () = sleep_until(self.next_listing) => {}
             news = news.message() => match news {
                 Ok(Some(news)) if !news.canceled() => self.hear(&news)?,
@@ -100,34 +103,29 @@ impl Heartbeat<'_> {
 
     async fn list(&mut self) -> Result<Moment, Missed> {
         let (member, cluster, keys) = (self.member, &self.member.cluster, &self.member.cluster.keys);
-        let reading = Txn::new().and_then([
-            TxnOp::get(keys.of_gate(TURN, member.id), None),
-            TxnOp::get(keys.floors(), Some(GetOptions::new().with_keys_only())),
-            TxnOp::get(keys.at(WATCHED), Some(GetOptions::new().with_prefix())),
-        ]);
-        let read = async |client: Client| {
-            let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
-            client.txn(reading.clone()).await
-        };
         let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
         cluster
             .catch_up_at(self.order[0], deadline)
             .await
             .map_err(Missed::Failure)?;
-        let answer = cluster.ask_at(self.order[0], deadline, read).await;
-        let answer = answer.map_err(Missed::Failure)?;
+        let answer = self
+            .read(keys.at(WATCHED), GetOptions::new().with_prefix())
+            .await?;
+        // These come second, because the watch skips all that is older than the first read.
+        let (turn, floors) = tokio::try_join!(
+            self.read(keys.of_gate(TURN, member.id), GetOptions::new()),
+            self.read(keys.floors(), GetOptions::new().with_keys_only())
+        )?;
         cluster.answered(self.order[0]);
-        let mut found = ranges_read(&answer);
-        let mut next = || found.next().unwrap_or_default();
-        if next().is_empty() {
+        if turn.kvs().is_empty() {
             return Err(Missed::Over(RETIRED.to_owned()));
         }
         member
             .floors_listed
-            .set(next().first().map_or(0, KeyValue::mod_revision));
+            .set(floors.kvs().first().map_or(0, KeyValue::mod_revision));
         let revision = answer.origin().map_err(Missed::Failure)?.revision;
         let is_first = member.roster.borrow().listed_at == 0;
-        let listed = member.roster.borrow_mut().list(keys, &next(), revision);
+        let listed = member.roster.borrow_mut().list(keys, answer.kvs(), revision);
         listed.map_err(|error| Missed::Over(error.to_string()))?;
         member
             .has_to_reconsider
@@ -137,43 +135,47 @@ impl Heartbeat<'_> {
         Ok(sent_at)
     }
 
+    /// A plain read, because some versions of etcd refuse all transactions while the database is full.
+    async fn read(&self, key: String, options: GetOptions) -> Result<GetResponse, Missed> {
+        let cluster = &self.member.cluster;
+        let read = async |client: Client| {
+            let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
+            client.get(key.clone(), Some(options.clone())).await
+        };
+        let asking = cluster.ask_at(self.order[0], cluster.settings.renewal_deadline(), read);
+        Box::pin(asking).await.map_err(Missed::Failure)
+    }
+
     /// Watches from the latest listing on, and renews the lease.
     async fn connect(&mut self) -> Result<(), Failure> {
-        let (cluster, lease) = (&self.member.cluster, self.lease.id);
+        let cluster = &self.member.cluster;
         let from = self.member.roster.borrow().listed_at + 1;
-        let open = async |mut client: Client| {
-            let (keeper, answers) = client.lease_keep_alive(lease).await?;
+        let open = async |client: Client| {
             let options = WatchOptions::new().with_prefix().with_start_revision(from);
             let mut watcher = client.watch_client().max_decoding_message_size(ANSWER_BYTES_MAX);
-            Ok((
-                watcher.watch(cluster.keys.at(WATCHED), Some(options)).await?,
-                keeper,
-                answers,
-            ))
+            watcher.watch(cluster.keys.at(WATCHED), Some(options)).await
         };
-        self.streams = Some(cluster.on(self.order[0], self.deadline(), open).await?);
-        self.next_beat = Instant::now() + self.lease.ttl / BEATS;
+        // The lease must not depend on a watch that fails at once.
+        keep_alive(cluster, self.order[0], self.lease.id, self.deadline()).await?;
+        self.streams = Some((
+            cluster.on(self.order[0], self.deadline(), open).await?,
+            self.beats(),
+        ));
         Ok(())
     }
 
-    async fn beat(&mut self) -> Result<(), Failure> {
-        let deadline = self.deadline();
-        let Some((_, keeper, answers)) = &mut self.streams else {
-            return Ok(());
-        };
-        self.next_beat = Instant::now() + self.lease.ttl / BEATS;
-        let answer = timeout(deadline, async {
-            keeper.keep_alive().await?;
-            answers.message().await
-        });
-        match answer.await {
-            Ok(Ok(Some(answer))) if answer.ttl() > 0 => Ok(()),
-            Ok(Ok(Some(_))) => Err(Failure::LeaseGone),
-            Ok(Err(error)) => Err(Failure::of(&error)),
-            Ok(Ok(None)) | Err(_) => Err(Failure::Unreachable(
-                "a sign of life had no answer in time".to_owned(),
-            )),
-        }
+    fn beats(&self) -> Beats<'m> {
+        let (member, at, lease, deadline) = (self.member, self.order[0], self.lease, self.deadline());
+        let mut sent_at = Instant::now();
+        Box::pin(async move {
+            loop {
+                sleep_until(sent_at + lease.ttl / BEATS).await;
+                sent_at = Instant::now();
+                if let Err(failure) = keep_alive(&member.cluster, at, lease.id, deadline).await {
+                    return failure;
+                }
+            }
+        })
     }
 
     fn hear(&mut self, news: &WatchResponse) -> Result<(), Missed> {
