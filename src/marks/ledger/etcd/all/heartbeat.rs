@@ -108,11 +108,8 @@ impl<'m> Heartbeat<'m> {
             .catch_up_at(self.order[0], deadline)
             .await
             .map_err(Missed::Failure)?;
-        let answer = self
-            .read(keys.at(WATCHED), GetOptions::new().with_prefix())
-            .await?;
-        // These come second, because the watch skips all that is older than the first read.
-        let (turn, floors) = tokio::try_join!(
+        let (answer, turn, floors) = tokio::try_join!(
+            self.read(keys.at(WATCHED), GetOptions::new().with_prefix()),
             self.read(keys.of_gate(TURN, member.id), GetOptions::new()),
             self.read(keys.floors(), GetOptions::new().with_keys_only())
         )?;
@@ -120,9 +117,13 @@ impl<'m> Heartbeat<'m> {
         if turn.kvs().is_empty() {
             return Err(Missed::Over(RETIRED.to_owned()));
         }
-        member
-            .floors_listed
-            .set(floors.kvs().first().map_or(0, KeyValue::mod_revision));
+        // The floors may have been read before a reset that is listed, and which the watch therefore skips.
+        let reset = answer
+            .kvs()
+            .iter()
+            .filter(|kv| keys.inside(FLOORS, kv.key()).is_some());
+        let written = reset.chain(floors.kvs()).map(KeyValue::mod_revision);
+        member.floors_listed.set(written.max().unwrap_or(0));
         let revision = answer.origin().map_err(Missed::Failure)?.revision;
         let is_first = member.roster.borrow().listed_at == 0;
         let listed = member.roster.borrow_mut().list(keys, answer.kvs(), revision);
