@@ -7,11 +7,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{env, thread};
 
 use crate::configs::PASSWORD;
-use crate::options::{Candidate, candidates, is_selected};
+use crate::options::{Candidate, candidates, is_selected, number};
 use crate::process::free_port;
 use crate::proxy::{Proxy, Setup};
 use crate::redis;
@@ -55,12 +55,6 @@ pub fn measure(table: &mut Table) {
     add("disk after all ÷ after a tenth", |run| {
         run.disk_mb[1] / run.disk_mb[0]
     });
-}
-
-fn number(variable: &str, default: usize) -> usize {
-    env::var(variable).map_or(default, |text| {
-        text.parse().unwrap_or_else(|_| panic!("{variable} is a number"))
-    })
 }
 
 fn run(build: &Candidate, total: usize, rate: usize) -> Run {

@@ -68,23 +68,42 @@ fn build(text: &str) -> Candidate {
     }
 }
 
+/// The cases that the word `cost` stands for.
+const COST: [&str; 7] = [
+    "h1-put-1k-c32",
+    "h2-put-1k",
+    "h2-tls-put-1k",
+    "redis-p1-set",
+    "redis-p16-set",
+    "postgres-small-1",
+    "postgres-small-8",
+];
+
 pub fn is_selected(case: &str) -> bool {
-    let mut words = env::args()
-        .skip(1)
-        .filter(|word| !word.starts_with('-'))
-        .peekable();
-    words.peek().is_none() || words.any(|word| case.contains(&word))
+    words().next().is_none()
+        || words().any(|word| case.contains(&word))
+        || (has_word("cost") && COST.contains(&case))
+}
+
+pub fn has_word(wanted: &str) -> bool {
+    words().any(|word| word == wanted)
+}
+
+fn words() -> impl Iterator<Item = String> {
+    env::args().skip(1).filter(|word| !word.starts_with('-'))
 }
 
 pub fn turns() -> usize {
-    env::var("FENCEGATE_TURNS")
-        .map_or(3, |turns| turns.parse().expect("FENCEGATE_TURNS is a number"))
-        .max(1)
+    number("FENCEGATE_TURNS", 3).max(1)
 }
 
 pub fn marks() -> usize {
-    env::var("FENCEGATE_MARKS").map_or(1_000_000, |marks| {
-        marks.parse().expect("FENCEGATE_MARKS is a number")
+    number("FENCEGATE_MARKS", 1_000_000)
+}
+
+pub fn number(variable: &str, default: usize) -> usize {
+    env::var(variable).map_or(default, |text| {
+        text.parse().unwrap_or_else(|_| panic!("{variable} is a number"))
     })
 }
 

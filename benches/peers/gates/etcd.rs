@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use etcd_client::{Client, Txn, TxnOp};
+use etcd_client::{Client, GetOptions, GetResponse, Txn, TxnOp};
 use tempfile::TempDir;
 
 use super::RUNTIME;
@@ -12,7 +12,7 @@ use crate::process::{Process, free_port, wait_until};
 
 pub struct Etcd {
     port: u16,
-    _process: Process,
+    pub process: Process,
     _folder: TempDir,
 }
 
@@ -29,20 +29,29 @@ const OPERATIONS_MAX: usize = 128;
 
 impl Etcd {
     pub fn start() -> Etcd {
+        Etcd::start_with(&[])
+    }
+
+    pub fn start_with(more_options: &[&str]) -> Etcd {
         let (port, peer, folder) = (free_port(), free_port(), tempfile::tempdir_in(cache()).unwrap());
         let [client, peer] = [port, peer].map(|port| format!("http://127.0.0.1:{port}"));
+        // A lone member waits for the election timeout at its start.
         let options = format!(
             "--name m --data-dir data --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster m={peer}"
+             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster m={peer} \
+             --heartbeat-interval 20 --election-timeout 100"
         );
         let mut command = Command::new("etcd");
-        command.args(options.split(' ')).current_dir(&folder);
+        command
+            .args(options.split(' '))
+            .args(more_options)
+            .current_dir(&folder);
         command.env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH);
         let process = Process::listening(&mut command, port);
         wait_until("etcd", || get(port, "/health").is_ok());
         Etcd {
             port,
-            _process: process,
+            process,
             _folder: folder,
         }
     }
@@ -54,12 +63,31 @@ impl Etcd {
     /// The sums since the start. Reading them changes none.
     pub fn counts(&self) -> Counts {
         let metrics = get(self.port, "/metrics").unwrap();
-        COUNTERS.map(|(_, metric)| {
-            let lines = metrics.lines().filter(|line| line.starts_with(metric));
-            let values = lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
-            values
-                .reduce(|sum, value| sum + value)
-                .unwrap_or_else(|| panic!("etcd has no metric {metric}"))
+        COUNTERS.map(|(_, metric)| sum_of(&metrics, metric))
+    }
+
+    /// The bytes of the keys and their history. They count against the quota.
+    pub fn bytes(&self) -> f64 {
+        sum_of(
+            &get(self.port, "/metrics").unwrap(),
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+        )
+    }
+
+    pub fn revision(&self) -> f64 {
+        self.count("nothing").header().unwrap().revision() as f64
+    }
+
+    /// The number of keys that start with `prefix`.
+    pub fn keys(&self, prefix: &str) -> f64 {
+        self.count(prefix).count() as f64
+    }
+
+    fn count(&self, prefix: &str) -> GetResponse {
+        RUNTIME.block_on(async {
+            let mut client = Client::connect([self.url()], None).await.unwrap();
+            let options = GetOptions::new().with_prefix().with_count_only();
+            client.get(prefix, Some(options)).await.unwrap()
         })
     }
 
@@ -76,4 +104,14 @@ impl Etcd {
             }
         });
     }
+}
+
+/// The sum of a metric over its labels, from a page in Prometheus's format.
+pub fn sum_of(metrics: &str, name: &str) -> f64 {
+    let rests = metrics.lines().filter_map(|line| line.strip_prefix(name));
+    rests
+        .filter(|rest| rest.starts_with([' ', '{']))
+        .map(|rest| rest.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+        .reduce(|sum, value| sum + value)
+        .unwrap_or_else(|| panic!("there is no metric {name}"))
 }

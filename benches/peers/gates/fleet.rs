@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use super::etcd::Etcd;
+use super::etcd::{Etcd, sum_of};
 use super::holder::{Holder, get};
 use super::is_trial;
 use super::stores::{Protocol, Store};
@@ -46,8 +46,9 @@ pub struct Plan<'a> {
     pub etcd: &'a Etcd,
     pub prefix: String,
     pub store: Store,
-    /// Whether the gates run the build named `before`. Without such a build, they run the same as the others.
-    pub is_before: bool,
+    /// The protocol and the rules.
+    pub listener: String,
+    pub program: PathBuf,
     pub cores: String,
 }
 
@@ -61,7 +62,8 @@ impl<'a> Plan<'a> {
             etcd,
             prefix: format!("/{number}-{}-{:?}/", mode.name(), store.protocol),
             store,
-            is_before: false,
+            listener: store.protocol.listener(),
+            program: program(false),
             cores: cores::all(),
         }
     }
@@ -83,7 +85,7 @@ impl<'a> Plan<'a> {
         fs::write(folder.path().join("config.yaml"), self.config(port, admin)).unwrap();
         fs::write(folder.path().join("password"), PASSWORD).unwrap();
         let site = Site {
-            program: self.program(),
+            program: fs::canonicalize(&self.program).expect("each build in FENCEGATE_BINARIES exists"),
             cores: self.cores.clone(),
             log: LOGS.join(format!("{}-{number}.log", self.prefix.trim_matches('/'))),
             folder,
@@ -95,13 +97,6 @@ impl<'a> Plan<'a> {
             process: site.run(),
             site,
         }
-    }
-
-    fn program(&self) -> PathBuf {
-        let builds = candidates(&[]);
-        let named = |is_before| builds.iter().find(|build| (build.name == "before") == is_before);
-        let build = named(self.is_before).unwrap_or(&builds[0]);
-        fs::canonicalize(&build.program).expect("each build in FENCEGATE_BINARIES exists")
     }
 
     fn config(&self, port: u16, admin: u16) -> String {
@@ -127,9 +122,16 @@ listeners:
     {}
 ",
             self.store.upstream(),
-            self.store.protocol.listener(),
+            self.listener,
         )
     }
+}
+
+/// The build named `before`, or the first one with another name. Without such a build, it is the first one.
+pub fn program(is_before: bool) -> PathBuf {
+    let builds = candidates(&[]);
+    let build = builds.iter().find(|build| (build.name == "before") == is_before);
+    build.unwrap_or(&builds[0]).program.clone()
 }
 
 pub struct Gate {
@@ -144,6 +146,14 @@ impl Gate {
     /// A client that knows only this gate.
     pub fn holder(&self, resource: &str, token: usize) -> Holder {
         Holder::new(self.protocol, vec![self.port], resource, token)
+    }
+
+    pub fn metric(&self, name: &str) -> f64 {
+        sum_of(&get(self.admin, "/metrics").unwrap(), name)
+    }
+
+    pub fn megabytes(&self) -> f64 {
+        self.process.resident_kib() * 1024.0 / 1e6
     }
 
     /// Waits until the process has ended, and starts it again with the same addresses and the same folder.

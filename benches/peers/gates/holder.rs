@@ -175,7 +175,7 @@ fn patiently<T, E: Error + 'static>(work: impl Future<Output = Result<T, E>>) ->
     Ok(RUNTIME.block_on(async { tokio::time::timeout(patience(), work).await })??)
 }
 
-fn open(port: u16) -> io::Result<BufReader<TcpStream>> {
+pub fn open(port: u16) -> io::Result<BufReader<TcpStream>> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(patience()))?;

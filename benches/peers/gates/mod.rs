@@ -9,6 +9,7 @@ mod failures;
 mod fleet;
 mod holder;
 mod operations;
+mod orders;
 mod raises;
 mod requests;
 mod sheet;
@@ -28,7 +29,7 @@ use sheet::{Sheet, attempt};
 /// The names of a group's cases, and the function that measures the selected ones.
 type Group = (&'static [&'static str], fn(&mut Sheet));
 
-const GROUPS: [Group; 7] = [
+const GROUPS: [Group; 15] = [
     (&["gates-round-robin"], balancing::round_robin),
     (&[failures::KILL, failures::LOST], failures::measure),
     (&["gates-rolling"], balancing::rolling_restart),
@@ -36,6 +37,14 @@ const GROUPS: [Group; 7] = [
     (&["gates-request"], requests::measure),
     (&["gates-raise"], raises::measure),
     (&["gates-operations"], operations::measure),
+    (&["orders-postgres"], orders::transactions::postgres),
+    (&["orders-redis"], orders::transactions::redis),
+    (&["orders-history"], orders::transactions::history),
+    (&["orders-handover"], orders::pipelines::handover),
+    (&["orders-revisions"], orders::pipelines::revisions),
+    (&["orders-saturated"], orders::growth::saturated),
+    (&["orders-memory"], orders::growth::memory),
+    (&["steady"], orders::growth::steady),
 ];
 
 /// Prints a table after each selected group. False if none is selected.

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::etcd::Etcd;
-use super::fleet::{Gate, Mode, Plan, UNTIL_LEFT};
+use super::fleet::{Gate, Mode, Plan, UNTIL_LEFT, program};
 use super::holder::Holder;
 use super::sheet::{Outcome, Sheet, alternate, attempt, ratio};
 use super::sized;
@@ -47,7 +47,7 @@ pub fn measure(sheet: &mut Sheet) {
     let mut fleets: [_; FLEETS.len()] = std::array::from_fn(|at| {
         let (_, mode, gates, base) = FLEETS[at];
         let plan = Plan {
-            is_before: at == base,
+            program: program(at == base),
             cores: cores::last(1),
             ..Plan::new(mode, &etcd, store)
         };

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use super::etcd::Etcd;
-use super::fleet::{Gate, Mode, Plan};
+use super::fleet::{Gate, Mode, Plan, program};
 use super::holder::{open_redis, read_line};
 use super::sheet::{Outcome, Sheet, alternate, attempt, ratio};
 use super::sized;
@@ -51,7 +51,7 @@ pub fn measure(sheet: &mut Sheet) {
 fn turn(sheet: &mut Sheet, etcds: &[Etcd; 2], store: Store) {
     let mut loads = SUBJECTS.map(|(mode, is_before)| {
         let plan = Plan {
-            is_before,
+            program: program(is_before),
             cores: cores::last(1),
             ..Plan::new(mode, &etcds[usize::from(mode != Mode::All)], store)
         };

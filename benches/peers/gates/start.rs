@@ -9,7 +9,7 @@ use super::sized;
 use super::stores::Store;
 use crate::options::{marks, turns};
 
-const MARK: &str = r#"{"format":1,"token":"34","token_format":"integer","raised_at_ms":1}"#;
+pub const MARK: &str = r#"{"format":1,"token":"34","token_format":"integer","raised_at_ms":1}"#;
 
 /// The first start with `active: all` also converts the prefix.
 pub fn measure(sheet: &mut Sheet) {
@@ -48,7 +48,7 @@ fn start(plan: &Plan<'_>, resource: &str) -> [f64; 3] {
     let written = started.elapsed().as_secs_f64();
     // No write has touched this resource, so only the stored mark can refuse the token.
     gate.holder(&self::resource(0), 34).check_fence().unwrap();
-    let megabytes = gate.process.resident_kib() * 1024.0 / 1e6;
+    let megabytes = gate.megabytes();
     gate.process.stop();
     [ready, written, megabytes]
 }
