@@ -97,14 +97,26 @@ impl Client {
         outcome
     }
 
-    /// Sends the transaction in one piece, as redis-py does. A deletion is a write that leaves Redis empty.
+    /// Changes the orders in one pipeline without a transaction. The rule needs `scope: session`.
+    pub fn write_in_session(&mut self, orders: Range<usize>) {
+        self.ask_redis(&deletions(orders.clone()), orders.len()).unwrap();
+    }
+
+    pub fn present_new_token(&mut self) {
+        self.ask_redis(&fence(NEXT_TOKEN.fetch_add(1, Ordering::Relaxed)), 1)
+            .unwrap();
+    }
+
+    /// Sends the transaction in one piece, as redis-py does.
     fn transact_in_redis(&mut self, orders: Range<usize>, token: usize) -> Outcome<()> {
-        let (digits, mut replies) = (token.ilog10() + 1, orders.len() + 3);
-        let mut request = format!("*1\r\n$5\r\nMULTI\r\n*2\r\n$5\r\nFENCE\r\n${digits}\r\n{token}\r\n");
-        for order in orders {
-            request += &format!("*2\r\n$3\r\nDEL\r\n$20\r\nkey:order/{order:010}\r\n");
-        }
-        request += "*1\r\n$4\r\nEXEC\r\n";
+        let (fence, writes) = (fence(token), deletions(orders.clone()));
+        self.ask_redis(
+            &format!("*1\r\n$5\r\nMULTI\r\n{fence}{writes}*1\r\n$4\r\nEXEC\r\n"),
+            orders.len() + 3,
+        )
+    }
+
+    fn ask_redis(&mut self, request: &str, mut replies: usize) -> Outcome<()> {
         self.stream.get_mut().write_all(request.as_bytes()).unwrap();
         let (mut line, mut outcome) = (String::new(), Ok(()));
         while replies > 0 {
@@ -120,4 +132,14 @@ impl Client {
         }
         outcome
     }
+}
+
+fn fence(token: usize) -> String {
+    format!("*2\r\n$5\r\nFENCE\r\n${}\r\n{token}\r\n", token.ilog10() + 1)
+}
+
+/// A deletion is a write that leaves Redis empty.
+fn deletions(orders: Range<usize>) -> String {
+    let delete = |order| format!("*2\r\n$3\r\nDEL\r\n$20\r\nkey:order/{order:010}\r\n");
+    orders.map(delete).collect()
 }

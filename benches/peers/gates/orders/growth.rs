@@ -125,7 +125,13 @@ pub fn steady(sheet: &mut Sheet) {
         let run = attempt(|| {
             let etcd = Etcd::start_with(&[&retention]);
             peaks_of_tenths(
-                &Fleet::start_on(etcd, &build, THREE_GATES, store, forget_after()),
+                &Fleet::start_on(
+                    etcd,
+                    &build,
+                    THREE_GATES,
+                    store,
+                    listener(store.protocol, forget_after()),
+                ),
                 &load,
             )
         });

@@ -36,7 +36,13 @@ struct Fleet {
 
 impl Fleet {
     fn start(build: &Candidate, shape: Shape, store: Store, forget_after: Duration) -> Fleet {
-        Fleet::start_on(Etcd::start(), build, shape, store, forget_after)
+        Fleet::start_on(
+            Etcd::start(),
+            build,
+            shape,
+            store,
+            listener(store.protocol, forget_after),
+        )
     }
 
     fn start_on(
@@ -44,11 +50,11 @@ impl Fleet {
         build: &Candidate,
         (mode, gates): Shape,
         store: Store,
-        forget_after: Duration,
+        listener: String,
     ) -> Fleet {
         let plan = Plan {
             program: build.program.clone(),
-            listener: listener(store.protocol, forget_after),
+            listener,
             ..Plan::new(mode, &etcd, store)
         };
         Fleet {
