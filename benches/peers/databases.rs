@@ -29,9 +29,9 @@ type Case = (&'static str, usize, usize, &'static str);
 
 /// Each large result has 10 MB.
 const POSTGRES_CASES: [Case; 5] = [
-    ("postgres-small-1", 1, 1500, "SELECT 1"),
-    ("postgres-small-8", 8, 600, "SELECT 1"),
-    ("postgres-prepared-8", 8, 600, "SELECT 1"),
+    ("postgres-small-1", 1, 5000, "SELECT 1"),
+    ("postgres-small-8", 8, 2000, "SELECT 1"),
+    ("postgres-prepared-8", 8, 2000, "SELECT 1"),
     (
         "postgres-large-short-rows",
         1,
@@ -92,8 +92,8 @@ pub fn measure(table: &mut Table) {
 type Clients = fn(&Proxy, Case, u32, &Path) -> Vec<Command>;
 
 fn compare(table: &mut Table, cases: &[Case], proxies: &[Proxy], commands: Clients) {
-    let script = NamedTempFile::new().unwrap();
     let run = |proxy: &Proxy, case| {
+        let script = NamedTempFile::new().unwrap();
         thread::scope(|scope| {
             for mut command in commands(proxy, case, 34, script.path()) {
                 scope.spawn(move || output(command.stdout(Stdio::null())));
@@ -106,14 +106,19 @@ fn compare(table: &mut Table, cases: &[Case], proxies: &[Proxy], commands: Clien
             let warm_up = (name, clients, 1, "SELECT 1");
             run(proxy, warm_up);
             if proxy.candidate.fences() {
+                let script = NamedTempFile::new().unwrap();
                 let (_, stale) = attempt(&mut commands(proxy, warm_up, 33, script.path())[0]);
                 assert!(stale.contains("stale-token"), "{stale}");
             }
         }
-        table.compare(name, "query", proxies, |proxy| {
+        let work = |proxy: &Proxy| {
             run(proxy, case);
             clients * queries
-        });
+        };
+        match name.contains("large") {
+            true => table.compare(name, "query", proxies, work),
+            false => table.compare_in_slices(name, "query", proxies, work),
+        }
     }
 }
 
@@ -201,14 +206,18 @@ pub fn server_folder() -> TempDir {
     folder
 }
 
-/// A command that doesn't run as root, because the databases refuse that.
 fn server_command(program: impl AsRef<Path>, options: &str, folder: &Path) -> Command {
     let mut command = Command::new(program.as_ref());
     command.args(options.split(' ')).current_dir(folder);
+    not_as_root(&mut command);
+    command
+}
+
+/// The databases and pgbouncer refuse to run as root.
+pub fn not_as_root(command: &mut Command) {
     if is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
-    command
 }
 
 const NOBODY: u32 = 65534;

@@ -5,18 +5,22 @@
 //! the backend run on the other cores. Most cases measure the processor time of the proxy's process, with its
 //! time in the kernel. Each fence must refuse a stale token, or the bench stops.
 //!
-//! For Redis and for small HTTP requests, the proxies also alternate within a turn, every 50 ms. That removes
+//! For Redis, small queries and small HTTP requests, the proxies also alternate within a turn, every 50 ms. That removes
 //! most of the noise. It adds some cost to each proxy, so these ratios may be a little too close to 1.
 //!
 //! - Words after `--` select the cases whose names contain them, for example `h2` or `put-1m`.
+//! - The word `cost` selects small requests for HTTP, Redis and PostgreSQL, with haproxy, pgbouncer and 7 turns.
+//! - The word `instructions` runs these cases once under valgrind, or those of them that further words select.
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
 //! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
 //! - `FENCEGATE_MARKS` is the number of marks in the cases `list` and `gates-start`. The default is a million.
 //! - `FENCEGATE_TRIAL=1` gives the cases `gates-` short waits and little load. That shows only that they work.
+//! - The README has the variables of the cases `orders-` and `steady`.
 
 mod configs;
 mod cores;
+mod counts;
 mod databases;
 mod forgetting;
 mod gates;

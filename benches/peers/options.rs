@@ -28,7 +28,9 @@ impl Candidate {
 
 /// The selected ones of these peers, and then all builds of fencegate.
 pub fn candidates(peers: &[&str]) -> Vec<Candidate> {
-    let selected = env::var("FENCEGATE_PEERS").unwrap_or_else(|_| peers.join(","));
+    let is_cost = has_word("cost") || has_word("instructions");
+    let default = if is_cost { &COST_PEERS } else { peers };
+    let selected = env::var("FENCEGATE_PEERS").unwrap_or_else(|_| default.join(","));
     let builds = env::var("FENCEGATE_BINARIES")
         .unwrap_or_else(|_| format!("fencegate={}", env!("CARGO_BIN_EXE_fencegate")));
     selected
@@ -68,7 +70,7 @@ fn build(text: &str) -> Candidate {
     }
 }
 
-/// The cases that the word `cost` stands for.
+/// The cases that the words `cost` and `instructions` stand for.
 const COST: [&str; 7] = [
     "h1-put-1k-c32",
     "h2-put-1k",
@@ -79,10 +81,16 @@ const COST: [&str; 7] = [
     "postgres-small-8",
 ];
 
+const COST_PEERS: [&str; 2] = ["haproxy", "pgbouncer"];
+
 pub fn is_selected(case: &str) -> bool {
-    words().next().is_none()
-        || words().any(|word| case.contains(&word))
-        || (has_word("cost") && COST.contains(&case))
+    let is_named = words().any(|word| case.contains(&word));
+    if has_word("instructions") {
+        return COST.contains(&case) && (is_named || has_word("cost") || words().count() == 1);
+    }
+    // This case is long, so it only runs by name.
+    let is_default = words().next().is_none() && case != "steady";
+    is_named || is_default || (has_word("cost") && COST.contains(&case))
 }
 
 pub fn has_word(wanted: &str) -> bool {
@@ -94,7 +102,12 @@ fn words() -> impl Iterator<Item = String> {
 }
 
 pub fn turns() -> usize {
-    number("FENCEGATE_TURNS", 3).max(1)
+    let default = match (has_word("instructions"), has_word("cost")) {
+        (true, _) => 1,
+        (false, true) => 7,
+        (false, false) => 3,
+    };
+    number("FENCEGATE_TURNS", default).max(1)
 }
 
 pub fn marks() -> usize {

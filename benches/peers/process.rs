@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// A process that is killed on drop.
 pub struct Process {
-    id: u32,
+    pub id: u32,
     child: Mutex<Child>,
 }
 

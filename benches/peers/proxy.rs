@@ -5,16 +5,17 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use crate::databases::{not_as_root, server_folder};
 use crate::options::{Candidate, Product, cache, candidates};
-use crate::process::{Process, free_port, is_root};
-use crate::{configs, cores};
+use crate::process::{Process, free_port};
+use crate::{configs, cores, counts};
 
 /// A running proxy.
 pub struct Proxy {
     pub candidate: Candidate,
     pub port: u16,
     pub process: Process,
-    folder: TempDir,
+    pub folder: TempDir,
 }
 
 impl Proxy {
@@ -72,7 +73,11 @@ impl<'a> Setup<'a> {
 
     pub fn start(self, candidate: &Candidate) -> Proxy {
         // Not the system's temporary folder, because that may be in memory, where fdatasync costs nothing.
-        let (port, folder) = (free_port(), tempfile::tempdir_in(cache()).unwrap());
+        let folder = match candidate.product {
+            Product::Pgbouncer => server_folder(),
+            _ => tempfile::tempdir_in(cache()).unwrap(),
+        };
+        let port = free_port();
         let (options, text) = match candidate.product {
             Product::Fencegate => ("serve -c", configs::fencegate(self, port, folder.path())),
             Product::Haproxy => ("-db -f", configs::haproxy(self, port, candidate)),
@@ -84,13 +89,18 @@ impl<'a> Setup<'a> {
                 "--concurrency 1 --disable-hot-restart -l error -c",
                 configs::envoy(self, port, candidate),
             ),
-            // pgbouncer refuses to run as root.
-            Product::Pgbouncer if is_root() => ("-u nobody", configs::pgbouncer(self, port)),
             Product::Pgbouncer => ("", configs::pgbouncer(self, port)),
         };
         let config = folder.path().join(CONFIG);
         fs::write(&config, text).unwrap();
-        let mut command = cores::command(&cores::last(self.cores), &candidate.program);
+        let cores = cores::last(self.cores);
+        let mut command = match counts::is_under_valgrind() {
+            true => counts::valgrind(&cores, &candidate.program, folder.path()),
+            false => cores::command(&cores, &candidate.program),
+        };
+        if candidate.product == Product::Pgbouncer {
+            not_as_root(&mut command);
+        }
         let process = Process::listening(command.args(options.split_whitespace()).arg(config), port);
         Proxy {
             candidate: candidate.clone(),

@@ -4,10 +4,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use crate::cores;
 use crate::options::{Candidate, Product, turns};
 use crate::process::output;
 use crate::proxy::Proxy;
+use crate::{cores, counts};
 
 #[derive(Default)]
 pub struct Table {
@@ -34,7 +34,7 @@ impl Table {
     }
 
     /// As [`Table::compare`], but with much less noise: see [`in_slices`]. A stopped proxy must not block the
-    /// backend.
+    /// backend. Another row has the system calls. Under valgrind, the only row has the instructions.
     pub fn compare_in_slices(
         &mut self,
         case: &str,
@@ -42,6 +42,17 @@ impl Table {
         proxies: &[Proxy],
         work: impl Fn(&Proxy) -> usize + Sync,
     ) {
+        let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
+        if counts::is_under_valgrind() {
+            let counts = in_turns(proxies, |proxy| counts::instructions(proxy, &work));
+            return self.add(
+                case,
+                &format!("instructions a {unit}"),
+                &candidates,
+                &counts,
+                |count| *count,
+            );
+        }
         let turns: Vec<_> = (0..turns())
             .map(|_| in_slices(proxies, |proxy| cost(proxy, &work)))
             .collect();
@@ -52,6 +63,18 @@ impl Table {
             proxies,
             &(0..proxies.len()).map(costs_of).collect::<Vec<_>>(),
         );
+        // In one more turn, so that counting adds nothing to the times.
+        if counts::can_count_system_calls() {
+            let count = |proxy| vec![counts::system_calls(proxy, &work)];
+            let counts: Vec<_> = proxies.iter().map(count).collect();
+            self.add(
+                case,
+                &format!("system calls a {unit}"),
+                &candidates,
+                &counts,
+                |count| *count,
+            );
+        }
     }
 
     fn add_ratios(&mut self, case: &str, unit: &str, proxies: &[Proxy], costs: &[Vec<f64>]) {
@@ -170,6 +193,9 @@ fn cost(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
 }
 
 pub fn cell(values: &[f64]) -> String {
+    if let [value] = values {
+        return number(*value);
+    }
     let [lowest, highest] =
         [f64::min, f64::max].map(|pick| number(values.iter().copied().fold(values[0], pick)));
     format!("{} ({lowest}–{highest})", number(median(values)))

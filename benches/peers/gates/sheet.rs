@@ -3,7 +3,7 @@
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
 
-use crate::table::{cell, number};
+use crate::table::cell;
 
 /// A result, or why there is none.
 pub type Outcome<T = f64> = Result<T, String>;
@@ -41,7 +41,6 @@ impl Sheet {
         let figures: Vec<f64> = entries.clone().flat_map(|entry| entry.outcome.clone()).collect();
         let text = match figures[..] {
             [] => String::new(),
-            [figure] => number(figure),
             _ => cell(&figures),
         };
         match entries.count() - figures.len() {
