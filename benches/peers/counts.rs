@@ -1,11 +1,11 @@
 //! Counts a proxy's system calls with perf, and its instructions with valgrind. Neither needs hardware counters.
 
+use std::fs;
 use std::io::{Read, Write};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::options::has_word;
-use crate::process::{attempt, output};
+use crate::databases::server_folder;
+use crate::process::attempt;
 use crate::proxy::Proxy;
 
 /// Unlike strace, this hardly slows the proxy down. A slower proxy finds more work with each call.
@@ -28,7 +28,7 @@ pub fn system_calls(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
     // perf counts while `cat` runs: from before its echo to the end of its input.
     let mut perf = Command::new("perf")
         .args(PERF)
-        .args(["-p", &proxy.process.id.to_string(), "cat"])
+        .args(["-p", &proxy.process.id().to_string(), "cat"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -44,39 +44,26 @@ pub fn system_calls(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
     calls.unwrap_or_else(|| panic!("perf has counted nothing: {report}")) / units as f64
 }
 
-/// Whether the proxies run under valgrind. Times mean nothing then.
-pub fn is_under_valgrind() -> bool {
-    has_word("instructions")
-}
-
-/// A command that runs the program under valgrind, with valgrind's files in `folder`.
-pub fn valgrind(cores: &str, program: &Path, folder: &Path) -> Command {
-    let mut command = crate::cores::command(cores, Path::new("/usr/bin/valgrind"));
-    command.args([
-        "--tool=callgrind",
-        "--callgrind-out-file=/dev/null",
-        &pipes(folder),
-    ]);
-    command.arg(program);
-    command
-}
-
-/// The instructions outside the kernel for a unit of work.
+/// The instructions outside the kernel for a unit of work. One process does the work once, and another twice. So the
+/// difference has no start, warm-up or shutdown.
 pub fn instructions(proxy: &Proxy, work: impl Fn(&Proxy) -> usize) -> f64 {
-    let so_far = || {
-        let status = output(Command::new("vgdb").args([&pipes(proxy.folder.path()), "status", "internal"]));
-        // `events-THREAD-FRAME` is a part of `events-THREAD`.
-        let events = status.lines().filter_map(|line| line.strip_prefix("events-"));
-        let threads = events.filter(|line| !line.contains('-'));
-        let counts = threads.map(|line| line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap());
-        counts
-            .reduce(|sum, count| sum + count)
-            .unwrap_or_else(|| panic!("valgrind has counted nothing: {status}"))
-    };
-    let (before, units) = (so_far(), work(proxy));
-    (so_far() - before) / units as f64
-}
-
-fn pipes(folder: &Path) -> String {
-    format!("--vgdb-prefix={}/vgdb", folder.display())
+    let [once, twice] = [1, 2].map(|rounds| {
+        // pgbouncer writes the report as another user.
+        let folder = server_folder();
+        let file = folder.path().join("report");
+        let mut valgrind = Command::new("valgrind");
+        valgrind.args([
+            "--tool=cachegrind",
+            "--cache-sim=no",
+            "--trace-children=yes",
+            "--vgdb=no",
+        ]);
+        proxy.restart(valgrind.arg(format!("--cachegrind-out-file={}", file.display())));
+        let units: usize = (0..rounds).map(|_| work(proxy)).sum();
+        proxy.restart(&mut Command::new("env"));
+        let report = fs::read_to_string(file).expect("valgrind writes its report at the end");
+        let total = report.lines().find_map(|line| line.strip_prefix("summary:"));
+        (total.unwrap().trim().parse::<f64>().unwrap(), units as f64)
+    });
+    (twice.0 - once.0) / (twice.1 - once.1)
 }

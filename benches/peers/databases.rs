@@ -206,18 +206,14 @@ pub fn server_folder() -> TempDir {
     folder
 }
 
+/// A command that doesn't run as root, because the databases refuse that.
 fn server_command(program: impl AsRef<Path>, options: &str, folder: &Path) -> Command {
     let mut command = Command::new(program.as_ref());
     command.args(options.split(' ')).current_dir(folder);
-    not_as_root(&mut command);
-    command
-}
-
-/// The databases and pgbouncer refuse to run as root.
-pub fn not_as_root(command: &mut Command) {
     if is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
+    command
 }
 
 const NOBODY: u32 = 65534;

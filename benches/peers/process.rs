@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 
 /// A process that is killed on drop.
 pub struct Process {
-    pub id: u32,
     child: Mutex<Child>,
 }
 
@@ -24,7 +23,6 @@ impl Process {
             .spawn();
         let child = child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
         Process {
-            id: child.id(),
             child: Mutex::new(child),
         }
     }
@@ -50,13 +48,24 @@ impl Process {
         self.wait();
     }
 
+    /// Stops the process, and puts the one from `start` in its place.
+    pub fn restart(&self, start: impl FnOnce() -> Process) {
+        self.signal(libc::SIGTERM);
+        self.wait();
+        std::mem::swap(start().child.get_mut(), &mut self.child.lock());
+    }
+
+    pub fn id(&self) -> u32 {
+        self.child.lock().id()
+    }
+
     pub fn wait(&self) {
         wait_until("the end of a process", || self.has_ended());
     }
 
     pub fn signal(&self, signal: libc::c_int) {
         // SAFETY: the call gets no pointer.
-        unsafe { libc::kill(self.id.cast_signed(), signal) };
+        unsafe { libc::kill(self.id().cast_signed(), signal) };
     }
 
     pub fn has_ended(&self) -> bool {
@@ -65,7 +74,7 @@ impl Process {
 
     /// The resident memory in KiB.
     pub fn resident_kib(&self) -> f64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.id)).expect("the process runs");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).expect("the process runs");
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
@@ -82,7 +91,7 @@ impl Process {
         );
         // SAFETY: each call writes only to the variable that it gets.
         unsafe {
-            assert_eq!(libc::clock_getcpuclockid(self.id.cast_signed(), &mut clock), 0);
+            assert_eq!(libc::clock_getcpuclockid(self.id().cast_signed(), &mut clock), 0);
             assert_eq!(libc::clock_gettime(clock, &mut time), 0);
         }
         time.tv_sec as f64 + time.tv_nsec as f64 / 1e9

@@ -2,23 +2,32 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::databases::{not_as_root, server_folder};
 use crate::options::{Candidate, Product, cache, candidates};
-use crate::process::{Process, free_port};
-use crate::{configs, cores, counts};
+use crate::process::{Process, free_port, is_root};
+use crate::{configs, cores};
 
 /// A running proxy.
 pub struct Proxy {
     pub candidate: Candidate,
     pub port: u16,
     pub process: Process,
-    pub folder: TempDir,
+    folder: TempDir,
+    command: Command,
 }
 
 impl Proxy {
+    /// Starts it again with the same port and the same marks. `runner` is a program that runs it, such as `env`.
+    pub fn restart(&self, runner: &mut Command) {
+        runner
+            .arg(self.command.get_program())
+            .args(self.command.get_args());
+        self.process.restart(|| Process::listening(runner, self.port));
+    }
+
     /// Its configuration file.
     pub fn config(&self) -> PathBuf {
         self.folder.path().join(CONFIG)
@@ -73,11 +82,7 @@ impl<'a> Setup<'a> {
 
     pub fn start(self, candidate: &Candidate) -> Proxy {
         // Not the system's temporary folder, because that may be in memory, where fdatasync costs nothing.
-        let folder = match candidate.product {
-            Product::Pgbouncer => server_folder(),
-            _ => tempfile::tempdir_in(cache()).unwrap(),
-        };
-        let port = free_port();
+        let (port, folder) = (free_port(), tempfile::tempdir_in(cache()).unwrap());
         let (options, text) = match candidate.product {
             Product::Fencegate => ("serve -c", configs::fencegate(self, port, folder.path())),
             Product::Haproxy => ("-db -f", configs::haproxy(self, port, candidate)),
@@ -89,24 +94,20 @@ impl<'a> Setup<'a> {
                 "--concurrency 1 --disable-hot-restart -l error -c",
                 configs::envoy(self, port, candidate),
             ),
+            // pgbouncer refuses to run as root.
+            Product::Pgbouncer if is_root() => ("-u nobody", configs::pgbouncer(self, port)),
             Product::Pgbouncer => ("", configs::pgbouncer(self, port)),
         };
         let config = folder.path().join(CONFIG);
         fs::write(&config, text).unwrap();
-        let cores = cores::last(self.cores);
-        let mut command = match counts::is_under_valgrind() {
-            true => counts::valgrind(&cores, &candidate.program, folder.path()),
-            false => cores::command(&cores, &candidate.program),
-        };
-        if candidate.product == Product::Pgbouncer {
-            not_as_root(&mut command);
-        }
+        let mut command = cores::command(&cores::last(self.cores), &candidate.program);
         let process = Process::listening(command.args(options.split_whitespace()).arg(config), port);
         Proxy {
             candidate: candidate.clone(),
             port,
             process,
             folder,
+            command,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use crate::options::{Candidate, Product, turns};
+use crate::options::{Candidate, Product, has_word, turns};
 use crate::process::output;
 use crate::proxy::Proxy;
 use crate::{cores, counts};
@@ -34,7 +34,7 @@ impl Table {
     }
 
     /// As [`Table::compare`], but with much less noise: see [`in_slices`]. A stopped proxy must not block the
-    /// backend. Another row has the system calls. Under valgrind, the only row has the instructions.
+    /// backend. Another row has the system calls. With the word `instructions`, the only row counts those.
     pub fn compare_in_slices(
         &mut self,
         case: &str,
@@ -43,7 +43,7 @@ impl Table {
         work: impl Fn(&Proxy) -> usize + Sync,
     ) {
         let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
-        if counts::is_under_valgrind() {
+        if has_word("instructions") {
             let counts = in_turns(proxies, |proxy| counts::instructions(proxy, &work));
             return self.add(
                 case,
