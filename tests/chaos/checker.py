@@ -1,13 +1,14 @@
 """Compares the stores' own order of writes with what the holders were told. It knows nothing about the gate."""
 
-from bisect import bisect_left
+import math
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from itertools import accumulate
 
-from records import Effect, Order, Outcome, Request
+from records import Effect, Order, Outcome, Request, Reset, family_of
 
 # The stores round their times to milliseconds.
 ROUNDING = 0.002
@@ -22,6 +23,7 @@ class Kind(Enum):
     SHUT_OUT = "newest holder refused as stale"
     STUCK = "no progress"
     CRASH = "gate failed by itself"
+    UNTESTED = "a long run must have some of these"
     # No violation: the promise holds only for a store that needs less than `settle_after`.
     SLOW_STORE = "late write, but the store took longer than settle_after"
 
@@ -32,15 +34,47 @@ class Finding:
     text: str
 
 
-def check(requests: Mapping[int, Request], orders: Mapping[str, Order], settle_after: float) -> list[Finding]:
+class Marks:
+    """What changes marks besides the holders: forgetting, and resets.
+
+    A resource has at most one reset of its mark, and then none of its floor. Either way it has only one store.
+    """
+
+    def __init__(self, forget_after: float, resets: Iterable[Reset]) -> None:
+        self.forget_after = forget_after
+        self._marks: dict[str, list[Reset]] = defaultdict(list)
+        self._floors: dict[str, list[Reset]] = defaultdict(list)
+        for reset in resets:
+            for name in {reset.target, family_of(reset.target)}:
+                (self._floors if reset.is_floor else self._marks)[name].append(reset)
+
+    def reset(self, resource: str) -> Reset | None:
+        resets = self.resets_in(resource)
+        assert not resets or len(resets) + len(self.floor_resets(resource)) == 1
+        return resets[0] if resets else None
+
+    def resets_in(self, name: str) -> Sequence[Reset]:
+        """The resets of the marks of a resource or a family."""
+        return self._marks.get(name, ())
+
+    def floor_resets(self, resource: str) -> Sequence[Reset]:
+        return self._floors.get(family_of(resource), ())
+
+
+def check(requests: Mapping[int, Request], orders: Mapping[str, Order], settle_after: float, marks: Marks) -> list[Finding]:
     """All findings. The orders must have been read after the last answer."""
-    return [*late_writes(requests, orders, settle_after), *wrong_answers(requests, orders), *shut_out(requests.values())]
+    late = late_writes(requests, orders, settle_after, marks)
+    return [*late, *wrong_answers(requests, orders), *shut_out(requests.values(), marks)]
 
 
-def late_writes(requests: Mapping[int, Request], orders: Mapping[str, Order], settle_after: float) -> Iterator[Finding]:
-    """The writes that took effect after a higher token's write or answered read. Holders may still be at work."""
+def late_writes(
+    requests: Mapping[int, Request], orders: Mapping[str, Order], settle_after: float, marks: Marks
+) -> Iterator[Finding]:
+    """The writes that took effect after a higher token's write, answered read or reset. Holders may still be at work."""
+    first_sent: dict[int, float] = {}
     answered: dict[str, list[Request]] = defaultdict(list)
     for request in requests.values():
+        first_sent[request.token] = min(request.sent, first_sent.get(request.token, math.inf))
         if request.outcome is Outcome.DONE:
             for resource in request.resources:
                 answered[resource].append(request)
@@ -48,15 +82,16 @@ def late_writes(requests: Mapping[int, Request], orders: Mapping[str, Order], se
         for resource, effects in order.writes.items():
             reads = _reads_by_place((read for read in answered[resource] if read.store == store), order)
             elsewhere = _Answers(other for other in answered[resource] if other.store != store)
-            highest = None
+            fence = _Fence(resource, marks, first_sent)
             for place, effect in enumerate(effects):
-                highest = _highest(highest, reads.get(place))
-                write = requests.get(effect.id)
-                newer = _highest(highest, elsewhere.highest_before(effect.at - ROUNDING))
-                if write and newer and write.token < newer.token:
-                    kind = Kind.SLOW_STORE if _time_at_store(effect, order) > settle_after else Kind.LATE
-                    yield Finding(kind, f"{resource}: {write} took effect at {effect.at:.3f}, after {newer}")
-                highest = _highest(highest, write)
+                for read in reads.get(place, ()):
+                    fence.read(read)
+                if write := requests.get(effect.id):
+                    for newer in (fence.write(write, effect.at), elsewhere.highest_before(effect.at - ROUNDING)):
+                        if newer and write.token < newer.token:
+                            kind = Kind.SLOW_STORE if _time_at_store(effect, order) > settle_after else Kind.LATE
+                            yield Finding(kind, f"{resource}: {write} took effect at {effect.at:.3f}, after {newer}")
+                            break
 
 
 def wrong_answers(requests: Mapping[int, Request], orders: Mapping[str, Order]) -> Iterator[Finding]:
@@ -80,17 +115,97 @@ def wrong_answers(requests: Mapping[int, Request], orders: Mapping[str, Order]) 
         yield Finding(Kind.FOREIGN, f"{resource}: write {number} at {store}")
 
 
-def shut_out(requests: Iterable[Request]) -> Iterator[Finding]:
-    """The requests that were called stale before any higher token was sent."""
-    events = [(request.sent, False, request) for request in requests]
-    events += [(request.ended, True, request) for _, _, request in events if request.outcome is Outcome.STALE]
-    highest: dict[str, int] = defaultdict(int)
-    for _, is_refusal, request in sorted(events, key=lambda event: event[:2]):
-        if not is_refusal:
-            for resource in request.resources:
-                highest[resource] = max(highest[resource], request.token)
-        elif all(highest[resource] <= request.token for resource in request.resources):
-            yield Finding(Kind.SHUT_OUT, f"{request}: {request.detail}")
+def shut_out(requests: Iterable[Request], marks: Marks) -> Iterator[Finding]:
+    """The requests that were called stale although neither a mark nor a floor can have been higher."""
+    # For each resource and each family.
+    sent: dict[str, list[Request]] = defaultdict(list)
+    stale = []
+    for request in requests:
+        for name in {*request.resources, *map(family_of, request.resources)} - {""}:
+            sent[name].append(request)
+        if request.outcome is Outcome.STALE:
+            stale.append(request)
+    tokens = {name: _Tokens([*sent[name], *marks.resets_in(name)]) for name in sent}
+
+    def highest_possible(refused: Request, resource: str) -> int:
+        reset, forgettable = marks.reset(resource), refused.ended - marks.forget_after
+        own, family = tokens[resource], tokens.get(family_of(resource))
+        floors = [floor.token for floor in marks.floor_resets(resource) if floor.sent <= refused.ended]
+        floors += [family.highest_until(forgettable)] if family else []
+        if reset and reset.is_acknowledged and reset.ended < refused.sent:
+            # The raise of a request that has failed can still come after the reset.
+            later = [other for other in sent[resource] if other.outcome is not Outcome.DONE or other.ended > reset.sent]
+            own = _Tokens([reset, *later])
+            # A mark counts before a floor.
+            floors = [] if forgettable < reset.sent else floors
+        return max([own.highest_until(refused.ended), *floors])
+
+    for request in stale:
+        if all(highest_possible(request, resource) <= request.token for resource in request.resources):
+            yield Finding(Kind.SHUT_OUT, f"{', '.join(request.resources)}: {request}: {request.detail}")
+
+
+class _Fence:
+    """Follows one resource through a store's order. Forgetting changes nothing here, unless a floor is lowered.
+
+    Nobody knows the moment of a reset. This takes the latest one that fits, which excuses the most.
+    """
+
+    def __init__(self, resource: str, marks: Marks, first_sent: Mapping[int, float]) -> None:
+        self._reset = self._pending = marks.reset(resource)
+        self._floor_resets = marks.floor_resets(resource)
+        self._forget_after = marks.forget_after
+        self._first_sent = first_sent
+        self._highest: Request | Reset | None = None
+        # When the latest write was sent that has found no mark under a lowered floor.
+        self._marked_again = -math.inf
+
+    def read(self, read: Request) -> None:
+        # A reset doesn't wait for reads.
+        if not (self._reset and self._reset.sent < read.ended and read.sent < self._reset.ended):
+            self._catch_up(read)
+            self._raise(read)
+
+    def write(self, write: Request, at: float) -> Request | Reset | None:
+        """Returns what has had the highest token that still counts."""
+        self._catch_up(write)
+        if self._highest and write.token < self._highest.token:
+            if self._pending and _lets_in(self._pending, write, at):
+                self._highest, self._pending = self._pending, None
+            elif self._may_be_lost(self._highest.token, write, at):
+                self._highest, self._marked_again = None, write.sent
+        self._raise(write)
+        return self._highest
+
+    def _catch_up(self, request: Request) -> None:
+        if self._pending and self._pending.is_acknowledged and self._pending.ended < request.sent:
+            self._highest, self._pending = self._pending, None
+
+    def _raise(self, request: Request) -> None:
+        if not self._highest or request.token > self._highest.token:
+            self._highest = request
+
+    def _may_be_lost(self, mark: int, write: Request, at: float) -> bool:
+        """Whether the mark can have been forgotten, and the floor lowered after that."""
+        forgotten = max(self._first_sent.get(mark, math.inf), self._marked_again) + self._forget_after
+        resets = (reset for reset in self._floor_resets if forgotten <= min(reset.ended, at + ROUNDING))
+        return any(_lets_in(reset, write, at) for reset in resets)
+
+
+def _lets_in(reset: Reset, write: Request, at: float) -> bool:
+    return reset.token <= write.token and reset.sent <= at + ROUNDING
+
+
+class _Tokens:
+    """The highest token that was sent up to each moment."""
+
+    def __init__(self, senders: Iterable[Request | Reset]) -> None:
+        by_time = sorted((sender.sent, sender.token) for sender in senders)
+        self._times = [moment for moment, _ in by_time]
+        self._highest = [0, *accumulate((token for _, token in by_time), max)]
+
+    def highest_until(self, moment: float) -> int:
+        return self._highest[bisect_right(self._times, moment)]
 
 
 class _Answers:
@@ -105,13 +220,13 @@ class _Answers:
         return self._highest[bisect_left(self._times, moment)]
 
 
-def _reads_by_place(requests: Iterable[Request], order: Order) -> dict[int, Request]:
-    """For each number of writes, the read with the highest token that has found so many."""
-    reads: dict[int, Request] = {}
-    for read in requests:
+def _reads_by_place(requests: Iterable[Request], order: Order) -> dict[int, list[Request]]:
+    """For each number of writes, the reads that have found so many, in the order in which they were sent."""
+    reads: dict[int, list[Request]] = defaultdict(list)
+    for read in sorted(requests, key=lambda request: request.sent):
         place = order.seen.get(read.id, read.seen)
         if place is not None:
-            reads[place] = max(reads.get(place, read), read, key=_token)
+            reads[place].append(read)
     return reads
 
 

@@ -1,9 +1,12 @@
 """The gates: their configuration, and their processes."""
 
 import asyncio
+import itertools
 import json
 import platform
 import signal
+import time
+from bisect import bisect_right
 from pathlib import Path
 
 from etcd import Etcd
@@ -22,10 +25,16 @@ _WAITS = {
 
 
 class Gate(Daemon):
-    def __init__(self, host: Host, program: str) -> None:
+    def __init__(self, host: Host, programs: list[str]) -> None:
+        """Each start takes the next of the programs."""
         self.host = host
         self.file = DATA / f"{host.name}.yaml"
-        super().__init__(host.name, host.command(program, "serve", "-c", str(self.file)))
+        self._programs = itertools.cycle(programs)
+        self._starts: list[tuple[float, str]] = []
+        super().__init__(host.name, [])
+
+    def program_at(self, moment: float) -> str:
+        return self._starts[bisect_right(self._starts, moment, key=lambda start: start[0]) - 1][1]
 
     def configure(self, etcd: Etcd, stores: list[Store], active: str) -> None:
         marks = {
@@ -47,6 +56,9 @@ class Gate(Daemon):
 
     async def start(self) -> None:
         """Returns when the gate handles signals, or has ended."""
+        program = next(self._programs)
+        self._starts.append((time.time(), program))
+        self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()
         await insist(self._handles_signals)
 

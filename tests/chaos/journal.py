@@ -3,12 +3,13 @@
 import asyncio
 import itertools
 import time
+from asyncio.subprocess import Process
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 
 from network import Host
 from process import Failure
-from records import Outcome, Request
+from records import Outcome, Request, Reset
 from stores.store import Client, Refusal, Resources, Store
 
 
@@ -47,6 +48,9 @@ class Journal:
     def __init__(self) -> None:
         self.requests: dict[int, Request] = {}
         self.locks: dict[str, Lock] = defaultdict(Lock)
+        self.resets: list[Reset] = []
+        # The marks that each process of a gate has forgotten.
+        self.forgotten: dict[Process, int] = {}
         self._tokens = itertools.count(1)
 
     def grant(self, store: Store, resources: Resources) -> Holder:

@@ -11,6 +11,9 @@ from stores import KINDS
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+# The last release. Its gates must work beside new ones.
+OLD_VERSION = "0.6.0"
+OLD_COMMIT = "7e3426d"
 # The gate's own list, so that no mistake is forgotten here.
 MISTAKES = re.findall(r'^    "([a-z-]+)",$', (ROOT / "src/mistakes.rs").read_text(), re.MULTILINE)
 
@@ -18,6 +21,8 @@ MISTAKES = re.findall(r'^    "([a-z-]+)",$', (ROOT / "src/mistakes.rs").read_tex
 @dataclass(frozen=True)
 class Options:
     program: str
+    # The program of the last release. Empty if it is not built yet, and None for a run without it.
+    old: str | None
     seconds: int
     seed: int
     active: str
@@ -35,6 +40,7 @@ def parse() -> Options:
     add(
         "--stores", nargs="+", choices=list(KINDS), default=list(KINDS), metavar="STORE", help=f"some of: {', '.join(KINDS)}"
     )
+    add("--no-old", action="store_true", help=f"no gate runs {OLD_VERSION}")
     add("--keep", action="store_true", help="keep the logs also if all goes well")
     which = parser.add_mutually_exclusive_group().add_argument
     which("--mistake", choices=MISTAKES, metavar="NAME", help=f"find this deliberate mistake: {', '.join(MISTAKES)}")
@@ -47,6 +53,7 @@ def parse() -> Options:
         parser.error("the mistakes are in the protocol of --active all")
     return Options(
         program=os.environ.get("FENCEGATE", ""),
+        old=None if given.no_old or mistakes else os.environ.get("FENCEGATE_OLD", ""),
         seconds=given.seconds or (600 if mistakes else 1800),
         seed=given.seed,
         active=given.active,

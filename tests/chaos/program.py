@@ -4,7 +4,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from options import ROOT, TARGET
+from options import OLD_COMMIT, ROOT, TARGET
 
 CARGO = os.environ.get("CARGO", "cargo")
 
@@ -12,6 +12,12 @@ CARGO = os.environ.get("CARGO", "cargo")
 def released() -> Path:
     _run(CARGO, "build", "--locked", "--release")
     return TARGET / "release/fencegate"
+
+
+def old() -> str | None:
+    """None if it can't be built. The reason is printed then."""
+    build = subprocess.run([ROOT / ".ci/earlier", OLD_COMMIT, "release"], stdout=subprocess.PIPE, text=True, check=False)
+    return build.stdout.strip() if build.returncode == 0 else None
 
 
 def with_mistakes() -> Path:

@@ -1,5 +1,6 @@
 """What a run notes: the requests as their holders saw them, and the writes as the stores saw them."""
 
+import math
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -29,6 +30,28 @@ class Request:
     def __str__(self) -> str:
         kind = "write" if self.is_write else "read"
         return f"{kind} {self.id} (token {self.token}, through {self.gate} to {self.store}, {self.outcome.value})"
+
+
+@dataclass
+class Reset:
+    """An operator's reset. It takes effect between `sent` and `ended`, or perhaps never if it isn't acknowledged."""
+
+    # The resource of a mark, or the family of a floor.
+    target: str
+    token: int
+    sent: float
+    ended: float = math.inf
+    is_acknowledged: bool = False
+    detail: str = ""
+
+    @property
+    def is_floor(self) -> bool:
+        return self.target == family_of(self.target)
+
+
+def family_of(resource: str) -> str:
+    """The name up to its slash. The resources of a family share a floor. Others are never forgotten, and give ""."""
+    return resource[: resource.find("/") + 1]
 
 
 @dataclass(frozen=True, slots=True)

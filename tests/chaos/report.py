@@ -8,7 +8,8 @@ from statistics import median
 
 from checker import Finding, Kind
 from journal import Journal
-from records import Order, Outcome
+from options import OLD_VERSION
+from records import Order, Outcome, family_of
 from setting import LOGS
 from world import World
 
@@ -21,7 +22,9 @@ def violations(findings: list[Finding]) -> list[Finding]:
 
 
 def summary(world: World, journal: Journal, findings: list[Finding]) -> str:
-    lines = [*_writes(world, journal), "", *_pauses(world, journal), "", f"faults: {world.faults.total()}"]
+    lines = [*_writes(world, journal), "", *_pauses(world, journal), ""]
+    lines += [f"{count:7}  {what}" for what, count, _ in coverage(world, journal)]
+    lines += ["", f"faults: {world.faults.total()}"]
     lines += [f"{count:7}  {kind}" for kind, count in sorted(world.faults.items())]
     lines += ["", f"violations: {len(violations(findings))}"]
     for kind in Kind:
@@ -30,6 +33,29 @@ def summary(world: World, journal: Journal, findings: list[Finding]) -> str:
             lines.append(f"{len(texts):7}  {kind.value}{'' if kind is not Kind.SLOW_STORE else ' (no violation)'}")
             lines += [f"         {text}" for text in texts[:SHOWN_MAX]]
     return "\n".join(lines)
+
+
+def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
+    """What the run has tested, how often, and whether a long run with these options must have it."""
+    writes = [request for request in journal.requests.values() if request.is_write]
+    done = [write for write in writes if write.outcome is Outcome.DONE]
+    short = [write.resources[0] for write in done if family_of(write.resources[0])]
+    resets = Counter(reset.is_floor for reset in journal.resets if reset.is_acknowledged)
+    gates = {gate.name: gate for gate in world.gates}
+    old = sum(gates[write.gate].program_at(write.sent) == world.old for write in done)
+    forgets = any(store.families for store in world.stores)
+    # With one active gate, the old one may stand by all the time, and most resets go to standbys.
+    all_serve = world.active == "all"
+    return [
+        ("short-lived resources", len(set(short)), forgets),
+        ("acknowledged writes to them", len(short), forgets),
+        ("forgotten marks, at least", sum(journal.forgotten.values()), forgets),
+        ("writes refused by a floor", sum("the floor of" in write.detail for write in writes), forgets),
+        ("resets of a mark", resets[False], forgets),
+        ("resets of a floor", resets[True], all_serve and any(store.lowered for store in world.stores)),
+        ("resets that were not acknowledged", len(journal.resets) - resets.total(), False),
+        (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
+    ]
 
 
 def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) -> None:
@@ -42,6 +68,7 @@ def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) ->
             for resource, effects in order.writes.items():
                 for effect in effects:
                     print(f"{effect.at:.3f}", store, resource, journal.requests.get(effect.id, effect.id), file=file)
+    (LOGS / "resets.log").write_text("".join(f"{reset}\n" for reset in journal.resets))
     (LOGS / "findings.log").write_text("".join(f"{finding.kind.value}: {finding.text}\n" for finding in findings))
 
 

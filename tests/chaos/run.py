@@ -1,21 +1,24 @@
 """Tries to break three gates on three members of etcd, in front of real stores. `.ci/chaos` starts this.
 
-sandbox, network, etcd, gates, stores/ and relay are the servers, and world is all of them. holders is the load, and
-faults is what goes wrong. checker judges the stores' order of writes, and trial has the course of one run.
+sandbox, network, etcd, gates, stores/ and relay are the servers, and world is all of them. holders and short_locks are
+the load, and faults is what goes wrong. checker judges the stores' order of writes, and trial is one run.
 """
 
 import json
 import os
 import shutil
 import signal
+import subprocess
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
 
+import admin
 import etcd
 import program
 import sandbox
-from options import Options, parse
+from options import OLD_VERSION, Options, parse
+from setting import LONG_RUN
 from stores import KINDS
 
 # The exit code if this machine can't do a run.
@@ -26,11 +29,13 @@ def main() -> int:
     options = parse()
     servers = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
     os.environ["PATH"] = os.pathsep.join([os.environ["PATH"], "/usr/sbin", "/sbin", *map(str, servers)])
-    if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *(name for store in options.stores for name in KINDS[store].programs)]):
+    of_stores = [name for store in options.stores for name in KINDS[store].programs]
+    if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *of_stores]):
         print(f"chaos: {obstacle}")
         return SKIPPED
-    options = replace(options, program=find_program(options))
-    print(f"seed {options.seed}, {options.seconds} s, active: {options.active}, {options.program}\n", flush=True)
+    options = replace(options, old=find_old(options), program=find_program(options))
+    beside = f"beside {options.old}" if options.old else f"without a gate of {OLD_VERSION}"
+    print(f"seed {options.seed}, {options.seconds} s, active: {options.active}, {options.program}, {beside}\n", flush=True)
     if not options.mistakes:
         return run_inside(options)
     missed = []
@@ -50,6 +55,24 @@ def find_program(options: Options) -> str:
     if options.mistakes and b"FENCEGATE_MISTAKE" not in Path(path).read_bytes():
         raise SystemExit(f"chaos: {path} was built without the mistakes. Leave FENCEGATE out, and they are built")
     return os.path.abspath(path)
+
+
+def find_old(options: Options) -> str | None:
+    if options.old is None:
+        return None
+    if options.old:
+        if not (path := shutil.which(options.old)):
+            raise SystemExit(f"chaos: FENCEGATE_OLD names {options.old}, which is no program")
+        version = subprocess.run([path, "--version"], capture_output=True, text=True, check=False).stdout
+        if OLD_VERSION not in version.split():
+            raise SystemExit(f"chaos: FENCEGATE_OLD names {path}, which is not fencegate {OLD_VERSION}")
+        return os.path.abspath(path)
+    if not (built := program.old()):
+        text = f"chaos: {OLD_VERSION} can't be built. Name its program in FENCEGATE_OLD, or add --no-old"
+        if options.seconds >= LONG_RUN:
+            raise SystemExit(text)
+        print(text)
+    return built
 
 
 def run_inside(options: Options) -> int:

@@ -2,23 +2,37 @@
 
 import unittest
 
-from checker import Kind, check
-from records import Effect, Order, Outcome, Request
+from checker import Kind, Marks, check
+from records import Effect, Order, Outcome, Request, Reset
 
 SETTLE_AFTER = 2.0
+FORGET_AFTER = 20.0
 
 
 class History:
     """Each step takes a second."""
 
-    def __init__(self) -> None:
+    def __init__(self, family: str) -> None:
         self.requests: dict[int, Request] = {}
         self.orders = {"one": Order(), "other": Order()}
         self.now = 0.0
+        self.family = family
+        self.resets: list[Reset] = []
+
+    def reset(self, token: int, target: str = "a", is_acknowledged: bool = True) -> None:
+        """An empty target is the floor."""
+        self.now += 1
+        self.resets.append(Reset(self.family + target, token, self.now, is_acknowledged=is_acknowledged))
+        if is_acknowledged:
+            self.resets[-1].ended = self.now
+
+    def rest(self) -> None:
+        self.now += FORGET_AFTER
 
     def send(self, token: int, outcome: Outcome = Outcome.DONE, resources: str = "a", store: str = "one") -> Request:
         self.now += 1
-        request = Request(len(self.requests), store, "gate", tuple(resources), token, True, self.now, self.now, outcome)
+        names = tuple(self.family + name for name in resources)
+        request = Request(len(self.requests), store, "gate", names, token, True, self.now, self.now, outcome)
         self.requests[request.id] = request
         return request
 
@@ -35,18 +49,23 @@ class History:
 
     def read(self, token: int, outcome: Outcome = Outcome.DONE) -> Request:
         read = self.send(token, outcome)
-        read.is_write, read.seen = False, len(self.orders["one"].writes.get("a", []))
+        read.is_write, read.seen = False, len(self.orders["one"].writes.get(self.family + "a", []))
         return read
 
 
-class CheckerTest(unittest.TestCase):
+class HistoryTest(unittest.TestCase):
+    family = ""
+
     def setUp(self) -> None:
-        self.history = History()
+        self.history = History(self.family)
 
     def expect(self, *kinds: Kind) -> None:
-        findings = check(self.history.requests, self.history.orders, SETTLE_AFTER)
+        marks = Marks(FORGET_AFTER, self.history.resets)
+        findings = check(self.history.requests, self.history.orders, SETTLE_AFTER, marks)
         self.assertEqual([finding.kind for finding in findings], list(kinds))
 
+
+class CheckerTest(HistoryTest):
     def test_rising_tokens_are_fine(self) -> None:
         self.history.write(1)
         self.history.write(1, Outcome.UNKNOWN)
@@ -126,6 +145,144 @@ class CheckerTest(unittest.TestCase):
         self.history.send(1, Outcome.STALE)
         self.history.write(2)
         self.expect(Kind.SHUT_OUT)
+
+
+class ResetTest(HistoryTest):
+    def test_a_reset_lets_the_tokens_begin_again_once(self) -> None:
+        self.history.write(3)
+        self.history.read(4)
+        self.history.reset(1)
+        self.history.write(1)
+        self.history.write(2)
+        self.expect()
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_higher_read_after_a_reset_counts(self) -> None:
+        self.history.read(4)
+        self.history.reset(1)
+        self.history.read(2)
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_write_below_a_reset_is_late(self) -> None:
+        self.history.write(1)
+        self.history.reset(2)
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_write_from_before_a_reset_must_not_land_among_lower_ones(self) -> None:
+        old = self.history.send(3, Outcome.UNKNOWN)
+        self.history.reset(1)
+        self.history.write(1)
+        self.history.land(old)
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_reset_excuses_no_earlier_write(self) -> None:
+        self.history.write(2)
+        self.history.write(1)
+        self.history.reset(1, is_acknowledged=False)
+        self.expect(Kind.LATE)
+
+    def test_a_reset_excuses_no_other_resource(self) -> None:
+        self.history.write(2)
+        self.history.reset(1, "b")
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_reset_without_an_answer_may_come_late_but_only_once(self) -> None:
+        self.history.reset(1, is_acknowledged=False)
+        self.history.write(3)
+        self.history.write(2)
+        self.expect()
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_reset_without_an_answer_may_never_come_and_excuses_no_lower_token(self) -> None:
+        self.history.reset(3, is_acknowledged=False)
+        self.history.write(2)
+        self.expect()
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_reset_can_make_a_token_stale(self) -> None:
+        self.history.reset(2, is_acknowledged=False)
+        self.history.send(1, Outcome.STALE)
+        self.expect()
+
+    def test_an_acknowledged_reset_must_let_its_token_in(self) -> None:
+        self.history.write(2)
+        self.history.reset(1)
+        self.history.send(1, Outcome.STALE)
+        self.expect(Kind.SHUT_OUT)
+
+    def test_a_raise_without_an_answer_may_undo_a_reset(self) -> None:
+        self.history.send(2, Outcome.UNKNOWN)
+        self.history.reset(1)
+        self.history.send(1, Outcome.STALE)
+        self.expect()
+
+
+class ForgettingTest(HistoryTest):
+    family = "orders/"
+
+    def test_forgetting_excuses_no_late_write(self) -> None:
+        self.history.write(2)
+        self.history.rest()
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_floor_may_refuse_only_the_tokens_below_a_forgotten_mark(self) -> None:
+        self.history.write(2, resources="b")
+        self.history.rest()
+        self.history.send(1, Outcome.STALE)
+        self.expect()
+        self.history.send(2, Outcome.STALE)
+        self.expect(Kind.SHUT_OUT)
+
+    def test_a_young_mark_lifts_no_floor(self) -> None:
+        self.history.write(2, resources="b")
+        self.history.send(1, Outcome.STALE)
+        self.expect(Kind.SHUT_OUT)
+
+    def test_a_floor_covers_only_its_family(self) -> None:
+        self.history.write(2)
+        self.history.rest()
+        self.history.family = "others/"
+        self.history.send(1, Outcome.STALE)
+        self.expect(Kind.SHUT_OUT)
+
+    def test_the_mark_of_a_reset_counts_before_the_floor(self) -> None:
+        self.history.write(2, resources="b")
+        self.history.rest()
+        self.history.reset(1)
+        self.history.send(1, Outcome.STALE)
+        self.expect(Kind.SHUT_OUT)
+
+    def test_a_lower_floor_lets_a_forgotten_resource_begin_again_once(self) -> None:
+        self.history.write(3)
+        self.history.rest()
+        self.history.reset(0, "")
+        self.history.write(2)
+        self.history.write(3)
+        self.expect()
+        self.history.write(2)
+        self.expect(Kind.LATE)
+
+    def test_a_lower_floor_excuses_nothing_if_the_mark_was_still_there(self) -> None:
+        self.history.write(2)
+        self.history.reset(0, "")
+        self.history.rest()
+        self.history.write(1)
+        self.expect(Kind.LATE)
+
+    def test_a_lower_floor_excuses_no_token_below_it(self) -> None:
+        self.history.write(3)
+        self.history.rest()
+        self.history.reset(2, "")
+        self.history.write(1)
+        self.expect(Kind.LATE)
 
 
 if __name__ == "__main__":

@@ -14,19 +14,20 @@ import checker
 import faults
 import report
 import sandbox
-from checker import Finding, Kind
+from checker import Finding, Kind, Marks
 from holders import Holders
 from journal import Journal
 from options import TARGET, Options
 from process import Failure
-from setting import LOGS, SETTLE_AFTER
+from setting import FORGET_AFTER, LOGS, LONG_RUN, SETTLE_AFTER
+from short_locks import ShortLocks
 from world import World
 
 
 class Trial:
     def __init__(self, options: Options) -> None:
         self.options = options
-        self.world = World(options.program, options.stores, options.active)
+        self.world = World(options)
         self.journal = Journal()
         self.holders = Holders(self.journal, self.world.stores, self.world.balancer, options.seed)
         self.everywhere = options.active == "all"
@@ -40,7 +41,10 @@ class Trial:
         for gate in self.world.gates:
             await self.world.revive(gate)
             findings += [Finding(Kind.CRASH, f"{gate.name}: {line}") for line in gate.panics()]
-        findings += self.world.findings + checker.check(self.journal.requests, orders, SETTLE_AFTER)
+        findings += self.world.findings + checker.check(self.journal.requests, orders, SETTLE_AFTER, self._marks())
+        if self.options.seconds >= LONG_RUN:
+            counts = report.coverage(self.world, self.journal)
+            findings += [Finding(Kind.UNTESTED, what) for what, count, is_needed in counts if is_needed and not count]
         print(report.summary(self.world, self.journal, findings))
         if findings or self.options.keep:
             report.note(self.journal, orders, findings)
@@ -49,19 +53,23 @@ class Trial:
         return not report.violations(findings)
 
     async def hunt(self) -> bool:
-        """The same load and faults, for a gate with a mistake. True as soon as a write is late."""
+        """The same holders and faults, for a gate with a mistake. True as soon as a write is late."""
         await self._start()
         begun, strain = time.monotonic(), asyncio.create_task(self._strain())
         while not strain.done():
             await asyncio.wait([strain], timeout=3)
             orders = await self.world.orders()
-            for finding in report.violations(list(checker.late_writes(self.journal.requests, orders, SETTLE_AFTER))):
+            late = checker.late_writes(self.journal.requests, orders, SETTLE_AFTER, self._marks())
+            for finding in report.violations(list(late)):
                 print(f"found after {time.monotonic() - begun:.0f} s: {finding.text}")
                 return True
         await strain
         print(f"not found in {self.options.seconds} s")
         report.note(self.journal, await self.world.orders(), [])
         return False
+
+    def _marks(self) -> Marks:
+        return Marks(FORGET_AFTER, self.journal.resets)
 
     async def _start(self) -> None:
         await self.world.start()
@@ -81,9 +89,13 @@ class Trial:
         over = asyncio.Event()
         asyncio.get_running_loop().call_later(self.options.seconds, over.set)
         async with asyncio.TaskGroup() as tasks:
-            load = tasks.create_task(self.holders.work())
+            loads = [tasks.create_task(self.holders.work())]
+            # A hunt reads all resources every few seconds, so their number must not grow.
+            if not self.options.mistakes:
+                loads.append(tasks.create_task(ShortLocks(self.world, self.journal, self.options.seed).work()))
             await faults.inflict(self.world, self.journal, self.options.seed, self.options.seconds, over)
-            load.cancel()
+            for load in loads:
+                load.cancel()
 
 
 async def main(options: Options) -> None:

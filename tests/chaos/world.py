@@ -8,20 +8,26 @@ from checker import Finding, Kind
 from etcd import Etcd
 from gates import Gate
 from network import Network
+from options import Options
 from process import call
 from records import Order
 from stores import KINDS
 
 
 class World:
-    def __init__(self, program: str, stores: list[str], active: str) -> None:
-        self.program = program
-        self.active = active
+    def __init__(self, options: Options) -> None:
+        self.program = options.program
+        self.old = options.old
+        self.active = options.active
         self.network = Network()
         self.etcd = Etcd(self.network)
-        self.gates = [Gate(self.network.add(f"gate{number}"), program) for number in (1, 2, 3)]
+        programs = [[self.program] for _ in range(3)]
+        if self.old:
+            # This gate is upgraded and rolled back in turns, so the run also has times with new gates only.
+            programs[options.seed % 3].insert(0, self.old)
+        self.gates = [Gate(self.network.add(f"gate{number}"), own) for number, own in enumerate(programs, 1)]
         self.balancer = Balancer([gate.host for gate in self.gates])
-        self.stores = [KINDS[name](self.network.add(name)) for name in stores]
+        self.stores = [KINDS[name](self.network.add(name)) for name in options.stores]
         self.faults: Counter[str] = Counter()
         self.findings: list[Finding] = []
 

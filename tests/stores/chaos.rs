@@ -18,7 +18,7 @@ fn script(file: &str) -> Command {
 fn three_active_gates_let_no_late_write_through_while_things_go_wrong() {
     let seed = std::env::var("FENCEGATE_SEED").unwrap_or_else(|_| "1".into());
     let printed = run(script("tests/chaos/run.py")
-        .args(["10", "--seed", &seed])
+        .args(["10", "--no-old", "--seed", &seed])
         .env("FENCEGATE", gate::program()));
     if printed.code == Some(SKIPPED) {
         return skip(printed.out.trim());

@@ -75,6 +75,7 @@ class Postgres(SqlStore):
     name = "postgres"
     programs = ("initdb", "postgres")
     port = 5433
+    families = ("postgres_orders/",)
     client_kind = PostgresClient
     token_source = ("startup_option", "fencegate.token")
     no_idle_limit = "SET idle_in_transaction_session_timeout = 0"
@@ -88,6 +89,10 @@ class Postgres(SqlStore):
         )
         await insist(lambda: self.administer("SELECT 1"))
         await self.administer(SCHEMA, *LATCH, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
+
+    async def add(self, resource: str) -> None:
+        user = resource.removeprefix(self.families[0])
+        await self.administer(f"CREATE USER {user} SUPERUSER; INSERT INTO counters VALUES ('{resource}', 0)")
 
 
 def _values(row: bytes) -> list[str]:

@@ -1,11 +1,11 @@
 """Redis, behind a listener for its protocol or for plain TCP. Each resource is a stream."""
 
 import asyncio
-from typing import Any
+from typing import Any, ClassVar
 
 from network import Host
 from process import Failure
-from records import Effect, Order
+from records import Effect, Order, family_of
 
 from stores.store import (
     SERVER_PORT,
@@ -15,6 +15,7 @@ from stores.store import (
     Resources,
     Store,
     fences,
+    forgetting_rule,
     label,
 )
 
@@ -77,6 +78,9 @@ class Redis(Store):
     name = "redis"
     programs = ("redis-server",)
     port = 6380
+    lowered = "redis_lowered/"
+    families: ClassVar[tuple[str, ...]] = ("redis_orders/", lowered)
+    has_pool = True
 
     async def start_server(self) -> None:
         await self.serve("redis-server", "--port", str(SERVER_PORT), "--save", "", "--protected-mode", "no")
@@ -84,7 +88,7 @@ class Redis(Store):
     async def read_order(self) -> Order:
         client, order = PlainClient(self.host.address, SERVER_PORT, (), 0), Order()
         await client.open()
-        for resource in self.resources:
+        for resource in (*self.resources, *self.short_lived):
             entries = await client.run(f"XRANGE {resource} - +")
             order.writes[resource] = [
                 Effect(int(write.strip("#")), int(at.split("-")[0]) / 1000) for at, (_, write) in entries
@@ -102,16 +106,20 @@ class Redis(Store):
             | fences((resource,), {"connection": True})
             for resource in self.resources
         ]
+        for family in self.families:
+            rules.append(forgetting_rule(family, {"keys": family + "{id}"}, "{id}", {"connection": True}))
         return [self.listener(gate, rules, response_timeout="5s")]
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
-        kind = TransactionClient if self.busy[1] in resources else SessionClient
+        kind = TransactionClient if self.busy[1] in resources or family_of(resources[0]) else SessionClient
         return kind(gate.address, self.port, resources, token)
 
 
 class Tcp(Redis):
     name = "tcp"
     port = 7100
+    lowered = ""
+    families = ()
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)

@@ -9,7 +9,7 @@ from abc import abstractmethod
 
 from network import Host
 from process import Failure
-from records import Effect, Order
+from records import Effect, Order, family_of
 
 from stores.store import (
     SERVER_PORT,
@@ -19,6 +19,7 @@ from stores.store import (
     Resources,
     Store,
     fences,
+    forgetting_rule,
     label,
 )
 
@@ -33,6 +34,8 @@ class SqlClient(Client):
         super().__init__(address, port, resources, token)
         self.scope = scope_of(token)
         self.user = user(resources, self.scope) if resources else ADMIN
+        if resources and (family := family_of(resources[0])):
+            self.scope, self.user = "transaction", resources[0].removeprefix(family)
 
     async def write(self, number: int, pause: float) -> None:
         rows = ", ".join(f"('{resource}', '#{number}#')" for resource in self.resources)
@@ -118,8 +121,11 @@ class SqlStore(Store):
         own_user = {} if gate.name.endswith("3") else {"username": ADMIN}
         # No gate has a user for this URL. It leads past the relay, so the checker excuses no late write as slow.
         direct = f"tcp://{self.host.address}:{SERVER_PORT}"
+        # If clients named the resources, the floor and the need for this store's proof would cover those of all stores.
+        token = dict([self.token_source])
+        orders = [forgetting_rule(family, {"user": "order*"}, "{user}", token) for family in self.families]
         return [
-            self.listener(gate, self._rules(self.claims), response_timeout="5s", **own_user),
+            self.listener(gate, self._rules(self.claims) + orders, response_timeout="5s", **own_user),
             self.listener(gate, self._rules([self.slow]), response_timeout="10s", url=direct)
             | {"name": f"{self.name}-slow", "bind": f"{gate.address}:{self.port + 1}"},
         ]

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 from network import Host
 from process import Daemon, insist
 from records import Order
-from setting import DRAIN_TIMEOUT, LOGS, SETTLE_AFTER
+from setting import DRAIN_TIMEOUT, FORGET_AFTER, LOGS, SETTLE_AFTER
 
 # Gates connect to the relay. The server's own port is for the relay and the checker.
 RELAY_PORT = 7000
@@ -63,6 +63,11 @@ class Store(ABC):
     programs: ClassVar[tuple[str, ...]]
     # Of the gates' listener.
     port: ClassVar[int]
+    # The families of its short-lived resources, and the one whose floor an operator lowers.
+    families: ClassVar[tuple[str, ...]] = ()
+    lowered: ClassVar[str] = ""
+    # Whether one connection can serve all of them.
+    has_pool: ClassVar[bool] = False
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -72,6 +77,7 @@ class Store(ABC):
         # The resource of long statements, if the store has such.
         self.slow: Resources = ()
         self.resources = (*self.busy, self.rare, self.steady, SHARED)
+        self.short_lived: list[str] = []
         # What one request can name.
         self.claims: list[Resources] = [*((resource,) for resource in self.resources), self.busy]
         self._arrivals = LOGS / f"{self.name}-arrivals.log"
@@ -82,6 +88,10 @@ class Store(ABC):
         await self._relay.start()
         await self.start_server()
         await insist(self.order)
+
+    async def add(self, resource: str) -> None:
+        """Prepares a short-lived resource."""
+        self.short_lived.append(resource)
 
     async def order(self) -> Order:
         order = await self.read_order()
@@ -115,7 +125,7 @@ class Store(ABC):
 
     @abstractmethod
     def listeners(self, gate: Host) -> list[Json]:
-        """Each rule names its resources in full. A gate can then tell which store's proof a resource needs."""
+        """Each rule names its resources or their family. A gate can then tell which store's proof a resource needs."""
 
     @abstractmethod
     def client(self, gate: Host, resources: Resources, token: int) -> Client: ...
@@ -127,6 +137,11 @@ def label(resources: Resources) -> str:
 
 def fences(resources: Resources, token: Json) -> Json:
     return {"fences": [{"resource": resource, "token": token} for resource in resources]}
+
+
+def forgetting_rule(family: str, match: Json, variable: str, token: Json) -> Json:
+    rule = {"name": family.rstrip("/"), "match": match, "scope": "transaction", "forget_after": f"{FORGET_AFTER}s"}
+    return rule | fences((family + variable,), token)
 
 
 def whole_lines(file: Path) -> list[str]:
