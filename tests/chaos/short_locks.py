@@ -7,7 +7,8 @@ Some holders are paused, inside their transaction or before the next one, and go
 import asyncio
 import itertools
 from collections import defaultdict
-from contextlib import closing
+from contextlib import closing, nullcontext
+from functools import partial
 from random import Random
 
 import admin
@@ -24,6 +25,8 @@ from world import World
 # For each family: the new resources in a second, and how many may have holders at one time.
 RATE = 2
 ALIVE_MAX = 40
+# For each store, without paused holders. On a slow machine, more requests would only run into their timeouts.
+IN_FLIGHT_MAX = 5
 
 Pool = dict[Host, list[Client]]
 
@@ -52,6 +55,7 @@ class ShortLocks:
         self.journal = journal
         self.seed = seed
         self._pools: dict[Store, Pool] = {store: defaultdict(list) for store in world.stores if store.has_pool}
+        self._in_flight = {store: asyncio.Semaphore(IN_FLIGHT_MAX) for store in world.stores}
         self._tasks = asyncio.TaskGroup()
 
     async def work(self) -> None:
@@ -69,14 +73,16 @@ class ShortLocks:
         random, room = Random(f"{self.seed} {family}"), asyncio.Semaphore(ALIVE_MAX)
         for number in itertools.count():
             await room.acquire()
+            resource = f"{family}order{number}"
+            async with self._in_flight[store]:
+                await insist(partial(store.add, resource))
             # The checker knows either kind of reset for a resource, not both.
             resets = family != store.lowered and random.random() < 0.15
-            life = self._live(store, f"{family}order{number}", resets, Random(random.random()))
+            life = self._live(store, resource, resets, Random(random.random()))
             self._tasks.create_task(life).add_done_callback(lambda _: room.release())
             await asyncio.sleep(random.expovariate(RATE))
 
     async def _live(self, store: Store, resource: str, resets: bool, random: Random) -> None:
-        await insist(lambda: store.add(resource))
         holders: list[Holder] = []
         async with asyncio.TaskGroup() as tasks:
             for _ in range(random.randint(2, 5)):
@@ -96,9 +102,9 @@ class ShortLocks:
         """One write, sometimes after a read. After an error, the holder tries the next gate."""
         with closing(self._line(holder, self._gate(random))) as line:
             if random.random() < 0.3:
-                await line.send(SHORT_TIMEOUT, reads=True)
+                await self._send(line, reads=True)
             for _ in self.world.gates:
-                if (await line.send(SHORT_TIMEOUT, pause=pause)).outcome in (Outcome.DONE, Outcome.STALE):
+                if (await self._send(line, pause=pause)).outcome in (Outcome.DONE, Outcome.STALE):
                     return
                 line.move(after(line.gate, self.world.balancer.offered()))
                 await asyncio.sleep(0.1)
@@ -108,7 +114,7 @@ class ShortLocks:
         for _ in range(2):
             await asyncio.sleep(_rest(random) + _rest(random))
             with closing(self._line(holder, random.choice(self.world.gates).host)) as line:
-                await line.send(SHORT_TIMEOUT)
+                await self._send(line)
 
     async def _reset_mark(self, holders: list[Holder], random: Random) -> None:
         """Sets the mark to an earlier holder's token, or above all. Then each holder tries again, and the first twice."""
@@ -123,6 +129,10 @@ class ShortLocks:
         while True:
             await asyncio.sleep(random.uniform(0, 2 * FORGOTTEN))
             await admin.reset_floor(self.journal, self._gate(random), family, 0)
+
+    async def _send(self, line: Line, reads: bool = False, pause: float = 0) -> Request:
+        async with nullcontext() if pause else self._in_flight[line.holder.store]:
+            return await line.send(SHORT_TIMEOUT, reads, pause)
 
     def _gate(self, random: Random) -> Host:
         return random.choice(self.world.balancer.offered())
