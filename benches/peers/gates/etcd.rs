@@ -35,11 +35,9 @@ impl Etcd {
     pub fn start_with(more_options: &[&str]) -> Etcd {
         let (port, peer, folder) = (free_port(), free_port(), tempfile::tempdir_in(cache()).unwrap());
         let [client, peer] = [port, peer].map(|port| format!("http://127.0.0.1:{port}"));
-        // A lone member waits for the election timeout at its start.
         let options = format!(
             "--name m --data-dir data --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster m={peer} \
-             --heartbeat-interval 20 --election-timeout 100"
+             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster m={peer}"
         );
         let mut command = Command::new("etcd");
         command
