@@ -25,8 +25,8 @@ from world import World
 # For each family: the new resources in a second, and how many may have holders at one time.
 RATE = 2
 ALIVE_MAX = 40
-# For each store, without paused holders. On a slow machine, more requests would only run into their timeouts.
-IN_FLIGHT_MAX = 5
+# For each store and gate, without paused holders. On a slow machine, more requests would only time out.
+IN_FLIGHT_MAX = 4
 
 Pool = dict[Host, list[Client]]
 
@@ -55,7 +55,8 @@ class ShortLocks:
         self.journal = journal
         self.seed = seed
         self._pools: dict[Store, Pool] = {store: defaultdict(list) for store in world.stores if store.has_pool}
-        self._in_flight = {store: asyncio.Semaphore(IN_FLIGHT_MAX) for store in world.stores}
+        ways = itertools.product(world.stores, world.balancer.gates)
+        self._in_flight = {way: asyncio.Semaphore(IN_FLIGHT_MAX) for way in ways}
         self._tasks = asyncio.TaskGroup()
 
     async def work(self) -> None:
@@ -74,8 +75,7 @@ class ShortLocks:
         for number in itertools.count():
             await room.acquire()
             resource = f"{family}order{number}"
-            async with self._in_flight[store]:
-                await insist(partial(store.add, resource))
+            await insist(partial(store.add, resource))
             # The checker knows either kind of reset for a resource, not both.
             resets = family != store.lowered and random.random() < 0.15
             life = self._live(store, resource, resets, Random(random.random()))
@@ -131,7 +131,7 @@ class ShortLocks:
             await admin.reset_floor(self.journal, self._gate(random), family, 0)
 
     async def _send(self, line: Line, reads: bool = False, pause: float = 0) -> Request:
-        async with nullcontext() if pause else self._in_flight[line.holder.store]:
+        async with nullcontext() if pause else self._in_flight[line.holder.store, line.gate]:
             return await line.send(SHORT_TIMEOUT, reads, pause)
 
     def _gate(self, random: Random) -> Host:
