@@ -1,7 +1,7 @@
 //! How long a small transaction waits for more requests while etcd is busy.
 //!
 //! A transaction costs etcd far more than one more resource in it, and each further gate makes them smaller. So a gate
-//! waits for as many requests as it has lately had at once, but only as long as its transactions queue in etcd.
+//! waits for as many requests as it has lately had at once, but only while its transactions queue in etcd.
 
 use std::time::{Duration, Instant};
 
@@ -13,14 +13,6 @@ pub(super) struct Pace {
     expected: Option<(usize, Instant)>,
 }
 
-static K: std::sync::LazyLock<Vec<f64>> = std::sync::LazyLock::new(|| {
-    std::env::var("KNOBS")
-        .unwrap_or("8 1 1 5 1".into())
-        .split(' ')
-        .map(|k| k.parse().unwrap())
-        .collect()
-});
-
 impl Pace {
     /// A transaction has ended after `took`. So many `requests` were in it, or have come meanwhile.
     pub(super) fn note(&mut self, took: Duration, requests: usize, now: Instant) {
@@ -28,13 +20,8 @@ impl Pace {
             .quickest
             .map_or(took, |quickest| took.min(quickest + quickest / 4096));
         self.quickest = Some(quickest);
-        self.expected = Some((
-            ((requests as f64 * K[4]).ceil() as usize).min(K[0] as usize),
-            now + took
-                .saturating_sub(quickest.mul_f64(K[2]))
-                .mul_f64(K[1])
-                .min(Duration::from_secs_f64(K[3] / 1000.0)),
-        ));
+        let wait = (4 * (took - quickest)).min(WAIT_MAX);
+        self.expected = Some((requests.min(ENOUGH), now + wait));
     }
 
     /// Before which moment no transaction for so many requests should begin.
@@ -42,5 +29,30 @@ impl Pace {
         self.expected
             .filter(|(expected, _)| requests < *expected)
             .map(|(_, until)| until)
+    }
+}
+
+/// A transaction with so many requests never waits. `benches/peers/run orders-` shows no gain from more.
+pub(super) const ENOUGH: usize = 8;
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, ENOUGH, Instant, Pace, WAIT_MAX};
+
+    #[test]
+    fn only_a_small_transaction_of_a_gate_with_several_clients_waits_and_only_for_a_busy_etcd() {
+        let (mut pace, now) = (Pace::default(), Instant::now());
+        let mut wait = |millis, before, requests| {
+            pace.note(Duration::from_millis(millis), before, now);
+            pace.waits_until(requests)
+                .map_or(Duration::ZERO, |until| until - now)
+        };
+        assert_eq!([wait(30, 6, 1), wait(30, 6, 1)], [Duration::ZERO; 2]);
+        assert_eq!(wait(90, 6, 5), WAIT_MAX);
+        assert_eq!(
+            [wait(90, 6, 6), wait(90, 1, 1), wait(90, 80, ENOUGH)],
+            [Duration::ZERO; 3]
+        );
     }
 }

@@ -10,6 +10,7 @@ use super::leaves::Leaves;
 use super::link::JoinWaiter;
 use super::lost;
 use super::membership::Membership;
+use super::pace::ENOUGH;
 use super::values::State;
 use crate::base::TokenFormat;
 use crate::decide::crew::{Act, Around, GateId, Level, Offer, Own, Plan, Seat, View, Want};
@@ -190,7 +191,7 @@ impl Seats {
     pub(super) fn count_due(&self, now: Instant) -> usize {
         self.agenda
             .iter()
-            .take(32)
+            .take(ENOUGH)
             .take_while(|(at, _)| *at <= now)
             .count()
     }
