@@ -6,18 +6,22 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::Sleep;
 
 /// A timer that many deadlines share, one after the other.
 #[derive(Debug)]
 pub struct Alarm {
     sleep: Pin<Box<Sleep>>,
+    /// The addresses of the waker that `sleep` holds until it ends. No other waker can have them meanwhile.
+    wakes: Option<(usize, usize)>,
 }
 
 impl Default for Alarm {
     fn default() -> Self {
         Alarm {
             sleep: Box::pin(tokio::time::sleep(FAR)),
+            wakes: None,
         }
     }
 }
@@ -27,9 +31,17 @@ const FAR: Duration = Duration::from_secs(24 * 3600);
 impl Alarm {
     /// Ready once `deadline` is over.
     pub fn poll(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        let waker = (
+            cx.waker().data().addr(),
+            std::ptr::from_ref(cx.waker().vtable()).addr(),
+        );
         if self.sleep.deadline() > deadline.into() {
             self.sleep.as_mut().reset(deadline.into());
+        } else if self.wakes == Some(waker) && !self.sleep.is_elapsed() {
+            // A poll would only replace the waker with a copy.
+            return Poll::Pending;
         }
+        self.wakes = None;
         while self.sleep.as_mut().poll(cx).is_ready() {
             // It may have been set for an earlier deadline that is of no interest any more.
             if Instant::now() >= deadline {
@@ -38,6 +50,43 @@ impl Alarm {
             }
             self.sleep.as_mut().reset(deadline.into());
         }
+        // Without a budget, `sleep` has not taken the waker.
+        self.wakes = has_budget_remaining().then_some(waker);
         Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+    use std::time::{Duration, Instant};
+
+    use tokio::task::coop::consume_budget;
+
+    use super::Alarm;
+
+    #[tokio::test]
+    async fn it_wakes_its_last_waker_even_if_that_had_no_budget() {
+        let rung = tokio::spawn(async {
+            let mut alarm = Alarm::default();
+            for mut uses_up_budget in [false, true] {
+                let deadline = Instant::now() + Duration::from_millis(20);
+                let _other_task = alarm.poll(&mut Context::from_waker(Waker::noop()), deadline);
+                poll_fn(|cx| {
+                    while uses_up_budget {
+                        uses_up_budget = pin!(consume_budget()).poll(cx).is_ready();
+                    }
+                    alarm.poll(cx, deadline)
+                })
+                .await;
+                assert!(Instant::now() >= deadline);
+            }
+        });
+        tokio::time::timeout(Duration::from_secs(20), rung)
+            .await
+            .unwrap()
+            .unwrap();
     }
 }
