@@ -3,6 +3,7 @@
 //! that may not go through gets a [`Refusal`], which each gate writes in its own protocol.
 
 mod connect;
+pub(crate) mod open;
 mod refusal;
 
 use std::future::{Future, poll_fn};

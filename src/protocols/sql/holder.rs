@@ -1,5 +1,6 @@
 //! The client of a session as the fences see it: its rule, its resources and its tokens.
 
+mod admit;
 mod record;
 mod report;
 mod scope;
@@ -21,7 +22,7 @@ use crate::decide::fence::Claim;
 use crate::decide::rules::database::{DatabaseRule, Label, Login};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::decide::rules::{FieldValue, Missing, Rules, Scope, Sender};
-use crate::gate::admission::{self, Entrance, Refusal, ask, asks_of};
+use crate::gate::admission::{self, Refusal, ask, asks_of};
 use crate::gate::upstream::{Conn, Use};
 use crate::gate::{
     CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
@@ -29,7 +30,7 @@ use crate::gate::{
 use crate::marks::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
 use crate::net::{Alarm, Stream};
 use crate::observe::Decisions;
-use crate::observe::events::{self, Actor};
+use crate::observe::events;
 use crate::observe::statement::Stated;
 use crate::wire::proxy::Header;
 
@@ -350,51 +351,6 @@ impl<'k, D: Dialect> Holder<'k, D> {
                 Some(Refusal::refused(refused, &asks, self.keeper))
             }
         }
-    }
-
-    /// Compares the session's tokens, and waits for older writes where that is needed.
-    ///
-    /// # Errors
-    /// The session may not run a statement.
-    pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
-        self.admit_as(client, true).await
-    }
-
-    /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
-    pub(super) async fn admit_as(&mut self, client: &Stream, is_at_rest: bool) -> Result<Flight<'k>, End> {
-        self.take_new_rules();
-        self.check_is_current()?;
-        self.require_read_only();
-        let gate = &self.serving.gate;
-        let entrance = Entrance {
-            decisions: gate.decisions(self.claims.rule()),
-            wait_limit: &gate.wait_limit,
-            write: true,
-            by: Actor::Client(self.origin.client()),
-            stated: &self.stated,
-        };
-        let entered = admission::enter(
-            self.keeper,
-            &self.claims,
-            entrance,
-            &mut self.alarm,
-            client.left(),
-        )
-        .await?;
-        if let Some(observed) = &entered.observed {
-            self.tell(observed, true);
-        }
-        self.warn_of_unread_token();
-        // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
-        // that began before the raise must end (S15).
-        if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
-            && !is_at_rest
-        {
-            return Err(self.cut(watch.cut()).into());
-        }
-        self.watch
-            .get_or_insert_with(|| SessionWatch::of(&entered.flight));
-        Ok(entered.flight.settles_after(gate.listener.upstream.settle_after))
     }
 
     /// A session that a rule lets pass without claims must have started as read-only.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Client, Plan, Workspace};
 use crate::decide::rules::verdict::Verdict;
+use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::{Flight, Keeper};
@@ -12,16 +13,23 @@ use crate::protocols::http::answer::Answer;
 use crate::protocols::http::side::ClientSide;
 
 impl<'a, S: ClientSide> Client<'a, S> {
+    /// Compares the tokens. `None` if the request needs [`Self::admit`].
+    pub(super) fn admit_open<'k>(&mut self, keeper: &'k Arc<Keeper>, plan: &Plan<'a>) -> Option<Flight<'k>> {
+        let claims = &self.space.scratch.claims;
+        if claims.is_observed() && claims.verdict() == Verdict::Compare {
+            self.observe_apart(keeper);
+        }
+        let decisions = self.gate.decisions(plan.rule.map(|rule| rule.index));
+        enter_open(keeper, &self.space.scratch.claims, plan.facts.write, decisions)
+    }
+
     /// Compares the tokens, and waits if older writes are in flight.
     pub(super) async fn admit<'k>(
         &mut self,
         keeper: &'k Arc<Keeper>,
         plan: &mut Plan<'a>,
     ) -> Result<Flight<'k>, Answer> {
-        let (gate, claims) = (self.gate, &self.space.scratch.claims);
-        if claims.is_observed() && claims.verdict() == Verdict::Compare {
-            self.observe_apart(keeper);
-        }
+        let gate = self.gate;
         let Workspace {
             alarm, scratch, line, ..
         } = &mut *self.space;
@@ -35,9 +43,6 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let entered = admission::enter(keeper, &scratch.claims, entrance, alarm, self.side.left()).await?;
         if let Some(observed) = &entered.observed {
             self.report(observed, plan.rule, None, None);
-        }
-        if let Some(write) = plan.uncompared.take_if(|_| !plan.facts.claims) {
-            gate.decisions(None).warnings.passed(write, self.peer.address);
         }
         plan.raised = entered.raised;
         Ok(entered.flight)

@@ -129,13 +129,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub async fn handle(&mut self) -> Next {
         let mut plan = match self.read() {
             Ok(plan) => plan,
-            Err(refusal) => return self.refuse(refusal).await,
+            Err(refusal) => return Box::pin(self.refuse(refusal)).await,
         };
         if plan.deletion.is_some() {
             // Boxed, like all that is rare and large.
             match Box::pin(self.judge_keys(&mut plan)).await {
                 Ok(()) => {}
-                Err(Some(refusal)) => return self.refuse(refusal).await,
+                Err(Some(refusal)) => return Box::pin(self.refuse(refusal)).await,
                 Err(None) => return Next::Reset,
             }
         }
@@ -147,13 +147,23 @@ impl<'a, S: ClientSide> Client<'a, S> {
         }
         let facts = plan.facts;
         let keeper = self.gate.current_keeper.local();
-        let mut flight = match self.admit(&keeper.0, &mut plan).await {
-            Ok(flight) => flight.settles_after(self.gate.listener.upstream.settle_after),
-            Err(answer) => return self.refuse_plan(&plan, answer).await,
+        let admitted = match self.admit_open(&keeper.0, &plan) {
+            Some(flight) => flight,
+            None => match Box::pin(self.admit(&keeper.0, &mut plan)).await {
+                Ok(flight) => flight,
+                Err(answer) => return Box::pin(self.refuse_plan(&plan, answer)).await,
+            },
         };
+        let mut flight = admitted.settles_after(self.gate.listener.upstream.settle_after);
+        if let Some(write) = plan.uncompared.take_if(|_| !facts.claims) {
+            self.gate
+                .decisions(None)
+                .warnings
+                .passed(write, self.peer.address);
+        }
         if facts.claims {
             drop(flight);
-            return self.grant(facts, plan.rule).await;
+            return Box::pin(self.grant(facts, plan.rule)).await;
         }
         let _busy = (!flight.is_fenced_write()).then(|| keeper.0.work.busy(Work::Request));
         let mut at_hand = match self.space.own.take() {
@@ -168,14 +178,14 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 // in flight.
                 None => match Box::pin(self.connect(&flight, &plan)).await {
                     Ok(conn) => conn,
-                    Err(answer) => return self.refuse_plan(&plan, answer).await,
+                    Err(answer) => return Box::pin(self.refuse_plan(&plan, answer)).await,
                 },
             };
             if let Some(credentials) = self.gate.settings.credentials()
                 && let Err(answer) = credentials.current().authorize(&mut self.space.outbox)
             {
                 drop((flight, conn));
-                return self.refuse_plan(&plan, answer).await;
+                return Box::pin(self.refuse_plan(&plan, answer)).await;
             }
             let Workspace {
                 alarm,
@@ -212,13 +222,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
                     return Box::pin(self.end_cut_write(&plan, *write, failure)).await;
                 }
                 Err(Failure::Reset) => return Next::Reset,
-                Err(Failure::Refused(answer)) => return self.refuse_plan(&plan, answer).await,
+                Err(Failure::Refused(answer)) => return Box::pin(self.refuse_plan(&plan, answer)).await,
                 Err(Failure::Unsent(unsent)) => flight = unsent,
                 Err(Failure::Unanswered(unanswered)) => {
                     flight = unanswered;
                     plan = match self.read() {
                         Ok(plan) => plan,
-                        Err(refusal) => return self.refuse(refusal).await,
+                        Err(refusal) => return Box::pin(self.refuse(refusal)).await,
                     };
                 }
             }

@@ -1,0 +1,68 @@
+//! Compares a session's tokens before its statements.
+
+use super::Holder;
+use crate::gate::admission::open::enter_open;
+use crate::gate::admission::{self, Entrance};
+use crate::marks::keeper::{Flight, SessionWatch};
+use crate::net::Stream;
+use crate::observe::events::Actor;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::link::End;
+
+impl<'k, D: Dialect> Holder<'k, D> {
+    /// Compares the session's tokens, and waits for older writes where that is needed.
+    ///
+    /// # Errors
+    /// The session may not run a statement.
+    pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+        self.admit_as(client, true).await
+    }
+
+    /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
+    pub(in crate::protocols::sql) async fn admit_as(
+        &mut self,
+        client: &Stream,
+        is_at_rest: bool,
+    ) -> Result<Flight<'k>, End> {
+        self.take_new_rules();
+        self.check_is_current()?;
+        self.require_read_only();
+        let flight = match enter_open(self.keeper, &self.claims, true, self.decisions()) {
+            Some(flight) => flight,
+            None => Box::pin(self.enter(client)).await?,
+        };
+        self.warn_of_unread_token();
+        // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
+        // that began before the raise must end (S15).
+        if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
+            && !is_at_rest
+        {
+            return Err(self.cut(watch.cut()).into());
+        }
+        self.watch.get_or_insert_with(|| SessionWatch::of(&flight));
+        Ok(flight.settles_after(self.gate().listener.upstream.settle_after))
+    }
+
+    async fn enter(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+        let gate = &self.serving.gate;
+        let entrance = Entrance {
+            decisions: gate.decisions(self.claims.rule()),
+            wait_limit: &gate.wait_limit,
+            write: true,
+            by: Actor::Client(self.origin.client()),
+            stated: &self.stated,
+        };
+        let entered = admission::enter(
+            self.keeper,
+            &self.claims,
+            entrance,
+            &mut self.alarm,
+            client.left(),
+        )
+        .await?;
+        if let Some(observed) = &entered.observed {
+            self.tell(observed, true);
+        }
+        Ok(entered.flight)
+    }
+}
