@@ -1,5 +1,5 @@
 //! A client connection that speaks HTTP/2. The h2 crate does the frames, the compression of headers, and the
-//! flow control. Each stream carries one request and has its own task.
+//! flow control. Each stream carries one request, and `streams.rs` runs them all in one task.
 //!
 //! `side.rs` is a stream as the rest of the gate sees it, and `head.rs` writes its head as HTTP/1.1.
 //! `socket.rs` collects what the streams send. `heads.rs` and `table.rs` look at what the client sends.
@@ -11,6 +11,7 @@ mod queue;
 mod share;
 mod side;
 mod socket;
+mod streams;
 mod table;
 
 use std::future::{Future, poll_fn};
@@ -20,16 +21,18 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use h2::server::{Builder, SendResponse};
 use h2::{Reason, RecvStream};
 use http::Request;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::coop::has_budget_remaining;
 
 use self::heads::Heads;
 use self::queue::Piece;
 use self::share::{STREAMS_MAX, Share, Windows};
 use self::side::Http2Side;
 use self::socket::Socket;
+use self::streams::{Running, Streams};
 use super::answer::Answer;
 use super::client::{Client, Peer};
 use super::side::Next;
@@ -90,7 +93,8 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         socket,
         share: Arc::default(),
         windows: Windows::new(now),
-        streams: JoinSet::new(),
+        streams: Streams::new(),
+        reads_first: false,
         opened: 0,
         reset: 0,
         alarm: Alarm::default(),
@@ -109,8 +113,9 @@ struct Served {
     socket: Socket,
     share: Arc<Share>,
     windows: Windows,
-    /// The tasks of the streams. Each returns whether its client has reset the stream.
-    streams: JoinSet<bool>,
+    streams: Streams,
+    /// The streams have used up the task's last turn, so the next one begins with the client's frames.
+    reads_first: bool,
     /// How many streams the client has opened.
     opened: u64,
     /// How many of them it has reset.
@@ -140,11 +145,15 @@ impl Served {
         // Now the streams see that their client has left. Writes that have committed still wait for their
         // answer.
         drop((connection, self.socket));
-        while self.streams.join_next().await.is_some() {}
+        while self.streams.next().await.is_some() {}
     }
 
     /// Ready once the connection is over.
     fn poll(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> Poll<()> {
+        if !std::mem::take(&mut self.reads_first) {
+            self.run_streams(cx, connection);
+            self.reads_first = !has_budget_remaining();
+        }
         loop {
             while let Poll::Ready(accepted) = connection.poll_accept(cx) {
                 match accepted {
@@ -157,13 +166,7 @@ impl Served {
                 }
             }
             let mut changed = self.share.reopen_windows();
-            while let Poll::Ready(Some(ended)) = self.streams.poll_join_next(cx) {
-                self.note_end(ended);
-                if self.reset > RESETS_MAX && self.reset > self.opened / 2 {
-                    connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
-                    changed = true;
-                }
-            }
+            changed |= self.run_streams(cx, connection);
             changed |= self.resize(connection);
             if !self.goodbye && self.must_end() {
                 self.send_goaway(connection);
@@ -243,8 +246,7 @@ impl Served {
     }
 
     fn begin(&mut self, request: Request<RecvStream>, mut respond: SendResponse<Piece>) {
-        // The h2 crate doesn't count a stream that its client has reset, but the stream's task may still be
-        // running.
+        // The h2 crate doesn't count a stream that its client has reset, but the stream may still be running.
         if self.streams.len() >= STREAMS_MAX as usize * 2 {
             return respond.send_reset(Reason::REFUSED_STREAM);
         }
@@ -258,20 +260,25 @@ impl Served {
             Box::new_uninit(),
             serve_stream(serving, peer, share, request, respond, has_fragment),
         );
-        self.streams.spawn(Box::into_pin(stream));
+        self.streams.push(Running(Box::into_pin(stream)));
         self.share.running.store(self.streams.len(), Ordering::Relaxed);
     }
 
-    fn note_end(&mut self, ended: Result<bool, JoinError>) {
-        self.idle_since = Instant::now();
-        self.share.running.store(self.streams.len(), Ordering::Relaxed);
-        match ended {
-            Ok(is_reset) => self.reset += u64::from(is_reset),
-            Err(error) if error.is_panic() => {
-                tracing::error!(%error, "a stream's task has failed: its stream is reset");
+    /// Runs the streams that can go on. True if the client has to be told that it has reset too many.
+    fn run_streams(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> bool {
+        let mut is_abused = false;
+        while let Poll::Ready(Some(is_reset)) = self.streams.poll_next_unpin(cx) {
+            self.share.running.store(self.streams.len(), Ordering::Relaxed);
+            if self.streams.is_empty() {
+                self.idle_since = Instant::now();
             }
-            Err(_cancelled) => {}
+            self.reset += u64::from(is_reset);
+            if self.reset > RESETS_MAX && self.reset > self.opened / 2 {
+                connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+                is_abused = true;
+            }
         }
+        is_abused
     }
 }
 
@@ -324,7 +331,7 @@ async fn serve_stream(
         space: &mut space,
     };
     let next = match refused {
-        Some(answer) => client.refuse_unread(answer).await,
+        Some(answer) => Box::pin(client.refuse_unread(answer)).await,
         None => client.handle().await,
     };
     core.take_space_back(space);

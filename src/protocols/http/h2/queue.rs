@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 
 use crate::base::Buf;
 
-/// The bytes of one stream that the h2 crate has not sent yet.
+/// The bytes of one stream that the h2 crate has not sent yet. It takes no memory before the first piece.
 #[derive(Debug, Default)]
-pub struct Queue(Mutex<State>);
+pub struct Queue(Option<Arc<Mutex<State>>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -23,23 +23,25 @@ struct State {
 #[derive(Debug)]
 pub struct Piece {
     bytes: Buf,
-    queue: Arc<Queue>,
+    queue: Arc<Mutex<State>>,
 }
 
 impl Queue {
     /// How many bytes are waiting.
     pub fn len(&self) -> usize {
-        self.0.lock().waiting
+        self.0.as_ref().map_or(0, |state| state.lock().waiting)
     }
 
     /// How many bytes were sent since the last call.
     pub fn take_left(&self) -> usize {
-        std::mem::take(&mut self.0.lock().left)
+        self.0
+            .as_ref()
+            .map_or(0, |state| std::mem::take(&mut state.lock().left))
     }
 
     /// Ready once [`Queue::take_left`] would return more than zero.
-    pub fn poll_left(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.0.lock();
+    pub fn poll_left(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.0.get_or_insert_default().lock();
         if state.left > 0 {
             return Poll::Ready(());
         }
@@ -49,12 +51,13 @@ impl Queue {
         }
         Poll::Pending
     }
+}
 
-    fn leave(&self, len: usize) {
-        let mut state = self.0.lock();
-        state.waiting -= len;
-        state.left += len;
-        if let Some(waker) = state.waker.take() {
+impl State {
+    fn leave(&mut self, len: usize) {
+        self.waiting -= len;
+        self.left += len;
+        if let Some(waker) = self.waker.take() {
             waker.wake();
         }
     }
@@ -62,8 +65,9 @@ impl Queue {
 
 impl Piece {
     /// Adds a piece to the queue. Its memory goes back to the core afterwards.
-    pub fn new(bytes: Buf, queue: &Arc<Queue>) -> Piece {
-        queue.0.lock().waiting += bytes.len();
+    pub fn new(bytes: Buf, queue: &mut Queue) -> Piece {
+        let queue = queue.0.get_or_insert_default();
+        queue.lock().waiting += bytes.len();
         Piece {
             bytes,
             queue: Arc::clone(queue),
@@ -82,7 +86,7 @@ impl bytes::Buf for Piece {
 
     fn advance(&mut self, len: usize) {
         self.bytes.consume(len);
-        self.queue.leave(len);
+        self.queue.lock().leave(len);
     }
 }
 
@@ -90,7 +94,7 @@ impl Drop for Piece {
     fn drop(&mut self) {
         // If the stream was reset, some bytes are never sent.
         if !self.bytes.is_empty() {
-            self.queue.leave(self.bytes.len());
+            self.queue.lock().leave(self.bytes.len());
             self.bytes.clear();
         }
         self.bytes.release();

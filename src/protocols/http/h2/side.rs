@@ -2,7 +2,6 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
@@ -58,7 +57,7 @@ pub struct Http2Side<'s> {
     reply_room: usize,
     /// The answer ends behind `reply`, with these trailers.
     end: Option<HeaderMap>,
-    queue: Arc<Queue>,
+    queue: Queue,
     share: &'s Share,
 }
 
@@ -116,7 +115,7 @@ impl<'s> Http2Side<'s> {
             reply: Buf::default(),
             reply_room: BUF_MIN,
             end: None,
-            queue: Arc::default(),
+            queue: Queue::default(),
             share,
         }
     }
@@ -297,16 +296,16 @@ impl ClientSide for Http2Side<'_> {
             self.feed_part(outbox);
             return Ok(Pulled::Moved);
         };
-        let trailers = trailers.take().unwrap_or_default();
+        let trailers = trailers.take();
         self.upload = Upload::Whole;
         // Checked before the last byte leaves, because the write can still be refused.
-        for name in trailers.keys() {
+        for name in trailers.iter().flat_map(HeaderMap::keys) {
             gate.settings.check_trailer(name.as_str())?;
         }
         self.feed(outbox);
         // In HTTP/1.1 only chunks can have trailers. Behind a body with a length they are dropped.
         if self.is_chunked {
-            let lines = trailer_lines(&trailers);
+            let lines = trailers.as_ref().map(trailer_lines).unwrap_or_default();
             if !lines.is_empty() {
                 check_trailers(&[&lines[..], b"\r\n"].concat())
                     .map_err(|error| Answer::bad_request(400, error.to_string()))?;
@@ -436,7 +435,7 @@ impl ClientSide for Http2Side<'_> {
             if self.reply.len() == self.reply.capacity() {
                 self.reply_room = (2 * self.reply.len()).min(self.share.buffer_max());
             }
-            let piece = Piece::new(std::mem::take(&mut self.reply), &self.queue);
+            let piece = Piece::new(std::mem::take(&mut self.reply), &mut self.queue);
             stream.send_data(piece, is_last).map_err(io::Error::other)?;
         }
         if let Some(trailers) = trailers {

@@ -1,0 +1,88 @@
+//! Runs the streams of one connection in the connection's task. A request then goes to the backend while its bytes
+//! are still in the processor's cache. A task of its own would wait until all other connections have been read.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::stream::FuturesUnordered;
+use tokio::task::coop::has_budget_remaining;
+
+pub type Streams = FuturesUnordered<Running>;
+
+/// The work on one stream. It returns whether the client has reset the stream.
+pub struct Running(pub Pin<Box<dyn Future<Output = bool> + Send>>);
+
+impl Future for Running {
+    type Output = bool;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
+        // Without a budget, tokio's sockets and timers are never ready, and wake a stream only after the next events.
+        // It would stand behind the busy streams each time.
+        if !has_budget_remaining() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        // The writes of the other streams must still get their answers.
+        catch_unwind(AssertUnwindSafe(|| self.0.as_mut().poll(cx))).unwrap_or_else(|_| {
+            tracing::error!("a stream's task has failed: its stream is reset");
+            Poll::Ready(false)
+        })
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // After a panic in the h2 crate, dropping one of its streams panics too. That would abort the process.
+        if std::thread::panicking() {
+            let work = std::mem::replace(&mut self.0, Box::pin(std::future::pending()));
+            let _is_logged = catch_unwind(AssertUnwindSafe(|| drop(work)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+    use tokio::task::coop::consume_budget;
+
+    use super::{Running, Streams};
+
+    #[tokio::test]
+    async fn a_panic_ends_only_its_own_stream() {
+        let streams = Streams::new();
+        streams.push(Running(Box::pin(async { panic!("on purpose") })));
+        streams.push(Running(Box::pin(async { true })));
+        assert_eq!(streams.collect::<Vec<_>>().await, [false, true]);
+    }
+
+    #[test]
+    fn a_second_panic_after_that_of_the_connection_does_not_abort() {
+        struct Poisoned;
+        impl Drop for Poisoned {
+            fn drop(&mut self) {
+                panic!("the stream");
+            }
+        }
+        let ended = std::panic::catch_unwind(|| {
+            let held = Some(Poisoned);
+            let _running = Running(Box::pin(async move { held.is_some() }));
+            panic!("the connection");
+        });
+        assert_eq!(ended.unwrap_err().downcast_ref(), Some(&"the connection"));
+    }
+
+    #[tokio::test]
+    async fn busy_streams_leave_a_turn_to_the_one_between_them() {
+        let mut streams = Streams::new();
+        for steps in [100_000, 1, 100_000] {
+            streams.push(Running(Box::pin(async move {
+                for _ in 0..steps {
+                    consume_budget().await;
+                }
+                steps == 1
+            })));
+        }
+        assert_eq!(streams.next().await, Some(true));
+    }
+}
