@@ -65,7 +65,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             }
             _ => {
                 conn.inbox.take_spare_up_to(self.side.buffer_max());
-                conn.read()
+                let read = conn.read();
+                if read.is_err() && matches!(self.answer, Progress::Head { .. }) {
+                    // Memory that waited for the answer would have left the processor's cache by then.
+                    conn.inbox.release();
+                }
+                read
             }
         });
         match read {
@@ -294,6 +299,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             return Ok(false);
         }
         match self.side.push() {
+            // Nothing is left to wait for, so the clock isn't needed.
+            Ok(_) if matches!(self.answer, Progress::Done) && self.side.is_empty() => {}
             Ok(taken) => {
                 self.taken += taken;
                 self.answer_moved_at = Instant::now();

@@ -112,7 +112,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn deadline(&self) -> (Instant, Limit) {
         let keys = &self.gate.settings.keys;
         let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
-        let reading = (self.answer_moved_at + idle_timeout, Limit::Reading);
+        let reading = || (self.answer_moved_at + idle_timeout, Limit::Reading);
         let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
         let mut next = match (&self.answer, self.raise_wait) {
             (Progress::Head { .. }, _) if awaits_body => {
@@ -124,7 +124,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 (self.answer_moved_at + response_timeout, Limit::Answer)
             }
             // The client is late, not the backend, so the write is not in doubt.
-            _ => reading,
+            _ => reading(),
         };
         if self.owes_continue && self.about.facts.version == Version::V11 {
             // A backend without the head can't give one.
@@ -136,7 +136,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             next = next.min((self.request_moved_at + patience, Limit::Continue));
         }
         if !self.side.is_empty() {
-            next = next.min(reading);
+            next = next.min(reading());
             if let (Some(raise), Progress::Body { .. }) = (self.raise_wait, &self.answer) {
                 next = next.min((raise.window_began + RAISE_WINDOW, Limit::Window));
             }

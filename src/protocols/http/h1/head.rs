@@ -36,8 +36,8 @@ impl Connection<'_> {
             max_header_bytes,
             ..
         } = self.serving.gate.settings.keys.limits;
-        let since = Instant::now();
-        let mut begun = (!self.side.inbox.is_empty()).then_some(since);
+        // The clock is read only for a wait.
+        let (mut since, mut begun) = (None, None);
         let mut searched = 0;
         loop {
             if self.side.inbox.filled() == b"\r\n" {
@@ -54,17 +54,19 @@ impl Connection<'_> {
                 Some(end) => return Head::Complete(end),
                 None => searched = inbox.len(),
             }
-            match begun {
-                None if !self.rest(since + idle_timeout).await => return Head::Ended,
-                Some(begun) if !self.readable(begun + header_timeout).await => {
-                    let detail = "the head did not come within header_timeout";
-                    return Head::Refused(Box::new(Answer::bad_request(408, detail)));
+            let now = Instant::now();
+            let idle_until = *since.get_or_insert(now) + idle_timeout;
+            if inbox.is_empty() {
+                if !self.rest(idle_until).await {
+                    return Head::Ended;
                 }
-                _ => {}
+            } else if !self.readable(*begun.get_or_insert(now) + header_timeout).await {
+                let detail = "the head did not come within header_timeout";
+                return Head::Refused(Box::new(Answer::bad_request(408, detail)));
             }
             self.side.inbox.take_spare();
             match self.side.stream.try_read(&mut self.side.inbox, READ_MAX) {
-                Ok(1..) => begun = begun.or_else(|| Some(Instant::now())),
+                Ok(1..) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(0) | Err(_) => return Head::Ended,
             }

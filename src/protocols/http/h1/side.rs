@@ -96,7 +96,8 @@ impl ClientSide for Http1Side {
         let upload = Upload::new(facts.framing, settings.keys.limits.max_header_bytes);
         let upload = self.upload.insert(upload);
         upload.feed(&mut self.inbox, outbox, settings)?;
-        if self.inbox.capacity() > 2 * BUF_MIN {
+        // The next request of this core then finds the memory in the processor's cache.
+        if upload.is_done() || self.inbox.capacity() > 2 * BUF_MIN {
             self.inbox.release();
         }
         Ok(())
