@@ -4,11 +4,13 @@
 //! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
 //! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
 
+mod wait;
+
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use super::Dialect;
@@ -45,7 +47,10 @@ pub struct Session<'k, D: Dialect> {
     pub(super) has_quit: bool,
     /// A cancelled statement has had its `response_timeout` already.
     pub(super) is_overdue: bool,
-    moved_at: Instant,
+    /// When bytes last moved. The clock is read only if `idle_timeout` needs it.
+    moved_at: Option<Instant>,
+    /// When the session next gives its empty buffers back.
+    release_at: Instant,
     alarm: Alarm,
 }
 
@@ -95,7 +100,8 @@ impl<'k, D: Dialect> Session<'k, D> {
             wants_client: false,
             has_quit: false,
             is_overdue: false,
-            moved_at: Instant::now(),
+            moved_at: None,
+            release_at: Instant::now() + RELEASE_EVERY,
             alarm: Alarm::default(),
         }
     }
@@ -147,7 +153,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     pub(super) fn note_move(&mut self) {
-        self.moved_at = Instant::now();
+        self.moved_at = None;
     }
 
     // ---- client → server
@@ -415,73 +421,6 @@ impl<'k, D: Dialect> Session<'k, D> {
                 false => conversation.in_transaction() && self.is_idle(),
             }
     }
-
-    pub(super) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
-        if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
-            return Poll::Ready(Err(refusal.into()));
-        }
-        let gate = self.holder.gate();
-        let patience = if is_at_rest && self.is_flushed() {
-            Duration::ZERO
-        } else {
-            gate.session_patience()
-        };
-        let stop_at = gate.phase.closed_at().map(|since| since + patience);
-        if stop_at.is_some_and(|at| at <= Instant::now()) {
-            return Poll::Ready(Err(End::new(
-                Reason::Draining,
-                "this listener is stopping; connect again",
-            )));
-        }
-        if self.poll_sockets(cx) || self.needs_new_fences() {
-            return Poll::Ready(Ok(()));
-        }
-        let idle_timeout = gate.settings.limits.idle_timeout;
-        let waits_for_client = self.link.conversation.activity() != Activity::Working || self.answer_len > 0;
-        let idle_at = idle_timeout
-            .filter(|_| waits_for_client)
-            .map(|timeout| self.moved_at + timeout);
-        let rest_at = self.has_empty_buffers().then(|| self.moved_at + QUIET);
-        let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
-            return Poll::Pending;
-        };
-        std::task::ready!(self.alarm.poll(cx, deadline));
-        if Some(deadline) == idle_at {
-            return Poll::Ready(Err(End::new(
-                Reason::BadRequest,
-                "the client was silent for idle_timeout",
-            )));
-        }
-        for buffer in [
-            &mut self.link.client.inbox,
-            &mut self.link.server.inbox,
-            &mut self.outbox,
-        ] {
-            buffer.release();
-        }
-        self.poll_wait(cx)
-    }
-
-    /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
-    fn poll_sockets(&self, cx: &mut Context<'_>) -> bool {
-        let (client, server) = (&self.link.client.stream, self.link.server.stream());
-        let down = if self.answer_len > 0 {
-            client.poll_write_ready(cx)
-        } else {
-            server.poll_read_ready(cx)
-        };
-        down.is_ready()
-            || self.reads_client() && client.poll_read_ready(cx).is_ready()
-            || !self.outbox.is_empty() && server.poll_write_ready(cx).is_ready()
-    }
-
-    fn has_empty_buffers(&self) -> bool {
-        let buffers = [&self.link.client.inbox, &self.link.server.inbox, &self.outbox];
-        buffers
-            .iter()
-            .any(|buffer| buffer.is_empty() && buffer.capacity() > 0)
-    }
 }
 
 /// Doubles a buffer if one read has filled most of it. A long stream then needs fewer system calls.
@@ -493,5 +432,5 @@ fn grow_after(read: usize, buffer: &mut Buf) {
     }
 }
 
-/// A session that is quiet for so long gives its buffers back.
-const QUIET: Duration = Duration::from_secs(1);
+/// A session gives its empty buffers back so often. To know whether it is quiet, each message would need the clock.
+const RELEASE_EVERY: Duration = Duration::from_secs(1);

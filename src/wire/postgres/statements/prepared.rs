@@ -167,6 +167,9 @@ impl PreparedStatements {
 
     /// If a Parse or a Close fails, the server may keep an older statement under its name.
     pub(super) fn confirm(&mut self, conversation: &PostgresConversation) {
+        if self.unconfirmed.is_empty() && self.removed.is_empty() {
+            return;
+        }
         let is_idle = conversation.activity() == Activity::Idle;
         for (name, errors, parsed) in &self.unconfirmed {
             if let Some(prepared) = self.prepared.get_mut(name) {

@@ -1,0 +1,79 @@
+//! What a session waits for when it can't move anything, and for how long.
+
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use super::{RELEASE_EVERY, Session};
+use crate::base::Reason;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::link::End;
+use crate::wire::conversation::{Activity, Conversation};
+
+impl<D: Dialect> Session<'_, D> {
+    pub(in crate::protocols::sql) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
+        if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
+            return Poll::Ready(Err(refusal.into()));
+        }
+        let gate = self.holder.gate();
+        let patience = || match is_at_rest && self.is_flushed() {
+            true => Duration::ZERO,
+            false => gate.session_patience(),
+        };
+        let stop_at = gate.phase.closed_at().map(|since| since + patience());
+        if stop_at.is_some_and(|at| at <= Instant::now()) {
+            return Poll::Ready(Err(End::new(
+                Reason::Draining,
+                "this listener is stopping; connect again",
+            )));
+        }
+        if self.poll_sockets(cx) || self.needs_new_fences() {
+            return Poll::Ready(Ok(()));
+        }
+        let idle_timeout = gate.settings.limits.idle_timeout;
+        let waits_for_client = self.link.conversation.activity() != Activity::Working || self.answer_len > 0;
+        let idle_at = idle_timeout
+            .filter(|_| waits_for_client)
+            .map(|timeout| *self.moved_at.get_or_insert_with(Instant::now) + timeout);
+        let rest_at = self.has_empty_buffers().then_some(self.release_at);
+        let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
+            return Poll::Pending;
+        };
+        std::task::ready!(self.alarm.poll(cx, deadline));
+        if Some(deadline) == idle_at {
+            return Poll::Ready(Err(End::new(
+                Reason::BadRequest,
+                "the client was silent for idle_timeout",
+            )));
+        }
+        for buffer in [
+            &mut self.link.client.inbox,
+            &mut self.link.server.inbox,
+            &mut self.outbox,
+        ] {
+            buffer.release();
+        }
+        self.release_at = Instant::now() + RELEASE_EVERY;
+        self.poll_wait(cx)
+    }
+
+    /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
+    fn poll_sockets(&self, cx: &mut Context<'_>) -> bool {
+        let (client, server) = (&self.link.client.stream, self.link.server.stream());
+        let down = if self.answer_len > 0 {
+            client.poll_write_ready(cx)
+        } else {
+            server.poll_read_ready(cx)
+        };
+        down.is_ready()
+            || self.reads_client() && client.poll_read_ready(cx).is_ready()
+            || !self.outbox.is_empty() && server.poll_write_ready(cx).is_ready()
+    }
+
+    fn has_empty_buffers(&self) -> bool {
+        let buffers = [&self.link.client.inbox, &self.link.server.inbox, &self.outbox];
+        buffers
+            .iter()
+            .any(|buffer| buffer.is_empty() && buffer.capacity() > 0)
+    }
+}
