@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{access, ask, asks_of};
+use super::{access, ask, asks_of, at_once};
 use crate::decide::rules::verdict::{Claims, Verdict};
 use crate::marks::keeper::{Access, Ask, Flight, Keeper};
 use crate::observe::Decisions;
@@ -15,24 +15,16 @@ pub(crate) fn enter_open<'k>(
     write: bool,
     decisions: &Decisions,
 ) -> Option<Flight<'k>> {
-    let count = |flight: &Flight<'k>, asks: &[Ask<'_>]| {
-        flight.note_writes(|index| {
-            claims
-                .get(index)
-                .is_none_or(|claim| access(&claim) == Access::Write)
-        });
-        Ask::count(asks, false, decisions);
-    };
     match claims.verdict() {
         Verdict::Compare if let (Some(only), None) = (claims.get(0), claims.get(1)) => {
             let asks = [ask(only)];
-            keeper
-                .quick_one(&asks[0], write, None)
-                .inspect(|flight| count(flight, &asks))
+            at_once(keeper, &asks, write, |_| access(&only), None)
+                .inspect(|_| Ask::count(&asks, false, decisions))
         }
         Verdict::Compare => {
             let asks = asks_of(claims);
-            keeper.quick(&asks, write).inspect(|flight| count(flight, &asks))
+            let access = |index| claims.get(index).map_or(Access::Write, |claim| access(&claim));
+            at_once(keeper, &asks, write, access, None).inspect(|_| Ask::count(&asks, false, decisions))
         }
         Verdict::Pass => {
             decisions.count_free(claims.writes_unmatched());

@@ -72,7 +72,9 @@ impl RaisedAhead {
         // A request that the server has not got yet could be cut by one of the raises.
         let is_settled = !relay.server.has_requests() && !relay.is_ending && !relay.env.serving.is_replaced();
         let mut outcome = None;
-        if !behind.is_empty() && self.is_empty() && is_settled && !keeper.store_is_failing() {
+        // For a command with several resources, one of several gates has only joined them at the first look.
+        let has_more = self.is_empty() || resources.len() > 1 && keeper.would_raise(&asks(resources));
+        if !behind.is_empty() && has_more && is_settled && !keeper.store_is_failing() {
             keeper.raise_together(|| {
                 match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                     Poll::Ready(ready) => outcome = Some(ready),
@@ -88,7 +90,15 @@ impl RaisedAhead {
             let applicant = relay.env.applicant(raise.write, &raise.stated);
             let access = |index: usize| raise.resources[index].access();
             let begun = applicant.begin(relay.env.keeper, &asks(&raise.resources), access);
-            self.numbers.extend(begun.map(|begun| (raise.number, begun)));
+            match (
+                self.numbers
+                    .binary_search_by_key(&raise.number, |(number, _)| *number),
+                begun,
+            ) {
+                (Err(at), Some(begun)) => self.numbers.insert(at, (raise.number, begun)),
+                (Ok(at), Some(begun)) if begun.has_raised() => self.numbers[at].1 = begun,
+                (Ok(_) | Err(_), _) => {}
+            }
         }
     }
 
