@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -15,9 +16,18 @@ pub struct Proxy {
     pub port: u16,
     pub process: Process,
     folder: TempDir,
+    command: Command,
 }
 
 impl Proxy {
+    /// Starts it again with the same port and the same marks. `runner` is a program that runs it, such as `env`.
+    pub fn restart(&self, runner: &mut Command) {
+        runner
+            .arg(self.command.get_program())
+            .args(self.command.get_args());
+        self.process.restart(|| Process::listening(runner, self.port));
+    }
+
     /// Its configuration file.
     pub fn config(&self) -> PathBuf {
         self.folder.path().join(CONFIG)
@@ -97,6 +107,7 @@ impl<'a> Setup<'a> {
             port,
             process,
             folder,
+            command,
         }
     }
 }

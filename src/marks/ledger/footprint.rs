@@ -3,11 +3,12 @@
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
 use crate::decide::crew::{Level, Offer, Own, Standing, Want};
-use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session};
+use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
 use crate::decide::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
@@ -47,6 +48,13 @@ pub(crate) trait Sessions: Send + Sync {
 
     /// No write of this session can take effect any more. Its record may go at any later time.
     fn erase(&self, number: u64);
+
+    /// Notes whether a lost session has settled, so that nobody waits for it again after a crash. A record that is never
+    /// complete has no use for this. Never blocks on I/O.
+    fn settle(&self, _number: u64, _has_settled: bool) {}
+
+    /// The same for [`Sessions::left`].
+    fn settle_left(&self, _settled: Settled) {}
 
     /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
     /// until [`Sessions::drop_left`], or a clean stop without [`Sessions::keep`].
@@ -122,6 +130,9 @@ pub(crate) trait Crew: Send + Sync {
 pub(crate) trait KeeperHandle: Send + Sync {
     /// Another gate wants to change the mark.
     fn wanted(self: Arc<Self>, name: &str, want: Want);
+
+    /// Leaves the resources whose brief use is over, and gives the age of the youngest one that goes on.
+    fn leave_early(&self) -> Option<Duration>;
 
     /// Whether a request waits for this resource.
     fn has_waiters(&self, name: &str) -> bool;

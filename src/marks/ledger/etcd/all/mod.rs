@@ -3,22 +3,26 @@
 //! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
 //! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
-//! `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
+//! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
 mod entering;
 mod forgetting;
 mod heartbeat;
+mod idle;
+mod leaves;
 mod link;
 mod lost;
 mod membership;
 mod news;
 mod outside;
+mod pace;
 mod pending;
 mod record;
 mod retiring;
 mod roster;
 mod seats;
+mod settling;
 mod turn;
 mod unpublished;
 mod values;
@@ -45,6 +49,7 @@ pub(super) struct Service {
     member: Rc<Membership>,
     writer: TransactionWriter,
     entered: Entered,
+    settled: link::Notes,
 }
 
 impl Service {
@@ -63,6 +68,7 @@ impl Service {
                 member,
                 writer,
                 entered,
+                settled: Arc::clone(&link.settled),
             },
             link,
         )
@@ -80,6 +86,7 @@ impl Service {
             written = Box::pin(self.writer.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
             never = Box::pin(lost::run(&self.member)) => never,
+            never = Box::pin(settling::run(&self.member, &self.settled)) => never,
             never = Box::pin(news::run(&self.member)) => never,
             never = Box::pin(forgetting::run(&self.member)) => never,
         }

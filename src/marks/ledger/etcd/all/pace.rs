@@ -1,0 +1,58 @@
+//! How long a small transaction waits for more requests while etcd is busy.
+//!
+//! A transaction costs etcd far more than one more resource in it, and each further gate makes them smaller. So a gate
+//! waits for as many requests as it has lately had at once, but only while its transactions queue in etcd.
+
+use std::time::{Duration, Instant};
+
+#[derive(Default)]
+pub(super) struct Pace {
+    /// The time of a transaction that doesn't queue. It creeps up, so that it follows a slower network.
+    quickest: Option<Duration>,
+    /// How many requests the next transaction waits for, and until when.
+    expected: Option<(usize, Instant)>,
+}
+
+impl Pace {
+    /// A transaction has ended after `took`. So many `requests` were in it, or have come meanwhile.
+    pub(super) fn note(&mut self, took: Duration, requests: usize, now: Instant) {
+        let quickest = self
+            .quickest
+            .map_or(took, |quickest| took.min(quickest + quickest / 4096));
+        self.quickest = Some(quickest);
+        let wait = (4 * (took - quickest)).min(WAIT_MAX);
+        self.expected = Some((requests.min(ENOUGH), now + wait));
+    }
+
+    /// Before which moment no transaction for so many requests should begin.
+    pub(super) fn waits_until(&self, requests: usize) -> Option<Instant> {
+        self.expected
+            .filter(|(expected, _)| requests < *expected)
+            .map(|(_, until)| until)
+    }
+}
+
+/// A transaction with so many requests never waits. `benches/peers/run orders-` shows no gain from more.
+pub(super) const ENOUGH: usize = 8;
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, ENOUGH, Instant, Pace, WAIT_MAX};
+
+    #[test]
+    fn only_a_small_transaction_of_a_gate_with_several_clients_waits_and_only_for_a_busy_etcd() {
+        let (mut pace, now) = (Pace::default(), Instant::now());
+        let mut wait = |millis, before, requests| {
+            pace.note(Duration::from_millis(millis), before, now);
+            pace.waits_until(requests)
+                .map_or(Duration::ZERO, |until| until - now)
+        };
+        assert_eq!([wait(30, 6, 1), wait(30, 6, 1)], [Duration::ZERO; 2]);
+        assert_eq!(wait(90, 6, 5), WAIT_MAX);
+        assert_eq!(
+            [wait(90, 6, 6), wait(90, 1, 1), wait(90, 80, ENOUGH)],
+            [Duration::ZERO; 3]
+        );
+    }
+}
