@@ -1,7 +1,5 @@
 //! A lock for each order at several active gates: what it costs etcd, and what is left afterwards.
 
-use std::ops::Range;
-
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask};
 use crate::harness::redis::{Client, Server, says, setup, until};
@@ -38,7 +36,7 @@ fn count(etcd: &Etcd, folder: &str) -> i64 {
 }
 
 /// Sends `command` once for each number, which stands for `#`.
-fn pipeline(client: &mut Client, command: &str, numbers: Range<usize>) {
+fn pipeline(client: &mut Client, command: &str, numbers: impl Iterator<Item = usize>) {
     let commands: Vec<String> = numbers.map(|n| command.replace('#', &n.to_string())).collect();
     client.send_all(&commands.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(client.replies(commands.len()), vec!["+OK"; commands.len()]);
@@ -91,6 +89,15 @@ fn a_pipeline_takes_resources_from_another_gate_in_shared_transactions() {
         assert!(revisions < 250, "{command}: {revisions}");
         says(&old.ask("SET o:299 late"), &["stale token"]);
     }
+}
+
+#[test]
+fn a_pipeline_that_comes_back_to_its_orders_joins_them_again_together() {
+    let (etcd, _server, [one, _]) = start("forget_after: 1h");
+    let before = etcd.control().revision();
+    pipeline(&mut Client::holder(&one, 5), "SET o:# x", (0..400).chain(0..400));
+    let revisions = etcd.control().revision() - before;
+    assert!(revisions < 70, "{revisions}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::active::{self, ActiveFence};
+use super::active::{self, ActiveFence, Join};
 use super::brief::BriefUses;
 use super::fence_ref::FenceRef;
 use super::{Ask, Fence, Marks, Refused};
@@ -149,6 +149,13 @@ impl Fences {
             Some(fence) => is_away(&fence, fence.active().as_deref()),
             None => self.begins_away,
         }
+    }
+
+    pub(crate) fn is_joining(&self, resource: &str) -> bool {
+        let join = self
+            .get(resource)
+            .and_then(|fence| Some(fence.active().as_ref()?.join));
+        join == Some(Join::UnderWay)
     }
 
     /// Whether other gates may have changed the mark of this fence.

@@ -72,8 +72,11 @@ impl RaisedAhead {
         // A request that the server has not got yet could be cut by one of the raises.
         let is_settled = !relay.server.has_requests() && !relay.is_ending && !relay.env.serving.is_replaced();
         let mut outcome = None;
-        // For a command with several resources, one of several gates has only joined them at the first look.
-        let has_more = self.is_empty() || resources.len() > 1 && keeper.would_raise(&asks(resources));
+        // The last look may only have joined the resources, or the gate has left them since.
+        let is_not_begun = |asks: &[Ask<'_>]| {
+            keeper.would_raise(asks) && !asks.iter().any(|ask| keeper.fences.is_joining(ask.name))
+        };
+        let has_more = self.is_empty() || is_not_begun(&asks(resources));
         if !behind.is_empty() && has_more && is_settled && !keeper.store_is_failing() {
             keeper.raise_together(|| {
                 match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
