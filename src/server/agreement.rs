@@ -75,10 +75,12 @@ impl Proposal {
             let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
                 return Some(UNKNOWN.to_owned());
             };
+            let only_there = there.others.keys().filter(|key| !here.others.contains_key(*key));
             let others = here
                 .others
-                .iter()
-                .map(|(key, value)| (&**key, there.others.get(key) != Some(value)));
+                .keys()
+                .chain(only_there)
+                .map(|key| (&**key, here.others.get(key) != there.others.get(key)));
             let keys = [
                 ("s3", here.s3.first() != there.s3.first()),
                 ("locks", here.locks != there.locks),
@@ -88,10 +90,13 @@ impl Proposal {
                 .chain(others)
                 .filter_map(|(key, differs)| differs.then_some(key))
                 .collect();
+            let effect = match keys[..] {
+                ["forget_after"] => "the oldest gate's value counts for all",
+                _ => "a write that one of them refuses can pass at the other",
+            };
             (!keys.is_empty()).then(|| format!(
-                    "listener {}: another active gate differs in {}, so a write that one of them refuses can pass at the \
-                     other; give all gates the same values",
-mine.name, keys.join(", ")))
+                    "listener {}: another active gate differs in {}, so {effect}; give all gates the same values",
+                mine.name, keys.join(", ")))
         };
         own.iter().filter_map(warning).collect()
     }

@@ -198,7 +198,18 @@ fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
         ("safe_methods", json!(methods)),
         ("format: hex", json!(hex)),
     ];
-    all.map(|(key, value)| (key.to_owned(), value)).into()
+    // The oldest gate forgets marks for all.
+    let durations: BTreeSet<_> = one
+        .fences
+        .iter()
+        .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.shape.forget_after?)))
+        .collect();
+    let forgetting =
+        (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
+    all.into_iter()
+        .chain(forgetting)
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 impl List {

@@ -194,6 +194,17 @@ fn harmless_differences_let_a_gate_in_and_another_kind_of_token_does_not() {
     first.reload();
 }
 
+#[test]
+fn a_gate_warns_if_another_one_has_another_forget_after() {
+    let stage = Stage::new();
+    let _first = stage.ready(&format!("{RULE}        forget_after: 1h\n"));
+    for key in ["", "        forget_after: 5s\n"] {
+        stage
+            .ready(&format!("{RULE}{key}"))
+            .wait_for_log("differs in forget_after, so the oldest gate");
+    }
+}
+
 // ---- looking at the gates
 
 #[test]
