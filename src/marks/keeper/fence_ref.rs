@@ -67,13 +67,13 @@ impl<'k> FenceRef<'k> {
     }
 
     /// Whether the request could commit at this moment.
-    #[inline]
+    #[inline(always)]
     pub fn is_open(&self) -> bool {
         self.fence.door.admits_in(self.claim, Some(self.generation))
     }
 
     /// Whether the request may take the fast path.
-    #[inline]
+    #[inline(always)] // a call would need the reference in memory
     pub fn is_open_at_once(&self) -> bool {
         self.is_open() && !self.fence.door.is_vacant()
     }

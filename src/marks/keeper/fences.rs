@@ -58,9 +58,11 @@ impl Fences {
     #[inline(always)]
     pub(super) fn open_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
         let key = self.table.key(ask.name);
-        FenceRef::at_a_glance(&self.table, key, ask.claim)
-            .or_else(|| self.pinned_ref(key, ask))
-            .filter(FenceRef::is_open_at_once)
+        let fence_ref = match FenceRef::at_a_glance(&self.table, key, ask.claim) {
+            Some(fence_ref) => fence_ref,
+            None => self.pinned_ref(key, ask)?,
+        };
+        fence_ref.is_open_at_once().then_some(fence_ref)
     }
 
     /// For a resource without a mark, which admits writes without a token, and for a brief one.

@@ -126,8 +126,14 @@ impl<'k> Flight<'k> {
     #[inline(always)]
     #[must_use]
     pub fn settles_after(mut self, settle_after: Duration) -> Flight<'k> {
-        self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
+        self.set_settle_after(settle_after);
         self
+    }
+
+    /// The same without a move.
+    #[inline(always)]
+    pub(crate) fn set_settle_after(&mut self, settle_after: Duration) {
+        self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
     }
 
     /// Tells a stop which kind of write this is from now on.

@@ -199,11 +199,14 @@ impl Batch<'_, '_> {
         }
         let (env, before) = (self.env, before.map(|before| &before.request.flight));
         let flight = admission::at_once(env.keeper, &[ask(claim)], write, |_| access(&claim), before)?;
-        let flight = flight.settles_after(env.gate.listener.upstream.settle_after);
         let reply = self.pending.push(ReplyKind::Plain, flight, place);
+        reply
+            .request
+            .flight
+            .set_settle_after(env.gate.listener.upstream.settle_after);
         // A read that was admitted can't be refused later, so its resource is not needed any more.
         if write {
-            reply.resources.push(Resource::of(&claim));
+            Resource::put(&claim, &mut reply.resources);
         }
         if self.last != (claim.rule, claim.token.is_some()) {
             self.count();

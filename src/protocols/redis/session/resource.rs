@@ -33,8 +33,21 @@ type Name = SmallVec<[u8; 48]>;
 impl Resource {
     #[inline]
     pub fn of(claim: &Merged<'_>) -> Resource {
+        Resource::named(Name::from_slice(claim.resource.as_bytes()), claim)
+    }
+
+    /// Makes this claim the only resource. The name is copied to its final place, because a move right after the copy
+    /// stalls the processor.
+    #[inline(always)]
+    pub(super) fn put(claim: &Merged<'_>, into: &mut Resources) {
+        *into = Resources::from_buf([Resource::named(Name::new(), claim)]);
+        into[0].name.extend_from_slice(claim.resource.as_bytes());
+    }
+
+    #[inline(always)]
+    fn named(name: Name, claim: &Merged<'_>) -> Resource {
         Resource {
-            name: Name::from_slice(claim.resource.as_bytes()),
+            name,
             token: claim.token,
             max_step: claim.max_step,
             rule: claim.rule as u32,
