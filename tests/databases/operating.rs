@@ -297,6 +297,7 @@ fn documented() -> String {
 fn run(config: &str, words: &str) -> Result<String, String> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("gate.yaml"), config).unwrap();
+    std::fs::write(folder.path().join("gate.password"), "secret").unwrap();
     let mut words: Vec<_> = words.split(' ').collect();
     words.splice(1..1, ["-c", "gate.yaml"]);
     output(Command::new(program()).args(words).current_dir(&folder))
