@@ -1,5 +1,5 @@
-//! The leaves that nobody waits for. They go with the gate's next write, in a part of the transaction that is theirs
-//! alone. It takes more of them than the rest takes joins, so they never pile up.
+//! The leaves that nobody waits for. They go with the gate's next write. A transaction has room for more leaves than
+//! joins, so they never pile up.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ impl Leaves {
     }
 
     /// Takes the age of the youngest brief use. The longer they last, the rarer the looks get.
-    pub(super) fn expect(&mut self, age: Option<Duration>) {
+    pub(super) fn plan_look(&mut self, age: Option<Duration>) {
         self.look_at = age.map(|age| Instant::now() + LOOK_PAUSE_MIN.max(age / 4));
     }
 

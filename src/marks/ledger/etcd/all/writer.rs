@@ -122,7 +122,7 @@ impl TransactionWriter {
             self.record.cover(self.member.cluster.settings.settle_after.get());
             if has_come(self.due()) || has_come(self.seats.leaves.look_at()) {
                 let age = self.member.keeper().and_then(|keeper| keeper.leave_early());
-                self.seats.leaves.expect(age);
+                self.seats.leaves.plan_look(age);
                 self.take_queued().await;
             }
             if has_come(self.due())
@@ -283,7 +283,7 @@ impl TransactionWriter {
                     let requests = batch.seats.len() + self.orders.len();
                     self.pace.note(started.elapsed(), requests, Instant::now());
                 }
-                self.seats.leaves.expect(Some(Duration::ZERO));
+                self.seats.leaves.plan_look(Some(Duration::ZERO));
                 return self.landed(batch, answers);
             }
             Err(Missed::Retired) => return Err(over(RETIRED)),
