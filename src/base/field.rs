@@ -13,14 +13,20 @@ pub fn same_variable(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
 }
 
-/// Whether a field has this name, which must be in small letters. It compares many bytes at once, so it is for
-/// names that nearly every request has.
-#[inline]
+/// Whether a field has this name, which must be in small letters. It is for names that nearly every request has.
+#[inline(always)] // the name then becomes a part of the instructions
 pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
-    <[u8; N]>::try_from(name.as_bytes()).is_ok_and(|mut name| {
-        name.make_ascii_lowercase();
-        name == *known
-    })
+    let name = name.as_bytes();
+    if name.len() != N {
+        return false;
+    }
+    for at in 0..N {
+        let case = if known[at].is_ascii_lowercase() { 0x20 } else { 0 };
+        if name[at] | case != known[at] {
+            return false;
+        }
+    }
+    true
 }
 
 /// The part of the request line that a field replaces.
@@ -59,7 +65,25 @@ const PATH: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 
 #[cfg(test)]
 mod tests {
-    use super::{METHOD, Override, PATH, overridden_by, same_variable};
+    use super::{METHOD, Override, PATH, is_named, overridden_by, same_variable};
+
+    #[test]
+    fn a_name_may_differ_only_in_the_case_of_its_letters() {
+        let known = b"x-sha256";
+        for at in 0..known.len() {
+            for byte in 0..128 {
+                let mut name = *known;
+                name[at] = byte;
+                let text = str::from_utf8(&name).unwrap();
+                assert_eq!(
+                    is_named(text, known),
+                    name.eq_ignore_ascii_case(known),
+                    "{text:?}"
+                );
+            }
+        }
+        assert!(!is_named("x-sha25", known) && !is_named("x-sha2566", known));
+    }
 
     #[test]
     fn case_and_signs_make_no_other_variable() {

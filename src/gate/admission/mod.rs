@@ -219,7 +219,7 @@ async fn compare<'k>(
     alarm: &mut Alarm,
     left: impl Future<Output = ()>,
 ) -> Result<Entered<'k>, Refusal> {
-    let (flight, raised) = if let Some(flight) = at_once(keeper, asks, entrance.write, &access, None) {
+    let (flight, raised) = if let Some(flight) = at_once(keeper, asks, entrance.write, &access) {
         (flight, false)
     } else {
         let applicant = Applicant {
@@ -240,21 +240,35 @@ async fn compare<'k>(
     })
 }
 
-/// The flight of a request whose tokens are all open. This counts nothing. For `before` see [`Keeper::quick_one`].
-#[inline(always)] // the flight is large, and is then built in its final place
+/// The flight of a request whose tokens are all open. This counts nothing.
+#[inline(always)]
 pub(crate) fn at_once<'k>(
     keeper: &'k Arc<Keeper>,
     asks: &[Ask<'_>],
     write: bool,
     access: impl Fn(usize) -> Access,
-    before: Option<&Flight<'k>>,
 ) -> Option<Flight<'k>> {
     let flight = match asks {
-        [ask] => keeper.quick_one(ask, write, before)?,
+        [ask] => keeper.quick_one(ask, write, None)?,
         _ => keeper.quick(asks, write)?,
     };
     flight.note_writes(|index| access(index) == Access::Write);
     Some(flight)
+}
+
+/// The same for one claim, and a flight in its final place. See [`Keeper::quick_into`].
+#[inline(always)]
+#[must_use]
+pub(crate) fn at_once_into<'k>(
+    flight: &mut Flight<'k>,
+    keeper: &'k Arc<Keeper>,
+    claim: Merged<'_>,
+    write: bool,
+    before: Option<&Flight<'k>>,
+) -> bool {
+    let is_open = keeper.quick_into(flight, &ask(claim), write, before);
+    flight.note_writes(|_| access(&claim) == Access::Write);
+    is_open
 }
 
 /// A request that [`at_once`] has not admitted. It is an [`Entrance`] without counters, because it may fall under

@@ -18,13 +18,12 @@ pub(crate) fn enter_open<'k>(
     match claims.verdict() {
         Verdict::Compare if let (Some(only), None) = (claims.get(0), claims.get(1)) => {
             let asks = [ask(only)];
-            at_once(keeper, &asks, write, |_| access(&only), None)
-                .inspect(|_| Ask::count(&asks, false, decisions))
+            at_once(keeper, &asks, write, |_| access(&only)).inspect(|_| Ask::count(&asks, false, decisions))
         }
         Verdict::Compare => {
             let asks = asks_of(claims);
             let access = |index| claims.get(index).map_or(Access::Write, |claim| access(&claim));
-            at_once(keeper, &asks, write, access, None).inspect(|_| Ask::count(&asks, false, decisions))
+            at_once(keeper, &asks, write, access).inspect(|_| Ask::count(&asks, false, decisions))
         }
         Verdict::Pass => {
             decisions.count_free(claims.writes_unmatched());

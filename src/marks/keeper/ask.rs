@@ -32,7 +32,10 @@ impl<'a> Ask<'a> {
         let until_fenced = missing == Missing::PassUntilFenced;
         Ask {
             name,
-            claim: token.map_or(Claim::Without { until_fenced }, Claim::Token),
+            claim: match token {
+                Some(token) => Claim::Token(token),
+                None => Claim::Without { until_fenced },
+            },
             format,
             max_step,
         }

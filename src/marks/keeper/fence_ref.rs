@@ -35,7 +35,7 @@ impl<'k> FenceRef<'k> {
     }
 
     /// For a fence with a mark, without a lock. `None` proves nothing.
-    #[inline]
+    #[inline(always)]
     pub fn at_a_glance(table: &'k Table<ActiveFence>, key: Key, claim: Claim) -> Option<FenceRef<'k>> {
         let (fence, generation) = table.glance(key)?;
         Some(FenceRef {
@@ -87,6 +87,16 @@ pub(super) enum FenceRefs<'k> {
     /// doesn't move it.
     One(FenceRef<'k>),
     Several(Vec<FenceRef<'k>>),
+}
+
+impl<'k> FenceRefs<'k> {
+    /// Makes this the only fence. There must be none yet.
+    #[inline(always)]
+    pub(super) fn set(&mut self, only: FenceRef<'k>) {
+        debug_assert!(matches!(self, FenceRefs::None));
+        // An assignment would call a destructor, and keep `only` on the stack meanwhile.
+        std::mem::forget(std::mem::replace(self, FenceRefs::One(only)));
+    }
 }
 
 impl<'k> Deref for FenceRefs<'k> {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::active::{self, ActiveFence, Join};
 use super::brief::BriefUses;
-use super::fence_ref::FenceRef;
+use super::fence_ref::{FenceRef, FenceRefs};
 use super::{Ask, Fence, Marks, Refused};
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{Key, Table};
@@ -55,14 +55,25 @@ impl Fences {
     }
 
     /// A reference to the open fence of an ask. `None` if the ask needs the slow path.
-    #[inline(always)]
     pub(super) fn open_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
+        let mut found = FenceRefs::None;
+        self.find_into(&mut found, ask);
+        match found {
+            FenceRefs::One(only) if only.is_open_at_once() => Some(only),
+            _ => None,
+        }
+    }
+
+    /// Puts a reference to the fence of an ask into `found`, which is empty, unless the ask needs the slow path.
+    /// The fence may be shut.
+    #[inline(always)]
+    pub(super) fn find_into<'k>(&'k self, found: &mut FenceRefs<'k>, ask: &Ask<'_>) {
         let key = self.table.key(ask.name);
-        let fence_ref = match FenceRef::at_a_glance(&self.table, key, ask.claim) {
-            Some(fence_ref) => fence_ref,
-            None => self.pinned_ref(key, ask)?,
-        };
-        fence_ref.is_open_at_once().then_some(fence_ref)
+        if let Some(fence_ref) = FenceRef::at_a_glance(&self.table, key, ask.claim) {
+            found.set(fence_ref);
+        } else if let Some(fence_ref) = self.pinned_ref(key, ask) {
+            found.set(fence_ref);
+        }
     }
 
     /// For a resource without a mark, which admits writes without a token, and for a brief one.

@@ -11,6 +11,7 @@ use std::time::Duration;
 pub use self::watch::Watch;
 use super::Keeper;
 use super::active::{self, WaiterKind};
+use super::ask::Ask;
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::ownership::LapseWaiter;
 use super::sessions::Recorded;
@@ -96,10 +97,32 @@ impl<'k> Flight<'k> {
         Flight::of(Some(keeper), Kind::Read, FenceRefs::None)
     }
 
-    /// For a write that is bound to one fence.
+    /// Binds an unfenced flight to the fence of `ask`, if that is open. See [`Keeper::quick_into`].
     #[inline(always)]
-    pub(super) fn of_one(keeper: &'k Arc<Keeper>, fence_ref: FenceRef<'k>) -> Flight<'k> {
-        Flight::of(Some(keeper), Kind::Write, FenceRefs::One(fence_ref))
+    pub(super) fn bind(
+        &mut self,
+        keeper: &'k Arc<Keeper>,
+        ask: &Ask<'_>,
+        write: bool,
+        before: Option<&Flight<'k>>,
+    ) -> bool {
+        debug_assert!(self.keeper.is_none(), "a flight is bound only once");
+        match before.and_then(Flight::only_fence_ref) {
+            Some(before) if before.is_open_at_once() => self.fence_refs.set(before.again()),
+            _ => keeper.fences.find_into(&mut self.fence_refs, ask),
+        }
+        let is_open = matches!(&self.fence_refs, FenceRefs::One(only) if only.is_open_at_once());
+        if !(is_open && write) {
+            // A read is not registered at any fence.
+            self.fence_refs = FenceRefs::None;
+        }
+        if is_open {
+            self.keeper = Some(keeper);
+            self.epoch = keeper.ownership.lapses();
+            self.kind = if write { Kind::Write } else { Kind::Read };
+            self.counted = write.then(|| keeper.work.begin(Work::Write));
+        }
+        is_open
     }
 
     #[inline(always)]
@@ -117,6 +140,7 @@ impl<'k> Flight<'k> {
     }
 
     /// For a request that no rule binds to a fence. It can always commit and leaves no doubt.
+    #[inline(always)]
     #[must_use]
     pub fn unfenced() -> Flight<'k> {
         Flight::of(None, Kind::Free, FenceRefs::None)
@@ -170,7 +194,7 @@ impl<'k> Flight<'k> {
 
     /// The reference to the fence, if this is a write that is bound to exactly one.
     #[inline]
-    pub(super) fn only_fence_ref(&self) -> Option<&FenceRef<'k>> {
+    fn only_fence_ref(&self) -> Option<&FenceRef<'k>> {
         match (&self.fence_refs[..], self.kind) {
             ([fence_ref], Kind::Write) => Some(fence_ref),
             (_, Kind::Free | Kind::Read | Kind::Write) => None,
@@ -189,6 +213,7 @@ impl<'k> Flight<'k> {
     ///
     /// # Errors
     /// [`Cut`]: the last byte must not go out.
+    #[inline]
     pub fn commit(&mut self) -> Result<(), Cut> {
         if self.kind == Kind::Free || self.committed {
             return Ok(());
@@ -261,6 +286,7 @@ impl<'k> Flight<'k> {
     }
 
     /// The socket did not take the last byte: undoes [`Flight::commit`].
+    #[inline]
     pub fn uncommit(&mut self) {
         if std::mem::take(&mut self.committed) {
             self.release(self.fence_refs.len());
@@ -348,6 +374,7 @@ impl<'k> Flight<'k> {
         self.why_cut(at)
     }
 
+    #[cold]
     fn why_cut(&self, at: usize) -> Cut {
         why_cut(&self.fence_refs[at], at)
     }
@@ -363,6 +390,7 @@ impl<'k> Flight<'k> {
         }
     }
 
+    #[cold]
     fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) -> Moment {
         let now = keeper.clock.now();
         let until = now.plus(Duration::from_nanos(self.settle_after));

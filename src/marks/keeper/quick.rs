@@ -25,7 +25,6 @@ impl Keeper {
 
     /// [`Keeper::quick`] for one ask. `before` is a flight with the same claim for the same fence, if there
     /// is one: it saves the search for the fence.
-    #[inline(always)] // the flight is large, and is then built in its final place
     #[must_use]
     pub fn quick_one<'k>(
         self: &'k Arc<Self>,
@@ -33,18 +32,22 @@ impl Keeper {
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> Option<Flight<'k>> {
-        if !self.is_owner() {
-            return None;
-        }
-        if !write {
-            return self.quick_read(std::slice::from_ref(ask));
-        }
-        let before = before.and_then(Flight::only_fence_ref);
-        let fence_ref = match before.filter(|before| before.is_open_at_once()) {
-            Some(before) => before.again(),
-            None => self.fences.open_ref(ask)?,
-        };
-        Some(Flight::of_one(self, fence_ref))
+        let mut flight = Flight::unfenced();
+        self.quick_into(&mut flight, ask, write, before).then_some(flight)
+    }
+
+    /// The same for an unfenced flight that is in its final place, because moving a new flight stalls the processor
+    /// (`cargo bench --bench peers -- redis-p16`). After `false`, the request must not be sent with that flight.
+    #[inline(always)]
+    #[must_use]
+    pub(crate) fn quick_into<'k>(
+        self: &'k Arc<Self>,
+        flight: &mut Flight<'k>,
+        ask: &Ask<'_>,
+        write: bool,
+        before: Option<&Flight<'k>>,
+    ) -> bool {
+        self.is_owner() && flight.bind(self, ask, write, before)
     }
 
     /// A read leaves no trace in the fences.

@@ -85,7 +85,7 @@ impl WorkCounter {
         self.mine(counted).ended.fetch_add(1, Ordering::AcqRel);
     }
 
-    #[inline]
+    #[inline(always)]
     fn mine(&self, counted: Counted) -> &Counts {
         &self.places.mine()[counted.work as usize][usize::from(counted.round & 1)]
     }

@@ -81,7 +81,7 @@ impl<S> Table<S> {
 
     /// The fence of `key` and its generation, if it has a mark. This counts as a use. It takes no lock, and can
     /// miss the fence. The result is no pin: only what the door says for this generation is about `key`.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn glance(&self, key: Key) -> Option<(Held<'_, S>, Generation)> {
         let entry = self.shard(key).find(key)?;

@@ -90,11 +90,13 @@ fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), Answer> {
     if headers.values().any(|value| has_outer_space(value.as_bytes())) {
         return Err(bad("a field's value begins or ends with space"));
     }
-    let mut cookies = headers.get_all(COOKIE).iter();
+    let mut has_cookies = false;
     for (name, value) in headers {
         if name == COOKIE {
             // All of them, in the place of the first one.
-            write_cookies(out, &mut cookies);
+            if !std::mem::replace(&mut has_cookies, true) {
+                write_cookies(out, &mut headers.get_all(COOKIE).iter());
+            }
             continue;
         }
         if name == HOST {

@@ -98,6 +98,11 @@ fn string<'a>(block: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
 
 /// Whether a string in the Huffman code has a `#` (RFC 7541, appendix B).
 fn has_coded_hash(coded: &[u8]) -> bool {
+    // That code begins with nine ones. Most paths have no such run, and that is quick to see.
+    let has_run = |pair: &[u8]| pair[0].trailing_ones() + pair[1].leading_ones() >= 9;
+    if !coded.windows(2).any(has_run) {
+        return false;
+    }
     let mut coded = coded.iter();
     // The next `count` bits. They begin at the highest bit.
     let (mut bits, mut count) = (0u64, 0);

@@ -53,7 +53,7 @@ impl Request {
     /// Its flight, if all its tokens are open.
     pub(super) fn at_once<'a>(&self, env: &Env<'a>) -> Option<Flight<'a>> {
         let access = |index: usize| self.resources[index].access();
-        admission::at_once(env.keeper, &asks(&self.resources), self.write, access, None)
+        admission::at_once(env.keeper, &asks(&self.resources), self.write, access)
     }
 
     /// Compares the tokens, raises marks, and waits for older writes. `None` if the client leaves meanwhile.

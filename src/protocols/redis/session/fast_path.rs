@@ -8,13 +8,13 @@ use super::admit::Request;
 use super::client::{Profile, Words};
 use super::env::Env;
 use super::judge::Judge;
-use super::pending::{PendingReplies, PendingReply, ReplyKind};
+use super::pending::{PendingReplies, ReplyKind};
 use super::relay::Relay;
 use super::resource::Resource;
 use super::used::Used;
 use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table, Touched, Usual};
 use crate::decide::rules::verdict::{Claims, Merged, Verdict};
-use crate::gate::admission::{self, access, ask};
+use crate::gate::admission;
 use crate::marks::keeper::Flight;
 use crate::observe::Decision;
 use crate::protocols::redis::classify::Kind;
@@ -192,18 +192,20 @@ impl Batch<'_, '_> {
     #[inline(always)]
     fn admit_one(&mut self, claim: Merged<'_>, write: bool, place: Range<u64>) -> Option<()> {
         // In a pipeline the command before often has the same resource.
-        let is_alike = |last: &&PendingReply<'_>| matches!(&last.resources[..], [one] if one.is(&claim));
-        let before = self.pending.last().filter(is_alike);
-        if before.is_none() {
+        let last = self.pending.last().map(|last| &last.resources[..]);
+        let is_alike = matches!(last, Some([one]) if one.is(&claim));
+        if !is_alike {
             self.used.note(&claim, &self.profile.identity);
         }
-        let (env, before) = (self.env, before.map(|before| &before.request.flight));
-        let flight = admission::at_once(env.keeper, &[ask(claim)], write, |_| access(&claim), before)?;
-        let reply = self.pending.push(ReplyKind::Plain, flight, place);
-        reply
-            .request
-            .flight
-            .set_settle_after(env.gate.listener.upstream.settle_after);
+        let env = self.env;
+        let reply = self.pending.push_if(
+            place,
+            #[inline(always)]
+            |flight, before| {
+                flight.set_settle_after(env.gate.listener.upstream.settle_after);
+                admission::at_once_into(flight, env.keeper, claim, write, before.filter(|_| is_alike))
+            },
+        )?;
         // A read that was admitted can't be refused later, so its resource is not needed any more.
         if write {
             Resource::put(&claim, &mut reply.resources);

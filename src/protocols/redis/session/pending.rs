@@ -16,7 +16,6 @@ use std::time::Instant;
 use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
-use super::resource::Resources;
 use crate::gate::upstream::QueuedRequest;
 use crate::marks::keeper::{Flight, LapseWaiter, Recorded, Watch, Work};
 use crate::protocols::redis::Gate;
@@ -44,10 +43,8 @@ const OWN_BYTES_MAX: usize = 256 * 1024;
 
 impl<'a> PendingReplies<'a> {
     /// Adds the reply to a request that stands at this place in the server's outbox.
-    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
     pub fn push(
         &mut self,
-
         kind: ReplyKind,
         mut flight: Flight<'a>,
         place: Range<u64>,
@@ -58,19 +55,28 @@ impl<'a> PendingReplies<'a> {
         if self.ownership.is_none() {
             self.ownership = flight.lapse_waiter();
         }
-        self.row.push_back(PendingReply {
-            kind,
-            request: QueuedRequest {
-                flight,
-                begins: place.start,
-                ends: place.end,
-            },
-            sent: None,
-            in_transaction: false,
-            muted: false,
-            resources: Resources::new(),
-        });
-        self.row.back_mut().expect("pushed above")
+        self.row.push_back_mut(PendingReply::new(kind, flight, place))
+    }
+
+    /// Adds a plain reply if `admit` binds its flight. `admit` also gets the flight before it.
+    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
+    pub(super) fn push_if(
+        &mut self,
+        place: Range<u64>,
+        admit: impl FnOnce(&mut Flight<'a>, Option<&Flight<'a>>) -> bool,
+    ) -> Option<&mut PendingReply<'a>> {
+        let new = || PendingReply::new(ReplyKind::Plain, Flight::unfenced(), place);
+        self.row.extend(std::iter::once_with(new));
+        let mut flights = self.row.iter_mut().map(|reply| &mut reply.request.flight);
+        let (flight, before) = (flights.next_back()?, flights.next_back());
+        if !admit(flight, before.as_deref()) {
+            self.row.pop_back();
+            return None;
+        }
+        if self.ownership.is_none() {
+            self.ownership = flight.lapse_waiter();
+        }
+        self.row.back_mut()
     }
 
     /// Adds an answer of the gate's own.

@@ -1,11 +1,12 @@
 //! One pending reply: where it comes from, and what it changes.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use crate::decide::rules::redis::Change;
 use crate::gate::upstream::QueuedRequest;
-use crate::marks::keeper::{Cut, Lost, Recorded};
+use crate::marks::keeper::{Cut, Flight, Lost, Recorded};
 use crate::protocols::redis::command::SubscriptionKind;
 use crate::protocols::redis::session::resource::{Resource, Resources};
 use crate::protocols::redis::{Gate, User};
@@ -114,7 +115,23 @@ impl ReplyKind {
     }
 }
 
-impl PendingReply<'_> {
+impl<'a> PendingReply<'a> {
+    #[inline(always)]
+    pub(super) fn new(kind: ReplyKind, flight: Flight<'a>, place: Range<u64>) -> Self {
+        PendingReply {
+            kind,
+            request: QueuedRequest {
+                flight,
+                begins: place.start,
+                ends: place.end,
+            },
+            sent: None,
+            in_transaction: false,
+            muted: false,
+            resources: Resources::new(),
+        }
+    }
+
     /// Whether the client gets the server's reply.
     pub fn is_for_client(&self, is_error: bool) -> bool {
         let hidden = match self.kind {
