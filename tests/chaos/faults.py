@@ -115,6 +115,8 @@ class Fault:
 
     async def under_long_statements(self, journal: Journal, step: "Step") -> None:
         """Another fault, while a statement of this gate waits in each database. New holders come during it or later."""
+        # The old version can forget such a statement, also among gates of its own version.
+        self.gate = self.random.choice([gate for gate in self.world.gates if not gate.changes_version])
         self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
         delay = self.random.choice((self.random.uniform(0, self.length), *[self.length + 3 * SETTLE_AFTER] * 2))
         others = [gate.host for gate in self.random.sample(self.world.gates, 3) if gate is not self.gate]

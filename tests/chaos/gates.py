@@ -29,6 +29,7 @@ class Gate(Daemon):
         """Each start takes the next of the programs."""
         self.host = host
         self.file = DATA / f"{host.name}.yaml"
+        self.changes_version = len(programs) > 1
         self._programs = itertools.cycle(programs)
         self._starts: list[tuple[float, str]] = []
         super().__init__(host.name, [])
