@@ -1,4 +1,5 @@
-//! The cases for Redis, with 50 connections and 1,000 keys. A rule matches each key. haproxy runs in TCP mode.
+//! The cases for Redis, with 50 connections and 1,000 keys. A rule matches each key, and gives it a resource of its
+//! own unless the case's name says otherwise. haproxy runs in TCP mode.
 
 use std::process::Command;
 
@@ -13,14 +14,16 @@ const LISTENER: &str = r#"    protocol: redis
     rules:
       - { name: keys, match: { keys: "key:{id}" }, resource: "key/{id}", token: { connection: true, pattern: 'holder-(\d+)' }, missing: pass }
       - { name: bare, match: { keys: "bare:{id}" }, resource: "bare/{id}", token: { connection: true, pattern: 'holder-(\d+)' }, missing: pass }
+      - { name: one, match: { keys: "one:*" }, resource: one, token: { connection: true, pattern: 'holder-(\d+)' } }
 "#;
 
 /// The name, the user, the command, the bytes of its value, and the length of a pipeline.
 type Case<'a> = (&'a str, &'a str, &'a str, usize, usize);
 
-const CASES: [Case; 6] = [
+const CASES: [Case; 7] = [
     ("redis-p1-set", "holder-34", "set key", 3, 1),
     ("redis-p16-set", "holder-34", "set key", 3, 16),
+    ("redis-p16-one-resource", "holder-34", "set one", 3, 16),
     ("redis-p16-get", "holder-34", "get key", 0, 16),
     ("redis-p16-1k", "holder-34", "set key", 1024, 16),
     ("redis-p16-no-token", "guest", "set key", 3, 16),
@@ -35,7 +38,9 @@ pub fn measure(table: &mut Table) {
         for proxy in &proxies {
             // The first token of each key is a raise, which must not be measured.
             benchmark(proxy.port, CASES[1], 20_000);
-            output(client("redis-cli", proxy.port, "holder-34").args(["set", "key:a", "x"]));
+            for key in ["key:a", "one:a"] {
+                output(client("redis-cli", proxy.port, "holder-34").args(["set", key, "x"]));
+            }
             let (_, stale) =
                 attempt(client("redis-cli", proxy.port, "holder-33").args(["set", "key:a", "x"]));
             assert_eq!(

@@ -33,7 +33,8 @@ impl<'a> Ask<'a> {
         Ask {
             name,
             claim: match token {
-                Some(token) => Claim::Token(token),
+                // As a number it stays in registers. A copy of the packed value stalls the processor.
+                Some(Token(number)) => Claim::Token(Token(number)),
                 None => Claim::Without { until_fenced },
             },
             format,

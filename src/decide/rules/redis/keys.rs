@@ -11,7 +11,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 pub use self::template::KeyTemplate;
-use super::short::colon_or_end;
+use super::short::{begins_with, colon_or_end};
 use crate::decide::rules::foreign::{Foreign, Syntax, warning_about_placeholder};
 use crate::decide::rules::index::Sketch;
 use crate::decide::rules::pieces::{TEXT_BYTES_MAX, no_border, quoted};
@@ -183,16 +183,10 @@ impl KeyPattern {
     #[inline]
     pub(super) fn take(&self, key: &[u8], captured: &mut Captured) -> bool {
         captured.clear();
-        // This is fast, and rules out most patterns.
-        if let Some(Part::Text(text)) = self.parts.first()
-            && text.as_bytes().first() != key.first()
-        {
-            return false;
-        }
         let mut at = 0;
         for (index, part) in self.parts.iter().enumerate() {
             let end = match part {
-                Part::Text(text) if key[at..].starts_with(text.as_bytes()) => {
+                Part::Text(text) if begins_with(&key[at..], text.as_bytes()) => {
                     at += text.len();
                     continue;
                 }
@@ -210,6 +204,7 @@ impl KeyPattern {
     }
 
     /// Where the [`Part::CaptureToText`] with this index ends, if it starts at `start`.
+    #[inline(never)] // its search needs much room on the stack
     fn end_of_capture(&self, index: usize, key: &[u8], start: usize) -> Option<usize> {
         let Some(Part::Text(text)) = self.parts.get(index + 1) else {
             return None;

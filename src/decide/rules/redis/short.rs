@@ -20,6 +20,14 @@ pub(super) fn colon_or_end(bytes: &[u8]) -> usize {
 }
 
 #[inline]
+pub(super) fn begins_with(bytes: &[u8], text: &[u8]) -> bool {
+    bytes.get(..text.len()).is_some_and(|own| match text.len() {
+        4..=8 => own.first_chunk::<4>() == text.first_chunk() && own.last_chunk::<4>() == text.last_chunk(),
+        _ => own.first() == text.first() && own == text,
+    })
+}
+
+#[inline]
 pub(super) fn is_ascii(bytes: &[u8]) -> bool {
     both_ends(bytes).map_or_else(
         || bytes.is_ascii(),
@@ -45,6 +53,13 @@ mod tests {
                 let colon = bytes.iter().position(|byte| *byte == b':');
                 assert_eq!(super::colon_or_end(&bytes), colon.unwrap_or(len), "{bytes:?}");
                 assert_eq!(super::is_ascii(&bytes), bytes.is_ascii(), "{bytes:?}");
+                for text in [len - 1, len, len + 1].map(|len| vec![filler; len]) {
+                    assert_eq!(
+                        super::begins_with(&bytes, &text),
+                        bytes.starts_with(&text),
+                        "{bytes:?}"
+                    );
+                }
             }
         }
     }

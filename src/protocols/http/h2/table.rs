@@ -180,6 +180,15 @@ mod tests {
     }
 
     #[test]
+    fn a_hash_is_found_at_each_bit() {
+        // The code of "0" is five zeros.
+        for zeros in (0..8).map(|digits| 5 * digits) {
+            let bits = (0xffaf_ffff_ffff_ffff_u64 >> zeros).to_be_bytes();
+            assert!(has_coded_hash(&bits[..(zeros + 12usize).div_ceil(8)]), "{zeros}");
+        }
+    }
+
+    #[test]
     fn integers_of_several_bytes_are_read_whole() {
         for (bytes, bits, value) in [
             (&[0x0a][..], 5, 10),

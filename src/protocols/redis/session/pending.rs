@@ -73,8 +73,10 @@ impl<'a> PendingReplies<'a> {
             self.row.pop_back();
             return None;
         }
-        if self.ownership.is_none() {
-            self.ownership = flight.lapse_waiter();
+        if self.ownership.is_none()
+            && let Some(waiter) = flight.lapse_waiter()
+        {
+            self.ownership = Some(waiter);
         }
         self.row.back_mut()
     }

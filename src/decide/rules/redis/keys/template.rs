@@ -54,7 +54,7 @@ impl KeyTemplate {
 
     /// Appends the resource's name to `into`. Bytes that are not UTF-8 are written as `\xNN`. So two keys can
     /// get the same name, but one key never gets two names.
-    #[inline]
+    #[inline(always)]
     pub(in crate::decide::rules::redis) fn fill(
         &self,
         key: &[u8],
@@ -85,6 +85,11 @@ fn push_readable(bytes: &[u8], into: &mut String) {
         // SAFETY: ASCII is valid UTF-8.
         return into.push_str(unsafe { std::str::from_utf8_unchecked(bytes) });
     }
+    push_escaped(bytes, into);
+}
+
+#[cold]
+fn push_escaped(bytes: &[u8], into: &mut String) {
     for chunk in bytes.utf8_chunks() {
         into.push_str(chunk.valid());
         into.extend(chunk.invalid().escape_ascii().map(char::from));
