@@ -429,6 +429,8 @@ fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
     committed.settle();
     let raised = admit_blocking(&keeper, &asks, &wait_limit, Duration::from_secs(5));
     assert!(matches!(raised, Some(Ok(_))), "{raised:?}");
+    // The fence enters the index when one of its users leaves. The ledger's thread may not have left yet.
+    drop(raised);
     assert!(keeper.quick(&asks, true).is_some());
 }
 
