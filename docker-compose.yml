@@ -2,7 +2,22 @@
 # the gates in turn. Start it with `docker compose up --build -d --wait`. Clients connect to http://127.0.0.1:8080.
 #
 # This example shows what happens when one part fails. It doesn't protect against the loss of the machine, because all
-# parts run on it. docs/containers.md has commands to try.
+# parts run on it. It has no TLS. S3_ACCESS_KEY and S3_SECRET_KEY set other keys for the store. Try:
+#
+#   S3='curl -sS -i --aws-sigv4 aws:amz:us-east-1:s3 --user fencegate:not-a-secret -H x-amz-content-sha256:UNSIGNED-PAYLOAD'
+#   URL=http://127.0.0.1:8080
+#   $S3 -X PUT -H 'Fencing-Token: 33' $URL/orders                         # 200: creates a bucket
+#   $S3 -T README.md -H 'Fencing-Token: 33' $URL/orders/1                 # 200
+#   $S3 -T README.md -H 'Fencing-Token: 34' $URL/orders/1                 # 200: a new holder
+#   $S3 -T README.md -H 'Fencing-Token: 33' $URL/orders/1                 # 412: the token is stale
+#   docker compose kill gate-1
+#   $S3 -T README.md -H 'Fencing-Token: 34' $URL/orders/1                 # 200: the holder goes on at gate-2
+#   $S3 -T README.md -H 'Fencing-Token: 33' $URL/orders/1                 # 412
+#   docker compose exec gate-2 fencegate fences gates -c /etc/fencegate/fencegate.yaml   # gate-1 is retired after 5 s
+#   docker compose exec etcd-1 etcdctl get --prefix /fencegate/compose/
+#   docker compose down -v
+#
+# After the kill, a new holder of gate-1's buckets waits until 70 s after gate-1 is retired.
 name: fencegate
 
 x-etcd: &etcd

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=./fencegate.schema.json
-# fencegate in front of a Kafka cluster. Brokers and clients keep their addresses. docs/hold-catch.md explains how.
+# fencegate in front of a Kafka cluster. Brokers and clients keep their addresses. docs/clusters.md explains how.
 #
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/events \
 #       --catch '*:9092=tcp://127.0.0.1:7002/events' -- ./nightly.sh

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=./fencegate.schema.json
 # fencegate in front of MySQL or MariaDB. When a newer holder logs in, older holders can't run any statement, not even
-# COMMIT. docs/databases.md explains how.
+# COMMIT. docs/protocols.md explains how.
 #
 # This command says what the rules do with a login:
 #   fencegate explain -c config/mysql.yaml --token 34 database=shop user=app

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=./fencegate.schema.json
-# fencegate in front of an OpenSearch cluster whose clients find the nodes by sniffing (docs/hold-catch.md):
+# fencegate in front of an OpenSearch cluster whose clients find the nodes by sniffing (docs/clusters.md):
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/opensearch \
 #       --catch '*:9200=tcp://127.0.0.1:7002/opensearch' -- ./nightly.sh
 version: 1

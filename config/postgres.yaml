@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=./fencegate.schema.json
 # fencegate in front of PostgreSQL. When a newer holder logs in, older holders can't run any statement, not even COMMIT.
-# docs/databases.md explains how.
+# docs/protocols.md explains how.
 #
 # Don't put pgbouncer or another pooler between the clients and the gate: it mixes the tokens of different clients.
 #

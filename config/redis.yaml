@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=./fencegate.schema.json
-# fencegate in front of a Redis server. Each order is one resource. docs/redis.md shows how clients send their token.
+# fencegate in front of a Redis server. Each order is one resource. docs/protocols.md shows how clients send their token.
 #
 # `fencegate explain` says what the rules do with a command. It asks the server which keys the command uses, but doesn't
 # run the command:

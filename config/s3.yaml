@@ -1,7 +1,7 @@
 # fencegate in front of an S3 store (MinIO, Ceph, Garage). Each bucket is one resource. For a fence for each folder of
 # a bucket, see data-lake.yaml.
 #
-# Signed requests stay valid, because fencegate forwards them unchanged. docs/clients.md shows how clients send a token.
+# Signed requests stay valid, because fencegate forwards them unchanged. docs/protocols.md shows how clients send a token.
 version: 1
 store: { kind: file, path: ./fencegate-data }
 

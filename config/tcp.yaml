@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=./fencegate.schema.json
 # fencegate in front of services with any protocol over TCP. It fences whole sessions: when a newer holder connects,
-# fencegate ends the sessions of older holders. docs/tcp.md explains how.
+# fencegate ends the sessions of older holders. docs/protocols.md explains how.
 #
 # This command says what a rule does with a session:
 #   fencegate explain -c config/tcp.yaml --listener anything --resource orders/1 --token 34

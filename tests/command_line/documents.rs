@@ -175,7 +175,7 @@ fn the_table_of_contents_names_every_page() {
 
 #[test]
 fn the_documents_name_every_answer_with_its_status() {
-    let answers = pages::page("docs/answers.md");
+    let answers = pages::page("docs/errors.md");
     let mut reason = Some(Reason::StaleToken);
     while let Some(this) = reason {
         let (word, status) = (this.as_str(), Answer::new(this, "").status());

@@ -1,5 +1,5 @@
 //! Bodies are streamed in both directions with bounded memory. The gate holds back only the last piece, and
-//! can cut an upload at once (rule S5 of `docs/guarantees.md`).
+//! can cut an upload at once (rule S5 of `contributing/design.md`).
 
 mod own_ends;
 

@@ -1,4 +1,4 @@
-//! Crashes, stops and the store of the marks (rules S2, S10, S13 and S14 of `docs/guarantees.md`). Many of
+//! Crashes, stops and the store of the marks (rules S2, S10, S13 and S14 of `contributing/design.md`). Many of
 //! these tests measure how long a raise waits. The upper bounds are generous.
 
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Writes in flight: they are drained, cut, in doubt, followed to their answers, and sent at most once (rules
-//! S4, S5, S6, S8 and S9 of `docs/guarantees.md`).
+//! S4, S5, S6, S8 and S9 of `contributing/design.md`).
 
 use std::io::Write;
 use std::net::Shutdown;

@@ -1,6 +1,6 @@
 //! Two instances in front of one store, with their marks in a real etcd. One is active, the other is the
 //! standby. Instances are killed, stopped or cut off at the worst moments. An older write must still never
-//! take effect after a newer one (rule S13, `docs/several-instances.md`). Some tests measure waiting times,
+//! take effect after a newer one (rule S13, `contributing/design.md`). Some tests measure waiting times,
 //! with generous upper bounds.
 
 use std::time::{Duration, Instant};

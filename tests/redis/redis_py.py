@@ -1,4 +1,4 @@
-"""Checks what docs/clients.md says about redis-py: how it sends its token, and how it sees refusals."""
+"""Checks what docs/protocols.md says about redis-py: how it sends its token, and how it sees refusals."""
 import sys
 
 import redis

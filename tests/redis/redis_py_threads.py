@@ -1,4 +1,4 @@
-"""Checks what docs/redis.md says about `scope: transaction`, with one client of redis-py that threads share."""
+"""Checks what docs/protocols.md says about `scope: transaction`, with one client of redis-py that threads share."""
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -183,7 +183,7 @@ impl Draft {
                      find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.\n";
         }
         if !self.ip.is_loopback() {
-            text += "The listeners have no TLS. docs/tls.md shows how to add it.\n";
+            text += "The listeners have no TLS. docs/operating.md shows how to add it.\n";
         }
         let (lock, preparation) = match &self.lock {
             Some((url, steps)) => (shell(url), &**steps),

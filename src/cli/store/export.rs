@@ -1,4 +1,4 @@
-//! The format of an export, which `docs/store.md` describes: JSON objects, one in each line. The last line
+//! The format of an export, which `contributing/marks.md` describes: JSON objects, one in each line. The last line
 //! has the number of lines and a checksum. An unknown or wrong line is refused.
 //!
 //! Editors and shells change the encoding, the ends of lines, and the white space around them. The checksum is

@@ -170,5 +170,5 @@ fn in_words(of: &Shape) -> String {
 
 const OPENING: &str = "# Every key of the configuration\n\n\
     This page is made by the program: `fencegate schema --as reference` prints it. You can leave out every key that isn't marked as \
-    *required*. [Values and patterns](spelling.md) says how to write durations, sizes, addresses and paths. In values, `${NAME}` and `${NAME:-default}` \
+    *required*. [Writing rules](rules.md) says how to write durations, sizes, addresses and paths. In values, `${NAME}` and `${NAME:-default}` \
     stand for environment variables.\n";

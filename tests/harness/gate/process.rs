@@ -310,7 +310,7 @@ impl Gate {
     }
 
     /// Sends SIGSTOP at a moment at which all threads wait. A gate that is frozen between its last comparison and its
-    /// last byte sends a late write, and no gate can avoid that (`docs/several-instances.md`).
+    /// last byte sends a late write, and no gate can avoid that (`docs/guarantees.md`).
     #[track_caller]
     pub fn freeze_while_idle(&self) {
         super::wait_until("an idle gate", || {

@@ -1,4 +1,4 @@
-//! The properties that must hold: the promise, the rules of docs/guarantees.md by their names, and that
+//! The properties that must hold: the promise, the rules of contributing/design.md by their names, and that
 //! nothing waits for ever.
 //!
 //! If a step breaks a rule, [`State::broken`] records it. Rules about a state are checked on the state

@@ -1,6 +1,6 @@
 //! Faults of the shell. `shell.rs` and `restart.rs` check for them at the place that each fault changes.
 
-/// One fault. Most of them break a rule of docs/guarantees.md.
+/// One fault. Most of them break a rule of contributing/design.md.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// Refuses every request.

@@ -4,7 +4,7 @@
 //! An [`Agent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
 //! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
 //! that works for this tenure only. An instance never takes itself for the owner longer than etcd keeps
-//! others out, and it ignores answers of another history of etcd. `docs/store-etcd.md` describes the keys
+//! others out, and it ignores answers of another history of etcd. `contributing/marks.md` describes the keys
 //! below the prefix.
 
 mod adopt;

@@ -1,4 +1,4 @@
-// For each reason of a refusal: a title, then what the operator can do. docs/troubleshooting.md says more.
+// For each reason of a refusal: a title, then what the operator can do. docs/runbooks.md says more.
 
 const MAY_HAVE_HAPPENED = "The write may have taken effect. Read the data before the client writes again.";
 

@@ -1,4 +1,4 @@
-//! The keys and values that exist only while all instances are active. `docs/store-etcd.md` describes them.
+//! The keys and values that exist only while all instances are active. `contributing/marks.md` describes them.
 
 use std::time::Duration;
 
