@@ -8,6 +8,7 @@
 //! A lease is trusted only in the Raft term in which it was made. A leader that was replaced during a pause
 //! answers keep-alives that its successor never sees, and may revoke all leases that have run out in its own
 //! view. So after an election the key moves to a new lease, which that leader doesn't know.
+//! `etcdctl lock` doesn't move its key, so it can lose its lock in this way.
 
 mod barrier;
 mod cluster;

@@ -192,5 +192,6 @@ pub(super) fn free_at(version: u64) -> LockState {
     LockState::Free(Some(Number::of(version - 1)))
 }
 
-/// The writes of ten minutes, for a Lease with client-go's usual times.
+/// The writes of ten minutes, for a Lease with client-go's usual times. If another holder's term lies further back
+/// between two terms of one identity, it is not found, and a token of the earlier term can be confirmed.
 pub(super) const STEPS_MAX: usize = 300;

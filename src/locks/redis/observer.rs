@@ -1,7 +1,8 @@
 //! Reads the state of many locks. It runs no script, so a user who may only read is enough.
 //!
 //! Other libraries lock the same key and leave the number's key alone. Such a holder makes the lock unclear:
-//! it is not free, and the last number is not that holder's.
+//! it is not free, and the last number is not that holder's. But a string key can be mistaken for the previous
+//! holder's, unless this process has read the lock since that holder took it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
