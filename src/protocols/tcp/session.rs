@@ -5,7 +5,7 @@
 //! newer holder cuts the session, its client is reset, and the backend reads an end. The session is settled
 //! once the backend has closed its side after that. Any other end leaves a doubt. If some bytes had been read
 //! that the backend's socket has not taken, the connection is reset, because an end would make the stream
-//! look whole.
+//! look whole. A Unix socket has no reset, so there the backend reads a normal end.
 
 mod relay_buf;
 mod wait;

@@ -1,6 +1,7 @@
 //! Finds the statements in a text of PostgreSQL's SQL that set one of the gate's names.
 //!
-//! The body of a routine or of a `DO` block is a string, so nothing is found in it.
+//! The body of a routine or of a `DO` block is a string, so nothing is found in it. A view or a `BEGIN ATOMIC` body is
+//! no string. If it sets one of the names, its definition is refused, and has to go to the server directly.
 
 use super::lexer::{Escapes, Lexeme, Lexer, resolve_unicode};
 use crate::wire::Malformed;

@@ -1,6 +1,6 @@
 //! A write that was cut after it was exposed. The backend may be carrying it out, and after a reset the gate
 //! would never learn when that is over. So the gate only ends its side of the connection. The write has settled
-//! when the backend has answered, or has ended its side too.
+//! when the backend has answered, or has ended its side too. MinIO never answers a body that ends inside its checksum.
 
 use std::future::poll_fn;
 use std::io;

@@ -1,6 +1,6 @@
 //! Writes the head of an HTTP/2 request as a head of HTTP/1.1. The gate judges and forwards only this text,
 //! and `parse_request` reads it as strictly as any other head. This module refuses only what could change its
-//! meaning when it is written down.
+//! meaning when it is written down. Fields with the same name end up next to each other.
 
 use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderName};
 use http::request::Parts;

@@ -5,6 +5,9 @@
 //! *survey* (`survey.rs`): it resolves the names of its upstreams, and asks the servers who they are. `routes.rs`
 //! finds a listener by both. A host in a reply is only compared: a script can make up such a reply, so the gate
 //! neither resolves that host nor connects to it.
+//!
+//! These still show a server's own address: a script's value, a renamed `CLUSTER`, `ROLE` or `INFO`, `CONFIG GET`,
+//! `CLIENT LIST`, and the channel `__sentinel__:hello` of a server that Sentinels watch.
 
 mod routes;
 mod survey;

@@ -1,7 +1,8 @@
 //! The logins of clients that wait at a fence. If the gate's own user may not end an old session, one of them may.
 //!
 //! The gate uses a login on a connection of its own, because the client's may be in a transaction, or lead to another
-//! server. A login is only sent to the upstream that has accepted it.
+//! server. A login is only sent to the upstream that has accepted it. For this, a client's password stays in memory
+//! while that client is connected. A user that lacks a right leaves entries in the server's `ACL LOG`.
 
 use std::sync::{Arc, Weak};
 

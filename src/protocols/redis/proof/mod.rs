@@ -266,6 +266,7 @@ fn unprovable(why: &str) -> Finding {
 
 /// Longer than the 5 s for which a server with a running script is silent by default, and below `PROOF_MAX`.
 const CHECK_MAX: Duration = Duration::from_secs(8);
+/// For a server that is no longer the primary. If it is silent for so long, new holders wait for `settle_after`.
 const FORMER_CHECK_MAX: Duration = Duration::from_millis(500);
 /// Further users are not tried in one check.
 const LOGINS_MAX: usize = 8;

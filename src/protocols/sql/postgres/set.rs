@@ -1,5 +1,7 @@
 //! Statements that set a token, its lock or a resource in an open session. Each of them takes effect, or ends the session
 //! with an error. The server gets those that take effect too, and answers them.
+//!
+//! The gate reads a `SET` before the server does. It doesn't take the value back if the query then fails.
 
 use std::sync::LazyLock;
 

@@ -288,6 +288,7 @@ async fn refresh(server: &mut Server<'_>, can_begin_again: bool) -> Result<(), E
         return Ok(());
     }
     if can_begin_again {
+        // This drops the snapshot, and keeps the isolation level. It needs PostgreSQL 12.
         let answers = server
             .ask(&extended("ROLLBACK AND CHAIN"), is_async_message)
             .await?;

@@ -3,6 +3,8 @@
 //! The questions go over a [`SqlConnection`]. That is a connection of `upstream.username`, or the connection of a client
 //! (`check.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
 //! the session is gone is proof. `remote.rs` finds the databases where even that is none.
+//!
+//! The gate's questions add two round trips to a login to PostgreSQL, and four to MySQL; one less with `proof: false`.
 
 mod check;
 mod remote;
