@@ -33,7 +33,8 @@ pub struct Session {
     raw: Buf,
     /// How many decrypted bytes rustls has ready.
     plain: usize,
-    /// The peer has sent TLS's own end.
+    /// The peer has sent TLS's own end, `close_notify`. Without it, the end of the socket is an error: an answer
+    /// may be incomplete, so its write is in doubt.
     ended: bool,
     /// Encrypted bytes that the socket has not taken yet. While it holds records of ours, what rustls makes
     /// stays in rustls. So our records have left whole exactly when this is empty.

@@ -142,8 +142,11 @@ impl Warnings {
     }
 }
 
+/// So many writes are examined without a pause.
 const BURST: u64 = 32;
+/// How many warnings of one kind a listener keeps.
 const KEPT_MAX: usize = 8;
+/// A warning is logged at most once in this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 const UNCOMPARED: [&str; 3] = [

@@ -27,7 +27,7 @@ pub(crate) enum Access {
     Write,
     /// A read that names the lock which guards the resource. So it comes from the resource's holder.
     OwnRead,
-    /// A read whose token may come from any lock.
+    /// A read whose token may come from any lock. A true successor that names no lock looks the same.
     Read,
 }
 

@@ -4,6 +4,9 @@
 //! An etcd that was restored from an older copy lacks marks, and so does another cluster at the same address.
 //! No program can tell which marks are missing. So this instance ignores such an etcd until an operator has
 //! adopted it.
+//!
+//! A restore that keeps the cluster id shows only in its lower revision. So only a running instance notices it,
+//! and none does after a restore with `--bump-revision`.
 
 use super::values::{IdentityValue, shown_cluster};
 

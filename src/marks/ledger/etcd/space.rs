@@ -174,6 +174,7 @@ async fn scrape(settings: &Settings, endpoint: &str) -> Result<Space, Box<dyn st
 }
 
 const WARN_PERCENT: i64 = 80;
+/// etcd's own default. It is assumed if a member doesn't tell its quota.
 const QUOTA_DEFAULT: i64 = 2 << 30;
 const PAUSE: Duration = Duration::from_secs(5);
 const SCRAPE_PAUSE: Duration = Duration::from_secs(30);
