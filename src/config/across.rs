@@ -50,10 +50,17 @@ fn check_floors(reader: &mut Reader, origins: &[&Origin]) {
             true => "",
             false => ", and marks that both rules could name are never forgotten",
         };
+        let floor = NamePattern::of_fence(other);
+        let cure = match floor.as_str() {
+            "**" => {
+                "this floor covers every name, so take the tokens of both rules from one lock service, or give one rule another gate with its own marks"
+            }
+            _ => "give the rules names that differ, for example by a prefix",
+        };
         let message = format!(
-            "rule {:?} has forget_after, and its floor {:?} also covers the resource {:?} of rule {:?}: there a first token below the floor is refused{kept}; give the rules names that differ, for example by a prefix",
+            "rule {:?} has forget_after, and its floor {:?} also covers the resource {:?} of rule {:?}: there a first token below the floor is refused{kept}; {cure}",
             other.rule,
-            NamePattern::of_fence(other).as_str(),
+            floor.as_str(),
             fence.shape.as_str(),
             fence.rule,
         );
