@@ -2,7 +2,7 @@
 # fencegate in front of PostgreSQL. When a newer holder logs in, older holders can't run any statement, not even COMMIT.
 # docs/protocols.md explains how.
 #
-# Don't put pgbouncer or another pooler between the clients and the gate: it mixes the tokens of different clients.
+# With these rules, a pooler between the clients and the gate would mix their tokens. For that, see docs/pools.md.
 #
 # A client sends its token with the login:
 #   PGOPTIONS='-c fencegate.token=34' psql -h 127.0.0.1 -p 5433 -U app ledger

@@ -252,7 +252,7 @@ pub fn says(output: &ProgramOutput, verdict: &str, why: &str) {
 
 /// Runs SQL as the administrator.
 #[track_caller]
-pub fn psql(server: &Service, database: &str, sql: &str) -> String {
+fn psql(server: &Service, database: &str, sql: &str) -> String {
     let url = format!(
         "postgres://postgres:{PASSWORD}@127.0.0.1:{}/{database}",
         server.port

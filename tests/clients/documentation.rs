@@ -1,14 +1,13 @@
-//! Runs the examples of `docs/clients.md` as they are written there. With a good token they succeed, with a
+//! Runs the examples of `docs/protocols.md` as they are written there. With a good token they succeed, with a
 //! stale one they are refused.
 
 use std::fs;
 
 use crate::harness::backends::{ACCESS_KEY, Apache, ProgramOutput, S3, SECRET_KEY, program, python, run};
 use crate::harness::gate::{Gate, Setup, ask};
-use crate::harness::pages::{Block, blocks, page};
+use crate::harness::pages::{Block, blocks, page, section};
 use tempfile::TempDir;
 
-/// The first rule on that page.
 const RULES: &str = r#"
       - name: objects
         match: { path: "/{bucket}/{*key}" }
@@ -84,11 +83,18 @@ impl Site {
 
 #[test]
 fn each_line_of_the_document_is_let_through_with_a_good_token_and_refused_with_a_stale_one() {
-    let document = page("docs/clients.md");
+    let document = page("docs/protocols.md");
     assert!(document.contains(BY_USER_AGENT));
-    let mut blocks = blocks(&document);
-    blocks.retain(|block| ["sh", "python"].contains(&block.language.as_str()));
-    assert_eq!(blocks.len(), 8);
+    let mut blocks = blocks(section(&document, "### Clients without `hold`"));
+    assert_eq!(blocks.len(), 3);
+    let by_user_agent = blocks[1].text.replace("8080", "8082");
+    blocks.push(Block {
+        language: "python".into(),
+        text: by_user_agent.replace(
+            r#"["Fencing-Token"] = ""#,
+            r#"["User-Agent"] = "app/fencing-token."#,
+        ),
+    });
     for Block {
         language,
         text: block,
@@ -117,4 +123,13 @@ fn each_line_of_the_document_is_let_through_with_a_good_token_and_refused_with_a
         assert!(site.decided("stale") > 0.0, "{block}");
         assert_eq!(site.reports(), reports, "{block}");
     }
+}
+
+#[test]
+fn the_example_for_redis_writes_with_its_token() {
+    let (server, gate) = crate::harness::redis::start();
+    let example = blocks(section(&page("docs/protocols.md"), "## Redis")).remove(0);
+    let script = example.text.replace("6380", &gate.port.to_string());
+    run(program(&python(), gate.folder.path()).args(["-c", &script])).is_fine();
+    assert!(server.client().ask("GET orders:1").contains("paid"));
 }

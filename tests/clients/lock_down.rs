@@ -1,11 +1,12 @@
 //! The recipes of `docs/lock-down.md` with real servers. As it stands on the page, a recipe shuts this host
-//! out. With this host's address in place of the gate's, it lets this host write.
+//! out. With this host's address in place of the gate's, it lets this host write. `tests/protection/guides.py`
+//! runs the recipe for PostgreSQL.
 
 use std::fs;
 
-use crate::clients::bypass::{bypass, psql, says};
+use crate::clients::bypass::{bypass, says};
 use crate::harness::backends::{Apache, Nginx, installed, program, run};
-use crate::harness::gate::{self, Setup, ask, put, wait_until};
+use crate::harness::gate::{self, Setup, ask, put};
 use crate::harness::locks::{PASSWORD, Service};
 use crate::harness::{pages, redis};
 
@@ -14,14 +15,14 @@ const HERE: &str = "127.0.0.1";
 
 #[test]
 fn nginx_takes_writes_only_from_the_gate() {
-    let [far, near] = [GATE, HERE].map(|gate| Nginx::with(&recipe("nginx", 0, gate)));
+    let [far, near] = [GATE, HERE].map(|gate| Nginx::with(&recipe("nginx", gate)));
     assert_eq!(ask("MKCOL", "/orders/").send(near.port).status, 201);
     assert_only_the_gate_writes(far.port, near.port);
 }
 
 #[test]
 fn apache_takes_writes_only_from_the_gate() {
-    let [far, near] = [GATE, HERE].map(|gate| Apache::with(&recipe("Apache", 0, gate)));
+    let [far, near] = [GATE, HERE].map(|gate| Apache::with(&recipe("Apache", gate)));
     assert_only_the_gate_writes(far.port, near.port);
 }
 
@@ -52,7 +53,7 @@ fn assert_only_the_gate_writes(far: u16, near: u16) {
 
 #[test]
 fn redis_takes_writes_only_with_the_password_of_the_gate() {
-    let server = redis::Server::with(&[&recipe("Redis", 0, GATE)]);
+    let server = redis::Server::with(&[&recipe("Redis", GATE)]);
     let address = format!("{HERE}:{}", server.port);
     says(
         &bypass(&format!("redis://{address} --anonymous"), &[]),
@@ -75,24 +76,9 @@ fn redis_takes_writes_only_with_the_password_of_the_gate() {
 }
 
 #[test]
-fn postgres_takes_logins_only_from_the_gate() {
-    let server = Service::postgres();
-    let file = server.folder.path().join("data/pg_hba.conf");
-    let before = fs::read_to_string(&file).unwrap();
-    let url = format!("postgres://me@{HERE}:{}/app", server.port);
-    for (gate, verdict) in [(GATE, "closed"), (HERE, "open")] {
-        fs::write(&file, recipe("PostgreSQL", 0, gate) + &before).unwrap();
-        psql(&server, "postgres", &recipe("PostgreSQL", 1, gate));
-        wait_until(verdict, || {
-            bypass(&url, &[("PGPASSWORD", PASSWORD)]).out.starts_with(verdict)
-        });
-    }
-}
-
-#[test]
 fn mariadb_takes_logins_only_from_the_gate() {
     let accounts = [("far", GATE), ("near", HERE)].map(|(user, gate)| {
-        let recipe = recipe("MySQL and MariaDB", 0, gate).replace("job", user);
+        let recipe = recipe("MySQL and MariaDB", gate).replace("job", user);
         format!("GRANT ALL ON app.* TO {user} IDENTIFIED BY '{PASSWORD}';\n{recipe}")
     });
     let server = Service::mariadb_with(&[], &[], &accounts.concat());
@@ -128,7 +114,7 @@ attempt('10.0.0.5')
         // Many containers forbid this.
         return crate::harness::skip(&format!("no nftables in a network namespace: {}", allowed.err));
     }
-    fs::write(folder.path().join("rules"), recipe("nftables", 0, GATE)).unwrap();
+    fs::write(folder.path().join("rules"), recipe("nftables", GATE)).unwrap();
     let output = run(unshare()
         .args(["-rn", "/usr/bin/python3", "-c", SCRIPT])
         .arg(gate::program()));
@@ -142,9 +128,9 @@ attempt('10.0.0.5')
 }
 
 /// A block of the page, for a gate at this address.
-fn recipe(heading: &str, block: usize, gate: &str) -> String {
+fn recipe(heading: &str, gate: &str) -> String {
     let page = pages::page("docs/lock-down.md");
-    pages::blocks(pages::section(&page, &format!("## {heading}")))[block]
+    pages::blocks(pages::section(&page, &format!("### {heading}")))[0]
         .text
         .replace(GATE, gate)
         + "\n"

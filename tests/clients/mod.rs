@@ -6,8 +6,6 @@ mod clusters;
 mod dav;
 mod dav_race;
 mod documentation;
-#[cfg(feature = "demo")]
-mod first_steps;
 mod held;
 mod lake;
 mod lock_down;

@@ -23,7 +23,7 @@ from stage import Stage
 from store import Scene
 from trial import Meeting, Trial
 
-SHORT = ["mongodb", "pymongo", "ordinary", "paused", "unaware", "uncaught"]
+SHORT = ["mongodb", "pymongo", "ordinary", "guide", "paused", "unaware", "uncaught"]
 # The exit code if this machine can't do a run.
 SKIPPED = 77
 

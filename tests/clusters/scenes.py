@@ -2,10 +2,15 @@
 
 import asyncio
 import difflib
+import os
+import re
+import shlex
 from signal import SIGCONT, SIGSTOP
 
+from install import ROOT
 from job import Job
-from process import insist
+from process import call, insist
+from setting import DATA
 from store import Scene
 from trial import LONG_TTL, Route, Trial, expect
 
@@ -40,6 +45,26 @@ async def ordinary(trial: Trial) -> str:
     expect_same(*results, "the caught job has another result")
     await trial.expect_no_direct_connection()
     return f"{len(results[0])} equal lines"
+
+
+async def guide(trial: Trial) -> str:
+    """The commands of docs/clusters.md start a gate, and a job that writes only through it."""
+    networks, *blocks = re.findall(r"(?ms)^```sh\n(.*?)^```", (ROOT / "docs/clusters.md").read_text())
+    [block] = [block for block in blocks if f"config/{trial.stage.name}.yaml" in block]
+    # Clients play side by side, each with its own gate and lock.
+    serve, hold = block.replace("//gate:", f"//{trial.hosts.gate.name}:").replace("nightly", trial.label).split("\n", 1)
+    name, folder = await trial.new_name(), DATA / trial.label
+    folder.mkdir()
+    (folder / "config").symlink_to(ROOT / "config")
+    (folder / "fencegate").symlink_to(os.environ["FENCEGATE_BIN"])
+    variables = [f"{key}={value}" for key, value in {"ADDRESS": trial.address, **trial.client.variables}.items()]
+    job = shlex.join(["env", *variables, *trial.client.command(), "write", name])
+    here = f"cd {folder}; PATH=.:$PATH\n"
+    await trial.serve(trial.label, "sh", "-c", f"{here}{networks}exec {serve}")
+    await call(trial.hosts.holder.command("sh", "-c", here + hold.replace("./job", job)), "record\n")
+    expect_same(["record"], await trial.stored(name), "the store lacks the job's record")
+    await trial.expect_no_direct_connection()
+    return serve
 
 
 async def leader(trial: Trial) -> str:
@@ -143,4 +168,4 @@ def expect_same(wanted: list[str], found: list[str], otherwise: str) -> None:
     expect(wanted == found, "\n".join([otherwise, *differences]))
 
 
-SCENES = [Scene(play.__name__, play) for play in (ordinary, paused, unaware, uncaught, leader)]
+SCENES = [Scene(play.__name__, play) for play in (ordinary, guide, paused, unaware, uncaught, leader)]

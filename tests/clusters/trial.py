@@ -84,7 +84,11 @@ class Trial:
         usual = {"GATE_BIND": f"{host.address}:{GATE_PORT}", "NODES_CIDR": cidr, "JOBS_CIDR": cidr}
         settings = [f"{key}={value}" for key, value in (usual | self.store.gate_variables() | variables).items()]
         serve = [os.environ["FENCEGATE_BIN"], "serve", "-c", "gate.yaml"]
-        self.gate = Daemon(folder.name, host.command("env", "-C", str(folder), *settings, *serve))
+        await self.serve(folder.name, "env", "-C", str(folder), *settings, *serve)
+
+    async def serve(self, name: str, *command: str) -> None:
+        """Runs a gate with this command, and returns when it listens."""
+        self.gate = Daemon(name, self.hosts.gate.command(*command))
         await self.gate.start()
         await insist(self._check_gate_listens_or_has_ended)
         expect(self.gate.process.returncode is None, f"the gate has ended: {self.gate.log.read_text()}")

@@ -128,7 +128,7 @@ fn the_configurations_in_the_documents_are_right() {
     let mut seen = 0;
     for (path, text) in pages::all() {
         for block in pages::blocks(&text) {
-            if block.language == "yaml" && block.text.starts_with("version: 1") {
+            if block.language == "yaml" && block.text.contains("version: 1") {
                 let text = block
                     .text
                     .replace("gate.password", password.path().to_str().unwrap());
@@ -157,6 +157,50 @@ fn every_link_leads_somewhere() {
         }
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_that_a_message_or_a_comment_names_exists() {
+    let name = Regex::new(r#"(?:"([\w ]+)\\" in )?((?:docs|contributing)/[a-z-]+\.md)"#).unwrap();
+    let mut paths = Vec::from(["src", "config", "packaging", ".ci", "docker-compose.yml"].map(pages::at));
+    let mut seen = 0;
+    while let Some(path) = paths.pop() {
+        paths.extend(
+            fs::read_dir(&path)
+                .into_iter()
+                .flatten()
+                .map(|entry| entry.unwrap().path()),
+        );
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        for found in text
+            .lines()
+            .filter(|line| line.contains(".md"))
+            .flat_map(|line| name.captures_iter(line))
+        {
+            let heading = found.get(1).map_or("", |heading| heading.as_str());
+            let page = fs::read_to_string(pages::at(&found[2])).unwrap_or_default();
+            assert!(page.contains(&format!("# {heading}")), "{path:?}: {}", &found[0]);
+            seen += 1;
+        }
+    }
+    assert!(seen > 0);
+}
+
+#[test]
+fn the_manual_is_short_and_names_no_earlier_version() {
+    assert!(pages::page("README.md").len() <= 8_000);
+    let mut manual = pages::all();
+    manual.retain(|(path, _)| path.starts_with("docs/") && path != "docs/configuration.md");
+    let bytes: usize = manual.iter().map(|(_, text)| text.len()).sum();
+    assert!(
+        manual.len() <= 22 && bytes <= 200_000,
+        "{} pages, {bytes} bytes",
+        manual.len()
+    );
+    let version = Regex::new(r"[ (]0\.\d+\.0\b[^.]").unwrap();
+    for (path, text) in manual {
+        assert_eq!(version.find(&text), None, "{path}");
+    }
 }
 
 #[test]

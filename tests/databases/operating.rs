@@ -8,7 +8,7 @@ use crate::databases::client::{FLUSH, SYNC, extended};
 use crate::databases::database::{BLOCKED, Database, fails, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, program, wait_until};
-use crate::harness::pages::{blocks, page};
+use crate::harness::pages::{blocks, page, section};
 
 for_both!(
     open_session_falls_under_reloaded_rules,
@@ -290,8 +290,26 @@ fn rule_for_transactions_is_checked_and_explained() {
     }
 }
 
+#[test]
+fn a_floor_over_all_names_is_not_cured_by_a_prefix() {
+    let job =
+        "\n      - { name: job, match: { keys: report }, resource: report, token: { connection: true } }";
+    let config = blocks(&page("docs/pools.md")).remove(0).text + job;
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret").unwrap();
+    let config = config.replace("gate.password", password.path().to_str().unwrap());
+    let (_, warnings) = fencegate::protocols::parse("gate.yaml", &config, &|_| None).unwrap();
+    let warnings = format!("{warnings:?}");
+    assert!(
+        warnings.contains("another gate") && !warnings.contains("by a prefix"),
+        "{warnings}"
+    );
+}
+
 fn documented() -> String {
-    blocks(&page("docs/databases.md")).remove(0).text
+    blocks(section(&page("docs/protocols.md"), "## PostgreSQL and MySQL"))
+        .remove(0)
+        .text
 }
 
 fn run(config: &str, words: &str) -> Result<String, String> {

@@ -18,13 +18,15 @@ pub fn page(path: &str) -> String {
     fs::read_to_string(at(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The README, CONTRIBUTING and all pages in `docs/`, with their texts.
+/// The manual, the changelog and the pages for contributors, with their texts.
 pub fn all() -> Vec<(String, String)> {
-    let mut paths = vec!["README.md".to_owned(), "CONTRIBUTING.md".to_owned()];
-    for entry in fs::read_dir(at("docs")).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        if name.ends_with(".md") {
-            paths.push(format!("docs/{name}"));
+    let mut paths = Vec::from(["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(String::from));
+    for folder in ["docs/", "contributing/", "benches/peers/"] {
+        for entry in fs::read_dir(at(folder)).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if name.ends_with(".md") {
+                paths.push(format!("{folder}{name}"));
+            }
         }
     }
     paths.sort();

@@ -1,4 +1,4 @@
-//! Runs every example of `docs/locks.md` as it is written there. Kafka and HDFS are replaced by
+//! Runs every file in `config/recipes`, and the manual's recipe for kazoo. Kafka and HDFS are replaced by
 //! scripts that print their answers; `.ci/clusters` has the real ones. Each recipe has two contenders, and only the one with the lock may get a
 //! number.
 
@@ -8,21 +8,14 @@ use std::process::{Child, Command, Stdio};
 
 use crate::harness::backends::{ProgramOutput, program, run};
 use crate::harness::etcd::{self, Etcd};
-use crate::harness::gate::{self, Stub, start_with, wait_until};
+use crate::harness::gate::{self, start_with, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
-use crate::harness::pages::{blocks, page};
-use crate::harness::redis::{self, Server};
+use crate::harness::pages::{at, blocks, page, section};
+use crate::harness::redis::Server;
 use tempfile::TempDir;
 
-/// The first code block after this text.
-#[track_caller]
-fn block(after: &str) -> String {
-    let text = page("docs/locks.md");
-    let start = text
-        .find(after)
-        .unwrap_or_else(|| panic!("{after:?} is not in docs/locks.md"));
-    let block = text[start..].split("```").nth(1).unwrap();
-    block.split_once('\n').unwrap().1.to_owned()
+fn recipe(name: &str) -> String {
+    page(&format!("config/recipes/{name}"))
 }
 
 /// Runs a script in this folder, with these variables. It finds programs in the folder first.
@@ -123,13 +116,9 @@ fn etcd_variables(etcd: &Etcd) -> [(&'static str, String); 2] {
 #[test]
 fn every_recipe_has_a_test() {
     let tests = include_str!("documentation.rs");
-    let anchors = regex::Regex::new(r#"\bblock\("(.+?)"\)"#).unwrap();
-    let tested: Vec<String> = anchors
-        .captures_iter(tests)
-        .map(|found| block(&found[1]))
-        .collect();
-    for recipe in blocks(&page("docs/locks.md")) {
-        assert!(tested.contains(&(recipe.text.clone() + "\n")), "{}", recipe.text);
+    for file in fs::read_dir(at("config/recipes")).unwrap() {
+        let name = file.unwrap().file_name();
+        assert!(tests.contains(&format!("recipe({name:?})")), "{name:?}");
     }
 }
 
@@ -138,7 +127,7 @@ fn a_job_that_waits_for_etcdctl_lock_sends_nothing() {
     let etcd = Etcd::one();
     let (stub, gate) = start_with(gate::Setup::default());
     let folder = folder_with_report();
-    let script = block("With `etcdctl lock`").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
+    let script = recipe("etcd-lock.sh").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
     let start = |script: &str| {
         let mut shell = program("/bin/sh", folder.path());
         Contender::start(shell.args(["-ec", script]).envs(etcd_variables(&etcd)), "")
@@ -165,7 +154,7 @@ fn a_job_under_etcdctl_lock_reads_its_own_number() {
     let etcd = Etcd::one();
     let (stub, gate) = start_with(gate::Setup::default());
     let folder = folder_with_report();
-    let script = block("With `etcdctl lock`").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
+    let script = recipe("etcd-lock.sh").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
     let run = || shell(&folder, &script, &etcd_variables(&etcd));
     run().is_fine();
     run().is_fine();
@@ -181,14 +170,14 @@ fn a_job_under_etcdctl_lock_reads_its_own_number() {
 fn each_service_gives_its_number_to_its_own_tools() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::one();
-    let script = block("With a lease and one key");
+    let script = recipe("etcd-key.sh");
     let first = token_of(&folder, &script, &etcd_variables(&etcd));
     assert_no_number(&folder, &script, &etcd_variables(&etcd));
     etcd.control().delete("nightly-key");
     assert!(first < token_of(&folder, &script, &etcd_variables(&etcd)));
 
     let redis = Server::start();
-    let script = block("## Redis").replace("redis-cli", &format!("redis-cli -p {}", redis.port));
+    let script = recipe("redis.sh").replace("redis-cli", &format!("redis-cli -p {}", redis.port));
     let first = token_of(&folder, &script, &[]);
     assert_no_number(&folder, &script, &[]);
     redis.client().ask("DEL nightly");
@@ -203,7 +192,7 @@ fn consul_gives_its_number_to_curl() {
     let Some(consul) = Consul::start() else { return };
     let folder = tempfile::tempdir().unwrap();
     let address = [("CONSUL_HTTP_ADDR", format!("http://127.0.0.1:{}", consul.port))];
-    let script = block("## Consul");
+    let script = recipe("consul.sh");
     let first = token_of(&folder, &script, &address);
     assert_no_number(&folder, &script, &address);
     consul.delete("jobs/nightly");
@@ -213,12 +202,15 @@ fn consul_gives_its_number_to_curl() {
 #[test]
 fn zookeeper_gives_no_number_to_a_client_that_gave_up() {
     let (zookeeper, folder) = (Service::zookeeper(), tempfile::tempdir().unwrap());
-    let script = block("## ZooKeeper").replace("127.0.0.1:2181", &format!("127.0.0.1:{}", zookeeper.port));
+    let block = blocks(section(&page("docs/lock-services.md"), "## ZooKeeper")).remove(0);
+    let script = block
+        .text
+        .replace("127.0.0.1:2181", &format!("127.0.0.1:{}", zookeeper.port));
     let kazoo = |script: &str| {
         let mut python = program("/usr/bin/python3", folder.path());
         python.args([
             "-uc",
-            &format!("{script}import sys\nsys.stdin.read()\nclient.stop()\n"),
+            &format!("{script}\nimport sys\nsys.stdin.read()\nclient.stop()\n"),
         ]);
         python
     };
@@ -271,7 +263,7 @@ fn postgres_gives_no_number_after_a_timeout() {
         psql.env("PGPASSWORD", PASSWORD);
         psql
     };
-    let recipe = block("## PostgreSQL");
+    let recipe = recipe("postgres.sql");
     assert_only_the_holder_is_counted(psql, &recipe, &format!("SET statement_timeout = 500;\n{recipe}"));
 }
 
@@ -294,7 +286,7 @@ fn mysql_gives_no_number_after_a_timeout() {
             .env("MYSQL_PWD", PASSWORD);
         client
     };
-    let recipe = block("## MySQL and MariaDB");
+    let recipe = recipe("mysql.sql");
     assert_only_the_holder_is_counted(
         mariadb,
         &recipe,
@@ -303,46 +295,10 @@ fn mysql_gives_no_number_after_a_timeout() {
 }
 
 #[test]
-fn unchanged_jobs_pass_the_number_on() {
-    let (stub, gate): (Stub, _) = start_with(gate::Setup::default());
-    let folder = folder_with_report();
-    let here = |script: String| script.replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
-    let token = |number: &str| [("FENCING_TOKEN", number.to_owned())];
-    let curl = here(block("With `curl`, set `fail` as well"));
-    shell(&folder, &curl, &token("34")).is_fine();
-    shell(&folder, &curl, &token("33")).failed();
-    let rclone = here(block("`rclone` reads each").replace("\nrclone", "\nrclone --retries 1"));
-    shell(&folder, &rclone, &token("33")).failed();
-    // A job that did not get the lock must not send its write without a token.
-    for script in [curl, rclone] {
-        assert!(
-            shell(&folder, &script, &token(""))
-                .failed()
-                .err
-                .contains("FENCING_TOKEN")
-        );
-    }
-    assert_eq!(gate.decided("bucket", "missing"), 0.0);
-    assert_eq!(stub.content("/reports/today").as_deref(), Some("1;2"));
-
-    let server = Server::start();
-    let gate = redis::setup(redis::RULES).start(server.port);
-    let script =
-        block("A Redis client that gets").replace("127.0.0.1:6380", &format!("127.0.0.1:{}", gate.port));
-    let python = |number: &str| {
-        run(program("/usr/bin/python3", folder.path())
-            .args(["-c", &script])
-            .env("FENCING_TOKEN", number))
-    };
-    python("34").is_fine();
-    assert!(python("33").failed().err.contains("stale token"));
-}
-
-#[test]
 fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = etcd::Setup::members(2).start();
-    let script = block("**A Raft term.**");
+    let script = recipe("raft-term.sh");
     let on = |member: usize| {
         [
             ("ETCDCTL_API", "3".into()),
@@ -370,7 +326,7 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
         "ClusterId:              fMCL8kv1SWm87L_Md-I2hg\nLeaderId:               3\n\
          LeaderEpoch:            12\nHighWatermark:          10",
     );
-    let script = block("**Kafka's controller.**");
+    let script = recipe("kafka-controller.sh");
     assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "12\n");
     assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
     fake_program(&folder, "kafka-metadata-quorum.sh", "");
@@ -378,12 +334,12 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
 
     let topic = r#"[{"partitions": [{"partition_index": 0, "leader_id": 3, "leader_epoch": 7}]}]"#;
     fake_program(&folder, "kafka-python", topic);
-    let script = block("**The leader of a Kafka partition.**");
+    let script = recipe("kafka-partition.sh");
     assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "7\n");
     assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
 
     let nodes = [("JOURNAL_NODES", "a b".to_owned())];
-    let script = block("**HDFS's active NameNode.**");
+    let script = recipe("hdfs-namenode.sh");
     for (state, since, leads) in [
         ("active", 0, true),
         ("standby", 0, false),

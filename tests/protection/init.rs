@@ -1,47 +1,21 @@
-//! `fencegate init`. `hosts.py` follows what it prints on several hosts, up to a passing `verify`.
+//! `fencegate init`. `init.py` follows what it prints on several hosts, up to a passing `verify`.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
-use super::Job;
+use super::{Job, on_several_hosts};
 use crate::harness::backends::{free_port, run};
 use crate::harness::gate::{self, Pki, Setup, start_with};
 use crate::harness::locks::{Database, PASSWORD, Service};
-use crate::harness::{pages, skip};
-
-#[test]
-fn the_readme_protects_a_job_on_two_hosts_with_postgres_and_minio() {
-    if !Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join("minio-client/bin/mc")
-        .exists()
-    {
-        return skip("MinIO is missing. `.ci/setup` installs it with micromamba");
-    }
-    on_several_hosts("readme");
-}
+use crate::harness::skip;
 
 #[test]
 fn the_printed_steps_protect_mariadb_and_webdav() {
-    on_several_hosts("mariadb_and_webdav");
+    on_several_hosts("init.py", "mariadb_and_webdav");
 }
 
 #[test]
 fn the_printed_steps_protect_redis_alone_with_sentinel_and_as_a_cluster() {
-    on_several_hosts("redis");
-}
-
-fn on_several_hosts(scene: &str) {
-    let output = run(Command::new("python3")
-        .arg("-B")
-        .arg(pages::at("tests/protection/hosts.py"))
-        .args([scene, env!("CARGO_TARGET_TMPDIR")])
-        .arg(gate::program())
-        .env("PYTHONPATH", pages::at("tests/chaos")));
-    match output.code {
-        Some(77) => skip(output.out.trim()),
-        _ => _ = output.is_fine(),
-    }
+    on_several_hosts("init.py", "redis");
 }
 
 #[test]

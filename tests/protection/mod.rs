@@ -1,5 +1,6 @@
 //! Seeing that a job is protected: the warnings of `hold`, `--strict`, `verify` and `init`, with real stores.
 
+mod guides;
 mod init;
 mod strict;
 mod verify_http;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, SECRET_KEY, program, run};
 use crate::harness::locks::PASSWORD;
-use crate::harness::{gate, redis};
+use crate::harness::{gate, pages, redis, skip};
 
 /// A job's lock service and its environment.
 struct Job {
@@ -101,4 +102,17 @@ impl Verified {
 /// The `--via` for the folder or the bucket `orders`.
 fn orders(port: u16) -> String {
     format!("--via STORE=http://127.0.0.1:{port}/orders")
+}
+
+fn on_several_hosts(script: &str, scene: &str) {
+    let output = run(Command::new("python3")
+        .arg("-B")
+        .arg(pages::at("tests/protection").join(script))
+        .args([scene, env!("CARGO_TARGET_TMPDIR")])
+        .arg(gate::program())
+        .env("PYTHONPATH", pages::at("tests/chaos")));
+    match output.code {
+        Some(77) => skip(output.out.trim()),
+        _ => _ = output.is_fine(),
+    }
 }

@@ -243,8 +243,8 @@ fn the_documented_haproxy_avoids_a_gate_without_etcd_and_falls_back_if_all_are()
         .each_ref()
         .map(|way| start(&stub, &way.endpoint(), "all", "owner_ttl: 10m"));
     etcd.control().prevent_retirement("/job/all/");
-    let page = pages::page("docs/operating.md");
-    let mut text = pages::blocks(pages::section(&page, "## Readiness"))
+    let page = pages::page("docs/several-gates.md");
+    let mut text = pages::blocks(pages::section(&page, "## The load balancer"))
         .remove(0)
         .text;
     text = text.replace("bind :8080", &format!("bind 127.0.0.1:{port}"));

@@ -18,7 +18,7 @@ use crate::harness::gate::sessions::{
     BY_PREFACE, BY_TLV, Backend, End, Manners, holder, is_reset, open, tcp,
 };
 use crate::harness::gate::{Gate, PATIENCE, Pki};
-use crate::harness::pages::{blocks, page};
+use crate::harness::pages::{blocks, page, section};
 
 /// A server in a child process. It is killed on drop.
 struct Server {
@@ -262,33 +262,16 @@ fn the_lines_of_the_document_are_let_through_with_a_good_token_and_reset_with_a_
         echoes: true,
         ..Manners::default()
     });
-    let (by_tlv, by_line) = (
-        tcp(BY_TLV).start(backend.port),
-        tcp(BY_PREFACE).start(backend.port),
-    );
-    let mut blocks = blocks(&page("docs/tcp.md"));
-    blocks.retain(|block| block.language == "py");
-    assert_eq!(blocks.len(), 2);
-    let folder = tempfile::tempdir().unwrap();
-    let run_example = |block: &str| {
-        let block = block
-            .replace("7001", &by_tlv.port.to_string())
-            .replace("7002", &by_line.port.to_string());
-        let mut command = program(&python(), folder.path());
-        command.args(["-c", &block]);
-        run(&mut command)
+    let gate = tcp(BY_PREFACE).start(backend.port);
+    let example = blocks(section(&page("docs/protocols.md"), "## Plain TCP")).remove(0);
+    let with_token = |token: &str| {
+        let script = example.text.replace("34", token);
+        let script = script.replace("7002", &gate.port.to_string());
+        run(program(&python(), gate.folder.path()).args(["-c", &script]))
     };
-    for block in &blocks {
-        let output = run_example(&block.text);
-        assert!(output.is_fine().out.contains("own bytes"), "{}", output.out);
-    }
-    for gate in [&by_tlv, &by_line] {
-        assert!(gate.metric("fencegate_requests_total", &["\"raised\""]) > 0.9);
-    }
-    for block in &blocks {
-        run_example(&block.text.replace("34", "33")).failed();
-    }
-    assert_eq!(backend.came().len(), 2);
+    assert!(with_token("34").is_fine().out.contains("own bytes"));
+    with_token("33").failed();
+    assert_eq!(backend.came().len(), 1);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""HDFS as a source of tokens: the recipe of docs/locks.md runs on both NameNodes, under `hold` with default options."""
+"""HDFS as a source of tokens: the recipe in config/recipes runs on both NameNodes, under `hold` with default options."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ from setting import DATA, PATIENCE
 from store import Scene
 from trial import Trial, expect
 
-RECIPE = DATA / "recipe.sh"
+RECIPE = ROOT / "config/recipes/hdfs-namenode.sh"
 # Gets a line for each call by hold that has printed a number.
 ANSWERS = DATA / "answers"
 VARIABLES = {"JOURNAL_NODES": "worker1 worker2 worker3", "JOURNAL": "main"}
@@ -24,8 +24,6 @@ VARIABLES = {"JOURNAL_NODES": "worker1 worker2 worker3", "JOURNAL": "main"}
 async def election(trial: Trial) -> str:
     """Only the active NameNode's job runs, and each term has a higher number. A lost JournalNode changes nothing."""
     store = trial.store
-    page = (ROOT / "docs/locks.md").read_text()
-    RECIPE.write_text(page.split("**HDFS's active NameNode.**")[1].split("```sh\n")[1].split("```")[0])
     ANSWERS.touch()
     first, second = await contend(trial, store.active, 1), await contend(trial, store.standby, 2)
     tokens = [await token_of(first)]

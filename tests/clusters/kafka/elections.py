@@ -1,4 +1,4 @@
-"""Kafka as a source of tokens: the recipes of docs/locks.md, on each node, under `hold` with its default options."""
+"""Kafka as a source of tokens: the recipes in config/recipes, on each node, under `hold` with its default options."""
 
 import asyncio
 import os
@@ -15,8 +15,8 @@ from setting import DATA, LOGS
 from store import Scene
 from trial import Route, Trial, expect
 
-CONTROLLER = "**Kafka's controller.**"
-PARTITION = "**The leader of a Kafka partition.**"
+CONTROLLER = "kafka-controller.sh"
+PARTITION = "kafka-partition.sh"
 # The recipe names it.
 TOPIC = "orders"
 # Together, these take longer than the ttl.
@@ -72,12 +72,12 @@ async def lagging(trial: Trial) -> str:
 class Candidate:
     """A recipe on one node."""
 
-    def __init__(self, trial: Trial, title: str, node: int) -> None:
+    def __init__(self, trial: Trial, recipe: str, node: int) -> None:
         self.job = Job(f"{trial.label}-node{node}")
         self._calls = LOGS / f"{self.job.label}.calls"
         self._calls.touch()
         self._script = DATA / f"{self.job.label}.sh"
-        self._script.write_text(recipe(title))
+        self._script.write_text((ROOT / "config/recipes" / recipe).read_text())
         self._on_node = trial.store.nodes[node].command("env", f"NODE_ID={node}", *install_tools())
 
     async def ask(self) -> int:
@@ -97,8 +97,8 @@ class Candidate:
 
 
 @asynccontextmanager
-async def candidates(trial: Trial, title: str) -> AsyncIterator[dict[int, Candidate]]:
-    nodes = {node: Candidate(trial, title, node) for node in trial.store.nodes}
+async def candidates(trial: Trial, recipe: str) -> AsyncIterator[dict[int, Candidate]]:
+    nodes = {node: Candidate(trial, recipe, node) for node in trial.store.nodes}
     await asyncio.gather(*(candidate.start() for candidate in nodes.values()))
     try:
         yield nodes
@@ -131,12 +131,6 @@ def expect_others_to_wait(nodes: dict[int, Candidate], leaders: set[int]) -> Non
     for job in (nodes[node].job for node in nodes.keys() - leaders):
         if job.printed() or job.process.returncode is not None:
             raise job.failure("has not waited, although its node doesn't lead")
-
-
-def recipe(title: str) -> str:
-    _, found, rest = (ROOT / "docs/locks.md").read_text().partition(title)
-    expect(bool(found), f"docs/locks.md has no recipe {title}")
-    return rest.split("```")[1].removeprefix("sh\n")
 
 
 def install_tools() -> list[str]:

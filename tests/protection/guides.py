@@ -1,0 +1,240 @@
+"""Follows the README, the guides and the runbook for a restored lock service, with real stores.
+
+tests/clusters runs the guide for clusters, tests/pools the further recipes for pools, and tests/clients/lock_down.rs
+those for a lock-down.
+"""
+
+import os
+import re
+import signal
+import sys
+
+from guide import ROOT, Guide, named
+from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from init import PASSWORD, Steps
+from setting import DATA, PATIENCE
+
+PSQL = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d"
+ACCESS = DATA / "store/pg/pg_hba.conf"
+
+
+def readme():
+    Guide("README.md").run(GATE, "fencegate init")
+    assert sh(GATE, "redis-cli -p 7379 GET report") == "new\n"
+
+
+def concepts():
+    rclone, _ = first_gate()
+    start_etcd()
+    sh(GATE, "cp fence.yaml new.yaml")
+    Guide("docs/hold.md").run(GATE, "--claim")
+    assert sh(GATE, "cat files/reports/today") == "sums"
+    Guide("docs/protocols.md").run(GATE, "Fencegate-Claim")
+    assert "nothing differs" in sh(GATE, Guide("docs/operating.md").text("--against"))
+    assert "folder/scratch" in sh(GATE, Guide("docs/runbooks.md").text("fencegate explain"))
+    until(GATE, Guide("docs/commands.md").text("/events").strip() + " -m 2 | grep ownership")
+
+    # A new holder waits for half an upload that rclone may still write.
+    rclone.send_signal(signal.SIGSTOP)
+    curl = "curl -m 1 http://127.0.0.1:8080/scratch/report"
+    assert attempt(GATE, f"{curl} -X PUT -d half -H 'Content-Length: 9' -H 'Fencing-Token: 34'").returncode == 28
+    assert attempt(GATE, f"{curl} -I -H 'Fencegate-Claim: PUT' -H 'Fencing-Token: 35'").returncode == 28
+
+
+def cron_job():
+    start_postgres("app")
+    start_minio("reports", "photos", "logs")
+    sh(STORE, f"{PSQL} app", "CREATE TABLE runs (who text); GRANT ALL ON runs TO public; GRANT ALL ON SCHEMA public TO public")
+    for user, kind in [("job", "md5"), ("shop", "scram-sha-256")]:
+        sh(STORE, f"{PSQL} app", f"SET password_encryption = '{kind}'; CREATE USER {user} PASSWORD '{PASSWORD}'")
+        sh(GATE, f"mc admin user add store {user} {PASSWORD} && mc admin policy attach store readwrite --user {user}")
+
+    guide = Guide("docs/cron-job.md")
+    for host in [GATE, JOB1, JOB2]:
+        guide.save(host, "job", "job.env", "nightly", change=lambda text: text.replace("=SECRET", f"={PASSWORD}"))
+    guide.run(GATE, "fencegate init", lambda command: command + " >> printed")
+    steps = Steps(sh(GATE, "cat printed"))
+    for printed, part in [(steps.preparation, "CREATE"), (steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
+        assert printed in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
+    sh(STORE, f"{PSQL} app", guide.text("CREATE"))
+    guide.run(JOB1, "chmod")
+    assert sh(JOB1, f". ./job.env; ! {steps.verify} --json").count('"fails"') == 2
+    ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
+    sh(STORE, f"{PSQL} app", steps.lines("SELECT"))
+    sh(GATE, steps.lines("echo", "KEY=", "mc "))
+    guide.run(JOB2, "chmod")
+    guide.run(JOB2, "fencegate verify")
+    with_both_timers(guide)
+    guide.assert_all_used()
+
+    os.environ.update(PGPASSWORD=PASSWORD, AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
+    with_a_paused_holder(steps.hold)
+    os.environ.update(AWS_ACCESS_KEY_ID="shop", LOCK_URL="postgres://job@store/app_locks")
+    sh(JOB1, named("shop", "AWS_ENDPOINT_URL=http://store:9000 DATABASE_URL=postgres://shop@store/app ./job"))
+    assert sh(STORE, f"{PSQL} app", "TABLE runs").split() == ["job1", "job2", "timer", "next", "shop"]
+    assert sh(STORE, f"{PSQL} app", "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == "runs\n"
+    assert sh(GATE, "mc find store/reports") == "store/reports/today\n"
+
+    # A second gate on that host, for two buckets.
+    init = "fencegate init -o shop.yaml --name shop --jobs job1,job2 http://store:9000/photos http://store:9000/logs/shop"
+    upload = guide.text("# job\n").splitlines()[-1]
+    steps = Steps.begin(init, upload.replace("reports", "photos") + "\n" + upload.replace("reports", "logs/shop"))
+    sh(GATE, steps.lines("echo", "KEY=", "mc "))
+    steps.assert_closed()
+
+
+def with_both_timers(guide):
+    """One host has the line for cron, and the other the unit. Neither gets the user's variables or folder."""
+    bare = f"exec env -i -C / HOME={DATA} PATH=/usr/bin:/bin "
+    line = guide.text("0 2 * * *").split(maxsplit=5)[5].replace("/srv/nightly", f"{DATA}/job1")
+    first = start(JOB1, named("timer", bare + line))
+    until(GATE, "mc cat store/reports/today | grep timer")
+    guide.save(JOB2, "nightly.service", "nightly.timer", change=lambda text: text.replace("/srv/nightly", f"{DATA}/job2"))
+    assert "nightly" not in sh(JOB2, "systemd-analyze verify ./nightly.service ./nightly.timer 2>&1")
+    unit = dict(re.findall(r"(\w+)=(.*)", sh(JOB2, "cat nightly.service")))
+    assert attempt(JOB2, bare + unit["ExecStart"]).returncode == int(unit["SuccessExitStatus"])
+    first.terminate()
+    first.wait(PATIENCE)
+
+
+def with_a_paused_holder(hold):
+    """The first host's `hold` is paused, and the second takes over. Then the first job writes."""
+    late = "sh -c 'kill -STOP $PPID; touch paused; until [ -e go ]; do sleep 0.1; done; touch goes; ./job'"
+    paused = start(JOB1, hold.replace("-- ./job", f"--ttl 4s -- {late}"))
+    until(JOB1, "test -e paused")
+    sh(JOB2, named("next", "./nightly"))
+    until(JOB1, f"touch go && test -e goes && kill -CONT {paused.pid}")
+    assert paused.wait(PATIENCE) == 76
+    assert sh(GATE, "mc cat store/reports/today") == "next\n"
+
+
+def pools():
+    start_postgres("shop")
+    start(STORE, "redis-server")
+    until(STORE, "redis-cli ping")
+    orders = "CREATE TABLE orders AS SELECT 7 AS id, 0 AS paid; CREATE USER app PASSWORD 'secret'; ALTER TABLE orders OWNER TO app"
+    sh(STORE, f"{PSQL} shop", orders)
+    os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
+
+    guide = Guide("docs/pools.md")
+    sh(STORE, "cat > fence.yaml", guide.text("version: 1"))
+    sh(STORE, f"{PSQL} shop", guide.text("CREATE USER gate").split("-- In MariaDB")[0])
+    guide.run(STORE, "fencegate serve")
+    guide.save(STORE, "token.lua", "locks.py", "with_sqlalchemy.py", "totals.py")
+    guide.run(STORE, "export DATABASE_URL")
+    sh(STORE, f"{PSQL} shop", guide.text("CREATE USER web"))
+    assert sh(STORE, "python3 totals.py") == "10\n"
+    update = "! psql postgres://{}:secret@127.0.0.1:{}/shop -c 'UPDATE orders SET paid = 0' 2>&1"
+    assert "permission denied" in sh(STORE, update.format("web", 5432))
+    assert "missing-token" in sh(STORE, update.format("app", 5433))
+    guide.assert_all_used("sh", "sql", "yaml")
+
+
+def election():
+    first_gate()
+    guide = Guide("docs/election.md")
+    guide.save(GATE, "indexer")
+    guide.run(GATE, "chmod")
+    guide.run(GATE, "etcdctl del")
+    _, first, second = guide.background
+    assert first.wait(PATIENCE) == 76 and second.poll() is None
+    guide.assert_all_used()
+
+
+def data_lake():
+    start_minio("lake")
+    start_etcd(STORE)
+    os.environ.update(AWS_ACCESS_KEY_ID="admin", AWS_SECRET_ACCESS_KEY="administrator", AWS_EC2_METADATA_DISABLED="true")
+    (DATA / ".cargo/bin/aws").symlink_to(f"{sys.argv[2]}/awscli/bin/aws")
+    guide = Guide("docs/data-lake.md")
+    guide.save(STORE, "lake.yaml")
+    for part in ["fencegate serve", "HOLD=", "fencegate verify"]:
+        guide.run(STORE, part)
+    assert sh(GATE, "mc find store/lake").split() == ["store/lake/old/a.csv", "store/lake/report/a.csv"]
+    guide.assert_all_used()
+
+
+def lock_down():
+    start_postgres("app")
+    users = f"CREATE USER job PASSWORD '{PASSWORD}'; CREATE USER shop PASSWORD '{PASSWORD}';"
+    sh(STORE, f"{PSQL} app", users + "GRANT ALL ON SCHEMA public TO public; CREATE DATABASE app_locks OWNER job")
+    os.environ.update(PGPASSWORD=PASSWORD)
+    Steps.begin("fencegate init --name nightly --jobs job1 postgres://job@store/app", "")
+    own, other = (start(JOB1, f"psql postgres://{user}@store/app -c 'SELECT pg_sleep(600)'") for user in ["job", "shop"])
+    sleepers = f"{PSQL} app -c \"SELECT usename FROM pg_stat_activity WHERE wait_event = 'PgSleep'\""
+    until(STORE, f"test $({sleepers} | wc -l) = 2")
+
+    guide = Guide("docs/lock-down.md")
+    guide.run(JOB1, "fails: open")
+    ACCESS.write_text(guide.text("host  app").replace("10.0.0.5", GATE.address) + ACCESS.read_text())
+    sh(STORE, f"{PSQL} app", guide.text("pg_reload_conf").replace("10.0.0.5", GATE.address))
+    own.wait(PATIENCE)
+    guide.run(JOB1, "fencegate verify")
+    assert other.poll() is None, "the recipe has ended another application's session"
+    sh(JOB1, "psql postgres://shop@store/app -c 'CREATE TABLE goes_on ()'")
+    guide.assert_all_used("sh")
+
+
+def going_live():
+    sh(GATE, f"mkdir -p files/scratch && ln -s {ROOT}/config")
+    start(GATE, "rclone serve webdav files --addr 127.0.0.1:9000")
+    guide = Guide("docs/going-live.md")
+    for step in "123":
+        guide.run(GATE, f"adoption-{step}")
+    guide.assert_all_used()
+
+
+def restored_lock_service():
+    first_gate()
+    etcd = start_etcd()
+    job = """fencegate hold --lock etcd://127.0.0.1:2379 --name jobs/reports --via STORE=http://127.0.0.1:8080 -- \
+        sh -c 'curl -f -X PUT -d sums $STORE/reports/today'"""
+    sh(GATE, f"etcdctl snapshot save backup && for n in $(seq 20); do etcdctl put other $n; done && {job}")
+    etcd.kill()
+    etcd.wait()
+    sh(GATE, "rm -r default.etcd && etcdctl snapshot restore backup")
+    start_etcd()
+    assert "stale-token" in sh(GATE, f"! {job} 2>&1")
+
+    guide = Guide("docs/runbooks.md")
+    sh(GATE, "cat >> fence.yaml && fencegate reload", Guide("docs/rules.md").text("locks:"))
+
+    def unasked(command):
+        return command + " --yes" * ("reset" in command)
+
+    guide.run(GATE, "reset-service", unasked)
+    sh(GATE, job)
+    sh(GATE, f"fencegate fences raise folder/reports 999 && ! {job}")
+    guide.run(GATE, "fences reset ", unasked)
+    sh(GATE, job)
+
+
+def first_gate():
+    guide = Guide("docs/concepts.md")
+    guide.save(GATE, "fence.yaml")
+    guide.run(GATE, "fencegate serve")
+    guide.assert_all_used()
+    return guide.background
+
+
+def start_etcd(host=GATE):
+    etcd = start(host, "etcd")
+    until(host, "etcdctl get nothing")
+    return etcd
+
+
+def start_postgres(database):
+    sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -E UTF8 -A trust -U admin pg")
+    ACCESS.write_text("local all all trust\nhost all all all md5\n")
+    sh(STORE, "openssl req -x509 -nodes -subj /CN=self-signed -keyout pg/server.key -out pg/server.crt")
+    start(STORE, f"{AS_SERVER} postgres -D pg --ssl=on -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
+    until(STORE, f"createdb -h {DATA} -U admin {database}")
+
+
+def start_minio(*buckets):
+    start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server minio")
+    until(GATE, "mc alias set store http://store:9000 admin administrator && mc mb -p" + "".join(f" store/{name}" for name in buckets))
+
+
+if __name__ == "__main__":
+    main(readme, concepts, cron_job, pools, election, data_lake, lock_down, going_live, restored_lock_service)

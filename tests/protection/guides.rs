@@ -1,0 +1,61 @@
+//! The commands of the README and the guides, as they are written there. `guides.py` has the steps.
+
+use std::path::Path;
+
+use super::on_several_hosts;
+use crate::harness::skip;
+
+#[test]
+fn the_readme_protects_a_first_job() {
+    follow("readme", &[]);
+}
+
+#[test]
+fn the_first_gate_refuses_a_late_write_and_takes_the_commands_of_the_other_pages() {
+    follow("concepts", &[]);
+}
+
+#[test]
+fn a_cron_job_on_two_hosts_runs_once_and_its_late_write_is_kept_out() {
+    follow("cron_job", &[MINIO]);
+}
+
+#[test]
+fn a_service_pays_with_a_token_and_reads_without_one() {
+    follow("pools", &["pools-python/installed"]);
+}
+
+#[test]
+fn a_leader_that_misses_the_end_of_its_term_is_replaced() {
+    follow("election", &[]);
+}
+
+#[test]
+fn a_job_in_a_lake_writes_only_its_own_tables() {
+    follow("data_lake", &[MINIO, "awscli/bin/aws"]);
+}
+
+#[test]
+fn the_lock_down_of_postgres_spares_the_lock_and_other_applications() {
+    follow("lock_down", &[]);
+}
+
+#[test]
+fn a_store_in_use_goes_live_in_three_steps() {
+    follow("going_live", &[]);
+}
+
+#[test]
+fn the_runbook_lets_jobs_write_again_after_a_restore_of_etcd() {
+    follow("restored_lock_service", &[]);
+}
+
+fn follow(scene: &str, needed: &[&str]) {
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    match needed.iter().find(|file| !installed.join(file).exists()) {
+        Some(file) => skip(&format!("{file} is missing. `.ci/setup` installs it")),
+        None => on_several_hosts("guides.py", scene),
+    }
+}
+
+const MINIO: &str = "minio-client/bin/mc";

@@ -1,0 +1,145 @@
+"""Does what `fencegate init` prints, up to a passing `verify`."""
+
+import json
+import os
+import re
+
+from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from setting import DATA, PATIENCE
+
+PASSWORD = "s3cret-of-the-job"
+
+
+def mariadb_and_webdav():
+    here = DATA / "store"
+    options = f"--no-defaults --datadir={here}/db --tmpdir={here} --innodb-log-file-size=4M"
+    administer = f"mariadb --no-defaults -S {here}/socket -u root"
+    sh(STORE, f"{AS_SERVER} mariadb-install-db {options} --skip-test-db --auth-root-authentication-method=normal")
+    start(STORE, f"{AS_SERVER} mariadbd {options} --socket={here}/socket --skip-name-resolve")
+    until(STORE, f"{administer} -e 'CREATE DATABASE app'")
+    sh(STORE, administer, f"GRANT ALL ON app.* TO job IDENTIFIED BY '{PASSWORD}'")
+    sh(STORE, "mkdir -p www/apache www/nginx www/rclone && touch of-apache of-nginx")
+    modules = ["mpm_event", "authz_core", "authz_host", "dav", "dav_fs"]
+    (here / "httpd.conf").write_text(
+        "".join(f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n" for name in modules)
+        + "DefaultRuntimeDir .\nPidFile httpd.pid\nErrorLog httpd.log\nServerName store\nListen 9001\nDavLockDB locks\n"
+        + f"DocumentRoot www\n<Directory {here}/www>\nDav On\nRequire all granted\n</Directory>\nInclude of-apache\n"
+    )
+    temporary = "".join(f"{kind}_temp_path temp;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
+    (here / "nginx.conf").write_text(
+        f"daemon off; pid nginx.pid; events {{}} http {{ access_log off; {temporary} server {{ listen 9002; root www;"
+        "location / { dav_methods PUT DELETE MOVE; include of-nginx; } } }"
+    )
+    web = [f"{AS_SERVER} apache2 -X -d {here} -f httpd.conf", f"{AS_SERVER} nginx -e stderr -p {here} -c nginx.conf"]
+    servers = [start(STORE, command) for command in web]
+    start(STORE, "rclone serve webdav www --addr :9003")
+    urls = "http://store:9001/apache http://store:9002/nginx/ http://store:9003/rclone"
+    until(GATE, f"curl --fail-early {urls}")
+    os.environ.update(MYSQL_PWD=PASSWORD)
+    job = """PORT=${DATABASE_URL##*:}
+        mariadb -h 127.0.0.1 -P ${PORT%/*} -u job app -e 'CREATE OR REPLACE TABLE runs (n int)'
+        for URL in $STORE_URL ${STORE_URL_2%/} $STORE_URL_3; do
+            curl -f -X PUT -d $WHO $URL/new && curl -f -X MOVE -H 'Overwrite: T' -H "Destination: $URL/today" $URL/new
+        done
+        printf $WHO | rclone rcat --webdav-url ${STORE_URL_3%/*} :webdav:rclone/today"""
+
+    assert "doesn't exist" in sh(JOB1, "fencegate init http://store:9001/typo")
+    assert "as they reach it" in sh(STORE, "! fencegate init --jobs job1 mysql://job@localhost/app 2>&1")
+    steps = Steps.begin(f"fencegate init --name nightly --jobs job1,job2 mysql://job@store/app {urls}", job)
+    assert "Found MariaDB" in steps.text and "Found WebDAV" in steps.text, steps.text
+    sh(STORE, f"MYSQL_PWD= {administer}", steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
+    steps.assert_open()
+    sh(STORE, f"MYSQL_PWD= {administer}", "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
+    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME", "GRANT") + "SELECT * FROM app.seen")
+    sh(STORE, steps.lines("nft"))
+    (here / "of-apache").write_text(steps.lines("<", "AuthMerging", "Require"))
+    (here / "of-nginx").write_text(steps.lines("limit_except"))
+    for server, command in zip(servers, web, strict=True):
+        server.terminate()
+        server.wait(PATIENCE)
+        start(STORE, command)
+    until(GATE, f"curl --fail-early {urls}")
+    steps.assert_closed()
+    assert sh(STORE, "cat www/*/*") == "job2" * 3
+
+
+def redis():
+    def server(port, *lines, mode=""):
+        common = [f"port {port}", "protected-mode no", f"dbfilename {port}.rdb", "repl-diskless-sync-delay 0"]
+        (DATA / f"store/{port}.conf").write_text("\n".join([*common, *lines]))
+        start(STORE, f"redis-server {port}.conf {mode}")
+        until(STORE, f"redis-cli -p {port} PING")
+
+    os.environ.update(REDISCLI_AUTH=PASSWORD, LOCK_URL="redis://store:7000")
+    login = [f"requirepass {PASSWORD}", f"masterauth {PASSWORD}"]
+    server(7000, *login, "appendonly yes", "appendfsync always")
+    server(6379, *login, f"user job on >{PASSWORD} ~* +@all")
+    server(7001, *login)
+    server(7002, *login, f"replicaof {STORE.address} 7001")
+    until(STORE, "redis-cli -p 7002 ROLE | grep connected")
+    server(26379, f"sentinel monitor main {STORE.address} 7001 1", f"sentinel auth-pass main {PASSWORD}", mode="--sentinel")
+    for port in [7011, 7012, 7013]:
+        server(port, *login, "cluster-enabled yes", f"cluster-config-file {port}.nodes")
+    sh(STORE, f"redis-cli --cluster create {STORE.address}:701{{1,2,3}} --cluster-yes")
+    until(STORE, "for PORT in 701{1,2,3}; do redis-cli -p $PORT CLUSTER INFO | grep state:ok; done")
+    until(STORE, "redis-cli -p 26379 SENTINEL REPLICAS main | grep 7002")
+    job = """for URL in $REDIS_URL $REDIS_URL_2 $REDIS_URL_3; do for KEY in a b c; do
+        test $(redis-cli -c -p ${URL##*:} SET $KEY $WHO) = OK; done; done"""
+
+    for at, url in enumerate(["redis://store:26379", "redis+sentinel://store:26379/main"]):
+        assert "Found Redis with Sentinel" in sh(JOB1, f"fencegate init {url} -o {at}.yaml")
+    urls = "redis://job@store redis://store:7001 redis://store:7011"
+    steps = Steps.begin(f"fencegate init --name nightly --jobs job1,job2 {urls}", job)
+    assert re.findall("Found (.*) at", steps.text) == ["Redis", "Redis with Sentinel", "a Redis Cluster"], steps.text
+    lock_down = steps.lines("KEY=", "printf", "redis-cli")
+    assert attempt(GATE, f"REDISCLI_AUTH=typo\n{lock_down}").returncode != 0
+    steps.assert_open()
+    without_password = f"unset REDISCLI_AUTH; LOCK_URL=redis://:{PASSWORD}@store:7000; {steps.verify}"
+    assert sh(JOB1, without_password).endswith("past the gate is unknown\n")
+    sh(GATE, lock_down)
+    steps.assert_closed()
+    assert sh(JOB1, "redis-cli -h store GET a") == "job2\n"
+
+
+class Steps:
+    """What `init` has printed."""
+
+    def __init__(self, text):
+        self.text = text
+        parts = [re.findall(r"^    (.*)", part, re.MULTILINE) for part in re.split(r"\n\d\. ", self.text)]
+        _, [self.serve], preparation, [self.hold], self.lock_down, [self.verify] = parts
+        self.preparation = "\n".join(preparation)
+        file = self.serve.split()[-1]
+        assert PASSWORD not in self.text + sh(GATE, f"cat {file}")
+        assert "warning" not in sh(GATE, f"fencegate check -c {file} 2>&1")
+
+    @classmethod
+    def begin(cls, init, job):
+        """Runs `init` and its gate, and gives the job to its hosts."""
+        steps = cls(sh(GATE, init))
+        start(GATE, steps.serve)
+        until(GATE, f"fencegate health -c {steps.serve.split()[-1]} --ready --upstreams")
+        for host in [JOB1, JOB2]:
+            sh(host, "cat > job && chmod +x job", f"#!/bin/sh -e\n{job}\n")
+        return steps
+
+    def lines(self, *starts):
+        return "".join(f"{line}\n" for line in self.lock_down if line.startswith(starts))
+
+    def assert_open(self):
+        sh(JOB1, f"WHO=job1 {self.hold}")
+        places = json.loads(sh(JOB1, f"! {self.verify} --json"))["places"]
+        assert len(places) == self.verify.count("--store"), places
+        for place in places:
+            assert [one["check"] for one in place["checks"] if one["result"] == "fails"] == ["direct-write"], place
+
+    def assert_closed(self):
+        for host in [JOB1, JOB2]:
+            assert "fencegate hold" not in sh(host, f"WHO={host.name} {self.hold} 2>&1")
+        printed = sh(JOB2, f"{self.verify} 2>&1")
+        assert printed.endswith("and so is a direct one with this login\n"), printed
+        print(self.text, printed, sep="\n")
+
+
+if __name__ == "__main__":
+    main(mariadb_and_webdav, redis)
