@@ -22,6 +22,7 @@ for_both!(
     holder_reads_what_an_older_one_has_committed,
     token_that_nothing_would_carry_is_an_error,
     work_without_a_token_falls_under_missing,
+    work_that_names_no_resource_counts_as_unfenced,
     only_whole_listed_statements_need_no_token,
     transaction_can_name_its_lock_and_have_two_resources,
     open_transaction_keeps_its_mark_and_a_floor_stands_for_the_others,
@@ -274,6 +275,25 @@ fn token_that_nothing_would_carry_is_an_error(db: &Database) {
     assert!(db.writes().is_empty());
     db.begin(&gate, "a", 2);
     db.begin(&gate, "b", 1);
+}
+
+fn work_that_names_no_resource_counts_as_unfenced(db: &Database) {
+    for keys in [
+        "missing: pass",
+        "missing: pass_until_fenced",
+        "mode: observe",
+        "mode: observe, missing: pass",
+    ] {
+        let gate = db.pooled_setup(keys).start(db.port);
+        let unfenced = || gate.metric("fencegate_unfenced_writes_total", &["rule=\"all\""]);
+        let mut client = db.begin(&gate, "a", 34);
+        for sql in [&insert(34), "COMMIT", "SELECT 1"] {
+            client.run(sql);
+        }
+        assert_eq!(unfenced(), 0.0, "{keys}");
+        client.run(&insert(0));
+        assert_eq!(unfenced(), 1.0, "{keys}");
+    }
 }
 
 fn work_without_a_token_falls_under_missing(db: &Database) {

@@ -32,6 +32,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             None => Box::pin(self.enter(client)).await?,
         };
         self.warn_of_unread_token();
+        self.count_unnamed_work();
         // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
         // that began before the raise must end (S15).
         if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())

@@ -47,6 +47,14 @@ impl<D: Dialect> Holder<'_, D> {
         }
     }
 
+    /// Counts work that `missing` lets pass although it names no resource. It reaches no fence that would count it.
+    pub(super) fn count_unnamed_work(&self) {
+        let claims = &self.claims;
+        if self.is_per_transaction() && claims.get(0).is_none() && claims.objection().is_none() {
+            self.decisions().count_unfenced();
+        }
+    }
+
     /// Changes what the client says about its transaction.
     pub(in crate::protocols::sql) fn edit_login(&mut self, edit: impl FnOnce(&mut Login)) {
         edit(&mut self.login);
