@@ -51,11 +51,11 @@ fn check_floors(reader: &mut Reader, origins: &[&Origin]) {
             false => ", and marks that both rules could name are never forgotten",
         };
         let floor = NamePattern::of_fence(other);
-        let cure = match floor.as_str() {
-            "**" => {
-                "this floor covers every name, so take the tokens of both rules from one lock service, or give one rule another gate with its own marks"
+        let cure = match [floor.as_str(), NamePattern::of_fence(fence).as_str()].contains(&"**") {
+            true => {
+                "one of the rules can give any name, so take the tokens of both from one lock service, or move one to another gate with its own marks"
             }
-            _ => "give the rules names that differ, for example by a prefix",
+            false => "give the rules names that differ, for example by a prefix",
         };
         let message = format!(
             "rule {:?} has forget_after, and its floor {:?} also covers the resource {:?} of rule {:?}: there a first token below the floor is refused{kept}; {cure}",

@@ -207,7 +207,7 @@ fn assert_restores_are_found(url: &str, rule: &str, backup: &mut dyn FnMut(bool)
         assert!(code == 76 && said.contains(SAID), "{said}");
         let (code, listed) = reset(&gate, &["jobs", "--yes"]);
         assert!(
-            code == 0 && listed.contains("entry others has the same service"),
+            code == 0 && listed.contains("entry others has the same service. Reset it too, if you haven't"),
             "{listed}"
         );
         wait_for_alarm(&gate, false);

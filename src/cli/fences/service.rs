@@ -46,7 +46,7 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
     let count = lists.into_iter().flatten().filter(is_lowered).count();
     for other in array(&plan, "same_url")? {
         eprintln!(
-            "The entry {} has the same service, and needs a reset of its own.",
+            "The entry {} has the same service. Reset it too, if you haven't yet.",
             cell(other)
         );
     }

@@ -124,7 +124,7 @@ fn named(admin: &Admin, name: &str) -> Result<Arc<Service>, Problem> {
         .cloned()
         .ok_or_else(|| {
             let names: Vec<_> = all.iter().map(|service| &service.config.name).collect();
-            let detail = format!("no entry of locks has this name and a url; those with a url are {names:?}");
+            let detail = format!("no entry of locks has this name and a url; those with a url are {names:?}. If yours has none, add it and reload");
             Problem::new(StatusCode::NOT_FOUND, "not-found", detail)
         })
 }

@@ -1,5 +1,5 @@
 //! The keys below the prefix and their values: small JSON objects with the number of their format.
-//! `contributing/marks.md` describes both for operators. Nothing here talks to etcd.
+//! `contributing/marks.md` describes both. Nothing here talks to etcd.
 
 use std::time::Duration;
 
