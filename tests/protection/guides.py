@@ -4,10 +4,12 @@ tests/clusters runs the guide for clusters, tests/pools the further recipes for 
 those for a lock-down.
 """
 
+import json
 import os
 import re
 import signal
 import sys
+import textwrap
 
 from guide import ROOT, Guide, named
 from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
@@ -66,6 +68,8 @@ def cron_job():
     guide.run(JOB2, "fencegate verify")
     with_both_timers(guide)
     guide.assert_all_used()
+    for job, code in [("true", 76), ("false", 1)]:
+        assert attempt(JOB1, ". ./job.env; " + steps.hold.replace("./job", job)).returncode == code
 
     os.environ.update(PGPASSWORD=PASSWORD, AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
     with_a_paused_holder(steps.hold)
@@ -112,8 +116,8 @@ def pools():
     start_postgres("shop")
     start(STORE, "redis-server")
     until(STORE, "redis-cli ping")
-    orders = "CREATE TABLE orders AS SELECT 7 AS id, 0 AS paid; CREATE USER app PASSWORD 'secret'; ALTER TABLE orders OWNER TO app"
-    sh(STORE, f"{PSQL} shop", orders)
+    orders = "CREATE TABLE orders (id serial, paid int); INSERT INTO orders VALUES (7, 0); ALTER TABLE orders OWNER TO app"
+    sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; {orders}")
     os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
 
     guide = Guide("docs/pools.md")
@@ -124,10 +128,15 @@ def pools():
     guide.run(STORE, "export DATABASE_URL")
     sh(STORE, f"{PSQL} shop", guide.text("CREATE USER web"))
     assert sh(STORE, "python3 totals.py") == "10\n"
-    update = "! psql postgres://{}:secret@127.0.0.1:{}/shop -c 'UPDATE orders SET paid = 0' 2>&1"
-    assert "permission denied" in sh(STORE, update.format("web", 5432))
-    assert "missing-token" in sh(STORE, update.format("app", 5433))
-    guide.assert_all_used("sh", "sql", "yaml")
+    psql = "psql postgres://{}:secret@127.0.0.1:{}/shop -c '{}' 2>&1".format
+    assert "permission denied" in sh(STORE, "! " + psql("web", 5432, "UPDATE orders SET paid = 0"))
+    assert "missing-token" in sh(STORE, "! " + psql("app", 5433, "UPDATE orders SET paid = 0"))
+    sh(STORE, psql("migrate", 5432, "ALTER TABLE orders ADD note text"))
+    rules = "rules:\n" + textwrap.indent(guide.text("name: web"), " " * 6)
+    said = sh(STORE, "cat > fence.yaml && fencegate reload 2>&1", guide.text("version: 1").replace("rules:\n", rules, 1))
+    assert "one lock service" in said and "by a prefix" not in said, said
+    sh(STORE, psql("web", 5433, "INSERT INTO orders DEFAULT VALUES"))
+    guide.assert_all_used("sh", "sql", "yaml", "text")
 
 
 def election():
@@ -185,9 +194,12 @@ def going_live():
 
 
 def restored_lock_service():
-    first_gate()
+    sh(GATE, "mkdir -p files/reports")
+    start(GATE, "rclone serve webdav files --addr 127.0.0.1:9000")
+    until(GATE, "curl http://127.0.0.1:9000")
+    Steps.begin("fencegate init --name nightly http://127.0.0.1:9000/reports", "")
     etcd = start_etcd()
-    job = """fencegate hold --lock etcd://127.0.0.1:2379 --name jobs/reports --via STORE=http://127.0.0.1:8080 -- \
+    job = """fencegate hold --lock etcd://127.0.0.1:2379 --name nightly --via STORE=http://127.0.0.1:8080 -- \
         sh -c 'curl -f -X PUT -d sums $STORE/reports/today'"""
     sh(GATE, f"etcdctl snapshot save backup && for n in $(seq 20); do etcdctl put other $n; done && {job}")
     etcd.kill()
@@ -197,14 +209,18 @@ def restored_lock_service():
     assert "stale-token" in sh(GATE, f"! {job} 2>&1")
 
     guide = Guide("docs/runbooks.md")
-    sh(GATE, "cat >> fence.yaml && fencegate reload", Guide("docs/rules.md").text("locks:"))
+    assert "add it and reload" in sh(GATE, "! fencegate fences reset-service store-1 --reason early 2>&1")
+    config = sh(GATE, "cat fence.yaml").replace("store-1,", f"store-1, {guide.text('confirm').strip()},")
+    sh(GATE, "cat > fence.yaml && fencegate reload", config)
+    [old] = json.loads(sh(GATE, "fencegate fences list --json"))["fences"]
 
     def unasked(command):
-        return command + " --yes" * ("reset" in command)
+        return command.replace("folder/reports", old["resource"]) + " --yes" * ("reset" in command)
 
     guide.run(GATE, "reset-service", unasked)
     sh(GATE, job)
-    sh(GATE, f"fencegate fences raise folder/reports 999 && ! {job}")
+    assert "unknown-token" in sh(GATE, f"curl -X PUT -H 'Fencing-Token: {old['highest']}' http://127.0.0.1:8080/reports/today")
+    sh(GATE, f"fencegate fences raise {old['resource']} 999 && ! {job}")
     guide.run(GATE, "fences reset ", unasked)
     sh(GATE, job)
 
