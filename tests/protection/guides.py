@@ -60,12 +60,14 @@ def cron_job():
         assert printed in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
     sh(STORE, f"{PSQL} app", guide.text("CREATE"))
     guide.run(JOB1, "chmod")
-    assert sh(JOB1, f". ./job.env; ! {steps.verify} --json").count('"fails"') == 2
+    places = json.loads(sh(JOB1, f". ./job.env; ! {steps.verify} --json"))["places"]
+    assert [[one["check"] for one in place["checks"] if one["result"] == "fails"] for place in places] == [["direct-write"]] * 2
     ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
     sh(STORE, f"{PSQL} app", steps.lines("SELECT"))
     sh(GATE, steps.lines("echo", "KEY=", "mc "))
     guide.run(JOB2, "chmod")
     guide.run(JOB2, "fencegate verify")
+    assert sh(JOB1, f". ./job.env; {steps.verify}").endswith("and so is a direct one with this login\n")
     with_both_timers(guide)
     guide.assert_all_used()
     for job, code in [("true", 76), ("false", 1)]:
