@@ -53,6 +53,9 @@ version: 1
   # checks work without it.
   #token_file: /etc/fencegate/admin-token
 
+  # With true, only a reload and a change of marks need the token. This needs a loopback address.
+  #open_reads: false
+
   # TLS between fencegate and the clients of the admin address.
   #tls: { cert_file: /etc/fencegate/cert.pem, key_file: /etc/fencegate/key.pem, client_ca_file: /etc/fencegate/clients.pem }
 
@@ -101,6 +104,13 @@ listeners:
 
     # Clients speak HTTP/1.1 or HTTP/2.
     #protocol: http
+
+    # The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
+    #allow: { cidr: [10.0.0.0/8] }
+
+    # The logins that fencegate takes. It checks the login of each request before it looks at a token, and reads the
+    # files again when they change. If left out, it checks no login.
+    #clients: [{ name: job, basic: { username: job, password_file: /run/secrets/job } }]
 
     # TLS between the clients and fencegate. When the files change, new connections use the new ones.
     #tls: { cert_file: /etc/fencegate/cert.pem, key_file: /etc/fencegate/key.pem, client_ca_file: /etc/fencegate/clients.pem }

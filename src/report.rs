@@ -28,6 +28,17 @@ pub(crate) struct Report {
     pub(crate) cuts_uploads: bool,
     /// Only for the question about proof.
     pub(crate) proof: Option<Proof>,
+    /// The kinds of the listener's `clients`. Empty if it checks no login.
+    #[serde(default)]
+    pub(crate) logins: Vec<LoginKind>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum LoginKind {
+    Password,
+    Bearer,
+    S3,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -60,6 +71,13 @@ enum FencingWord {
 }
 
 impl Report {
+    /// For a client that has not logged in.
+    pub(crate) fn hide_marks(&mut self) {
+        for resource in &mut self.resources {
+            resource.magnitude = None;
+        }
+    }
+
     /// One word of ASCII, so that every protocol can carry it.
     pub(crate) fn text(&self) -> String {
         let json = serde_json::to_string(self).expect("texts and flags can be written");

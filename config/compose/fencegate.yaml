@@ -28,6 +28,8 @@ log: { format: json, level: info }
 listeners:
   - name: s3
     bind: "${GATE_BIND:-0.0.0.0:8080}"
+    # This example checks no login, so each container that reaches a gate can raise marks. For real use, add `clients`.
+    allow: { cidr: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 127.0.0.0/8] }
     # IP addresses and localhost always work. Add each other name by which clients reach the gates.
     s3: { domains: [balancer] }
     upstream:

@@ -67,7 +67,7 @@ pub fn boot_now() -> Moment {
     Moment(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Milliseconds since 1970 on the wall clock: for records that people read, never for a decision.
+/// Milliseconds since 1970 on the wall clock: for records that people read and for the time of a signature, never for a lease.
 #[must_use]
 pub fn wall_ms() -> u64 {
     SystemTime::now()

@@ -28,11 +28,18 @@ impl Secret {
     #[must_use]
     pub fn is(&self, guess: &[u8]) -> bool {
         let secret = self.0.as_bytes();
-        let mut differs = u8::from(secret.len() != guess.len());
-        for (at, byte) in secret.iter().enumerate() {
-            differs |= byte ^ guess.get(at).copied().unwrap_or_default();
-            // Without this, the compiler could end the loop at the first wrong byte.
-            differs = black_box(differs);
+        if secret.len() != guess.len() {
+            return false;
+        }
+        let (own_words, own_rest) = secret.as_chunks();
+        let (words, rest) = guess.as_chunks();
+        let mut differs = 0;
+        // Without `black_box`, the compiler could end a loop at the first difference.
+        for (own, word) in own_words.iter().zip(words) {
+            differs = black_box(differs | (u64::from_ne_bytes(*own) ^ u64::from_ne_bytes(*word)));
+        }
+        for (own, byte) in own_rest.iter().zip(rest) {
+            differs = black_box(differs | u64::from(own ^ byte));
         }
         differs == 0
     }
@@ -67,6 +74,18 @@ impl Eq for Secret {}
 #[cfg(test)]
 mod tests {
     use super::Secret;
+
+    #[test]
+    fn each_byte_of_a_guess_counts() {
+        let text = *b"0123456789abcdefghi";
+        let secret = Secret::of_file(&text).unwrap();
+        assert!(secret.is(&text));
+        for at in 0..text.len() {
+            let mut guess = text;
+            guess[at] ^= 1;
+            assert!(!secret.is(&guess) && !secret.is(&text[..at]));
+        }
+    }
 
     #[test]
     fn only_the_whole_secret_is_right_and_it_is_not_shown() {

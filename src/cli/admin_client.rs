@@ -56,11 +56,13 @@ pub(super) struct AdminOptions {
 impl AdminOptions {
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
-        let at = |url| Found { url, token: None };
         let Found { url, token } = match (&self.admin, &self.config) {
-            (Some(url), _) => at(with_host(url)),
+            (Some(url), _) => Found {
+                url: with_host(url),
+                token: None,
+            },
             (None, Some(path)) => find::gate_of(path, self.token_file.is_some())?,
-            (None, None) => at("127.0.0.1:9901".into()),
+            (None, None) => find::usual_gate(),
         };
         let token = match &self.token_file {
             Some(path) => {

@@ -17,6 +17,11 @@ use crate::server::{self, Source};
 /// Runs the gate that the configuration at `path` describes.
 pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
     let (config, warnings) = super::load(path)?;
+    if let Store::File { path: folder } = &config.store
+        && let Some(why) = crate::config::missed_marks(folder, path)
+    {
+        return Err(Failed::wrong(format!("{}: store.path: {why}", path.display())));
+    }
     let file = config.log.file.clone();
     let options = Options {
         style: match config.log.format {

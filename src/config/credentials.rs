@@ -24,9 +24,6 @@ pub struct SecretFiles<'a>(&'a Contents);
 /// Why a client is refused that [`Credentials::allow`] doesn't accept.
 pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
 
-/// The largest secret. Session tokens can have several thousand bytes.
-const SECRET_BYTES_MAX: usize = 16 * 1024;
-
 impl<L: Send + Sync + 'static> Credentials<L> {
     /// Reads the files, whose keys stand in the map of `places`. `None` means that a problem was reported.
     pub fn load(
@@ -74,8 +71,9 @@ impl<L: Send + Sync + 'static> Credentials<L> {
             Some(allow) if allow.client_cert.is_some() => format!(
                 "{path}.allow.client_cert needs the listener's tls.client_ca_file: without it no client's certificate is verified"
             ),
+            None if reader.access.checks_logins() || reader.access.hosts.is_some() => return,
             None if !listener.bind.ip().to_canonical().is_loopback() => format!(
-                "{path}: every client that reaches {} could use the store with these credentials; name the clients in credentials.allow, or ask for their certificates with tls.client_ca_file",
+                "{path}: every client that reaches {} could use the store with these credentials; give the listener the key clients, name them in credentials.allow, or ask for their certificates with tls.client_ca_file",
                 listener.bind
             ),
             Some(_) | None => return,
@@ -100,11 +98,12 @@ impl SecretFiles<'_> {
     /// # Errors
     /// What is wrong with the file. It never shows the content.
     pub fn secret(&self, key: &'static str) -> Result<Secret, Unfit> {
-        let secret = super::secret::of_file(self.0.bytes(key)?);
-        secret.filter(|secret| secret.bytes() <= SECRET_BYTES_MAX).ok_or_else(|| {
-            let what = format!("the file must hold one line of 1 to {SECRET_BYTES_MAX} visible ASCII characters, without spaces");
-            self.0.unfit(key, what)
-        })
+        super::secret_text::line_in(self.0, key)
+    }
+
+    /// The same for a password, which may have spaces and accents.
+    pub(crate) fn password(&self, key: &'static str) -> Result<Secret, Unfit> {
+        super::secret_text::password_in(self.0, key)
     }
 
     /// The same for a key that may be left out.

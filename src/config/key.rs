@@ -193,6 +193,7 @@ macro_rules! section {
         #[derive(Clone, Debug)]
         $vis struct $name {
             /// Where the keys stand.
+            #[allow(dead_code, reason = "a section without checks has no use for it")]
             pub places: $crate::config::Places,
             $(
                 /// More keys of the same map.

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::across::check_across;
+use super::client::Access;
 use super::kinds::Optional;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
@@ -62,9 +63,12 @@ pub struct Listener {
     pub upstream: Upstream,
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
+    pub(crate) access: Access,
+    /// The warnings about its whole configuration, for the admin address.
+    pub(crate) all_warnings: OnceLock<Arc<[String]>>,
     /// Set when all listeners are read.
     all_binds: OnceLock<Arc<[SocketAddr]>>,
-    places: Places,
+    pub(super) places: Places,
 }
 
 impl Listener {
@@ -204,6 +208,8 @@ impl ListenerKeys {
             tls,
             upstream,
             sentinels: sentinels.filter(|_| url.names_several()),
+            access: reader.access.clone(),
+            all_warnings: OnceLock::new(),
             all_binds: OnceLock::new(),
             places: self.places.clone(),
         }))
@@ -276,7 +282,8 @@ pub(super) fn keys_of(word: &'static str, about: &'static str, keys: fn() -> Vec
         required: !is_default,
         example: Some(word),
     };
-    all.insert(2.min(all.len()), protocol);
+    let at = 2.min(all.len());
+    all.splice(at..at, [protocol].into_iter().chain(Access::keys(word)));
     all
 }
 
@@ -325,6 +332,8 @@ fn read_one<S>(
     let map = reader.open(item, "a listener", keys)?;
     let word = (format!("{}.protocol", item.path), protocol.word.into());
     reader.shown.push(word);
+    // After a problem, the configuration is not used.
+    reader.access = Access::read(reader, &map).unwrap_or_default();
     (protocol.read)(reader, &map)
 }
 

@@ -8,10 +8,13 @@
 //! `reader.rs` walks through the tree. Then each section checks whether its keys fit together. This module
 //! reads the files that a configuration names, but it never opens a socket or a store.
 
+mod access;
 mod across;
+mod client;
 mod cover;
 mod credentials;
 mod expand;
+mod exposure;
 mod expressions;
 mod findings;
 mod hint;
@@ -27,6 +30,7 @@ mod published;
 mod reader;
 mod rule;
 mod secret;
+mod secret_text;
 mod sentinels;
 mod several;
 mod shape;
@@ -43,10 +47,12 @@ mod values;
 mod warnings;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value as Json;
 
+pub(crate) use self::client::{Client, Comparison};
 pub(crate) use self::cover::Cover;
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
 pub use self::key::{Kind, Scalar, Section};
@@ -74,6 +80,7 @@ pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, 
 pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_about_resource};
 
 pub(crate) use self::paths::file_named;
+pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
 
 use self::hint::Protocols;
@@ -205,7 +212,12 @@ fn parse_with<S>(
     });
     match config {
         Some(config) if reader.problems.is_empty() => {
-            Ok((config, reader.warnings.in_order(file, "warnings")))
+            let warnings = reader.warnings.in_order(file, "warnings");
+            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect();
+            for one in &config.listeners {
+                one.listener.all_warnings.get_or_init(|| Arc::clone(&texts));
+            }
+            Ok((config, warnings))
         }
         _ => Err(Problems(reader.problems.in_order(file, "problems"))),
     }
@@ -225,6 +237,7 @@ fn read_root<S>(
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);
+    exposure::check(reader, &listeners);
     // There is only one version, so nothing depends on it.
     let () = keys.version;
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));

@@ -67,6 +67,8 @@ section! {
         /// A file with a secret token. If set, clients must send it as `Authorization: Bearer TOKEN`. Only
         /// health and readiness checks work without it.
         token_file: Optional<File> => "/etc/fencegate/admin-token",
+        /// With true, only a reload and a change of marks need the token. This needs a loopback address.
+        open_reads: Flag = "false",
         /// TLS between fencegate and the clients of the admin address.
         tls: Optional<ServerTlsKeys>,
     }
@@ -130,6 +132,13 @@ impl AdminKeys {
         };
         if !self.bind.ip().is_loopback() {
             self.check_access(reader);
+            if self.open_reads {
+                reader.problem_at_key(
+                    &self.places,
+                    "open_reads",
+                    "is only for a loopback address; remove it",
+                );
+            }
         }
         Some(Admin {
             bind: self.bind,

@@ -144,8 +144,7 @@ fn write_key(out: &mut String, key: &Key, indent: usize) {
     for line in wrapped(&key.text, 118 - indent) {
         let _ = writeln!(out, "{space}# {line}");
     }
-    let is_list_of_maps = matches!(key.shape, Shape::List(_)) && below(&key.shape).is_some();
-    let is_open = key.required || key.example.is_some() && is_list_of_maps;
+    let is_open = key.required || key.name == "rules";
     let hash = if is_open { "" } else { "#" };
     match &key.shape {
         Shape::Section(_, keys) if key.required || indent == 0 => {

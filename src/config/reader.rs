@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 
+use super::client::Access;
 use super::expressions::Expressions;
 use super::findings::{Errors, Warnings};
 use super::hint::{self, Protocols};
@@ -136,6 +137,8 @@ pub struct Reader {
     pub(super) expressions: Expressions,
     /// What the backend's URL says about TLS, in the listener that is being read.
     pub(super) url_tls: UrlTls,
+    /// Who may use the listener that is being read.
+    pub(super) access: Access,
     /// The configuration's file.
     pub(super) file: PathBuf,
     /// The value of `HOME`.

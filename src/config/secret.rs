@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use super::reader::{Places, Reader};
+use super::secret_text::{of_file, password};
 use super::shape::Form;
 use crate::base::Secret;
 use crate::base::encoding::text_of;
@@ -34,12 +35,7 @@ pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) ->
 pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
     let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
-    let text = text_of(&bytes);
-    let line = text
-        .as_deref()
-        .map(str::trim_ascii)
-        .filter(|line| !line.contains(char::is_control));
-    line.and_then(|line| Secret::of_password(line.trim_start_matches('\u{feff}')))
+    password(&bytes)
         .ok_or_else(|| format!("{shown} must hold the password as one line of UTF-8 text, and nothing else"))
 }
 
@@ -56,11 +52,6 @@ pub fn read_secret(path: &Path) -> Result<Secret, String> {
     of_file(&bytes).ok_or_else(|| {
         format!("{shown} must hold one line of visible ASCII characters, without spaces, and nothing else")
     })
-}
-
-/// The secret in a file with these bytes, in any encoding of Unicode.
-pub(super) fn of_file(bytes: &[u8]) -> Option<Secret> {
-    Secret::of_file(text_of(bytes)?.as_bytes())
 }
 
 /// Reads a whole file, unless it is too large. A problem calls it `name`.

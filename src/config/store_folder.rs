@@ -11,6 +11,9 @@
 //! A path such as `$DATA/marks` is taken as it is written, and a warning names its marks. If the mistake was in the
 //! path's first name, the corrected path gets a warning too, until the marks are moved.
 //!
+//! A relative path begins at the working folder. If it misses marks that lie beside the configuration, `check` warns,
+//! and a gate doesn't begin a new store.
+//!
 //! This only looks at names and sizes of files. It never opens or moves a store.
 
 use std::fs;
@@ -60,9 +63,61 @@ fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
             "{warning}. If a gate has run with this path, it has left marks. {danger}. So before you correct the path, run \
              `fencegate check` in the folder in which that gate was started"
         )),
-        (None, true) => None,
-        (None, false) => warning_about_new_store(&whole),
+        (None, true) => warning_about_relative_path(written, config),
+        (None, false) => {
+            warning_about_new_store(&whole).or_else(|| warning_about_relative_path(written, config))
+        }
     }
+}
+
+/// Why a gate with this configuration file must not begin a new store in `folder`.
+pub(crate) fn missed_marks(folder: &Path, config: &Path) -> Option<String> {
+    // The files of `init` may have been moved together.
+    let moved = || {
+        marks_beside(
+            folder.file_name().filter(|_| is_from_init(folder))?.as_ref(),
+            config,
+        )
+    };
+    let beside = marks_beside(folder, config)
+        .or_else(moved)
+        .filter(|_| !may_hold_marks(folder))?;
+    Some(format!(
+        "the path means {}, which has no marks. But there are marks beside the configuration, and \
+         without them old tokens would be accepted. So a gate doesn't start with it; if they are this gate's, write `path: {beside:?}`, \
+         and else a whole path with another name",
+        quoted(&absolute(folder))
+    ))
+}
+
+fn warning_about_relative_path(written: &Path, config: &Path) -> Option<String> {
+    let whole = absolute(written);
+    missed_marks(written, config).or_else(|| match marks_beside(written, config) {
+        Some(beside) => Some(format!(
+            "there are marks both in {} and beside the configuration. If both are this gate's, it accepts old tokens, so stop \
+             it, write `path: {beside:?}`, and run: {}",
+            quoted(&whole),
+            merge_command(std::slice::from_ref(&whole), &beside)
+        )),
+        None => (written.is_relative() && is_from_init(written)).then(|| {
+            format!("this path depends on the folder in which the gate is started; write the whole path, from here `path: {whole:?}`")
+        }),
+    })
+}
+
+/// `init` writes such names, for marks that lie beside the configuration.
+fn is_from_init(folder: &Path) -> bool {
+    folder.extension().is_some_and(|end| end == "marks")
+}
+
+/// Another store that the path would name from the configuration's folder. The configuration may be a link.
+fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
+    let own = fs::canonicalize(written).ok();
+    let files = [absolute(config), fs::canonicalize(config).ok()?];
+    let mut folders = files
+        .iter()
+        .filter_map(|file| fs::canonicalize(file.parent()?.join(written)).ok());
+    folders.find(|folder| Some(folder) != own.as_ref() && may_hold_marks(folder))
 }
 
 /// The warning for a folder without marks, if its path was probably misspelled before.

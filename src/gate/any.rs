@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::sessions::StricterRules;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, LoginFailure, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
@@ -395,6 +395,11 @@ impl<P: Protocol> Part for CorePart<P> {
         peer: SocketAddr,
         idle: Arc<Idle>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let gate = &self.current_gate.get().gate;
+        if !gate.takes_host(peer.ip()) {
+            gate.note_failed_login(LoginFailure::Host, peer.ip().to_canonical());
+            return Box::pin(std::future::ready(()));
+        }
         Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
     }
 

@@ -48,6 +48,16 @@ impl Lines {
         let mut lines = Lines::default();
         let place = format!("{} ({} to {})", listener.name, listener.bind, listener.upstream);
         lines.add("listener", &place);
+        if let Some(hosts) = &listener.access.hosts {
+            let networks = Vec::from_iter(hosts.cidr.iter().map(ToString::to_string));
+            lines.add("hosts", &format!("only {} can connect", networks.join(", ")));
+        }
+        if listener.access.checks_logins() {
+            lines.add(
+                "login",
+                "is checked first; the lines below are for a client that may write",
+            );
+        }
         lines
     }
 

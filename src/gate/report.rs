@@ -94,6 +94,7 @@ impl<P: Protocol> Gate<P> {
             knows_s3: false,
             cuts_uploads: false,
             proof: None,
+            logins: self.login_kinds(),
         }
     }
 }

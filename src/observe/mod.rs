@@ -182,6 +182,7 @@ pub struct Metrics {
     requests: Family<Labels<4>, RequestCounter>,
     unfenced_writes: Family<Labels<3>, RequestCounter>,
     uncompared_writes: Family<Labels<1>, RequestCounter>,
+    failed_logins: Family<Labels<2>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
     fences: Gauge,
@@ -253,6 +254,11 @@ impl Metrics {
                 "uncompared_writes",
                 "Writes that carried a token and were forwarded without a fence",
             ),
+            failed_logins: register(
+                &mut registry,
+                "failed_logins",
+                "Connections and requests that a listener's allow or clients have refused",
+            ),
             in_flight: register(
                 &mut registry,
                 "in_flight_writes",
@@ -311,6 +317,11 @@ impl Metrics {
             metrics.findings_of(finding);
         }
         metrics
+    }
+
+    pub(crate) fn count_failed_login(&self, listener: &str, reason: &'static str) {
+        let labels = [("listener", listener.to_owned()), ("reason", reason.to_owned())];
+        self.failed_logins.get_or_create(&labels).inc();
     }
 
     /// The counters of a rule; `rule` is empty for the requests that no rule matches.

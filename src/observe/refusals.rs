@@ -185,6 +185,7 @@ impl Metrics {
                 client = %raise.by,
                 drained_ms = u64::try_from(raise.drained.as_millis()).unwrap_or(u64::MAX),
                 by_read = remarks.by_read.then_some(true),
+                client_login = remarks.client_login(),
                 client_says = remarks.client_says(),
                 client_says_lock = remarks.client_says_lock(),
                 "{}", if raise.by == Actor::Watch { record::SHUT_OUT } else { record::RAISED }
@@ -254,6 +255,8 @@ fn log_whole(refusal: &Refusal<'_>, remarks: &Remarks) {
         detail = Some(refusal.detail).filter(|detail| !detail.is_empty()),
         raised_by_read = remarks.by_read.then_some(true),
         advice = remarks.by_read.then_some(READ_ADVICE),
+        client_login = remarks.client_login(),
+        raiser_login = remarks.raiser_login(),
         // The clients' own words come last, because a line that is too long loses its last fields.
         client_says = remarks.client_says(),
         client_says_lock = remarks.client_says_lock(),

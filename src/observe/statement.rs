@@ -1,5 +1,5 @@
 //! What a client says about itself: who it is, and which lock its token comes from. The gate can't check a
-//! statement. It only shows it, and no decision depends on it.
+//! statement. It only shows it, and no decision depends on it. The name of the client's login is kept beside it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -25,6 +25,8 @@ pub(crate) const READ_ADVICE: &str = "a read had raised the mark, and the reader
 pub(crate) struct Stated {
     holder: Vec<u8>,
     lock: Vec<u8>,
+    /// Not encoded.
+    login: Vec<u8>,
 }
 
 impl Stated {
@@ -32,6 +34,7 @@ impl Stated {
     pub(crate) const NOTHING: &'static Stated = &Stated {
         holder: Vec::new(),
         lock: Vec::new(),
+        login: Vec::new(),
     };
 
     /// The statement of a session.
@@ -54,16 +57,26 @@ impl Stated {
         keep_start(&mut self.lock, encoded);
     }
 
+    /// Notes the name in `clients`, or the database's account.
+    #[inline]
+    pub(crate) fn set_login(&mut self, name: &str) {
+        keep_start(&mut self.login, name.as_bytes());
+    }
+
     #[inline]
     pub(crate) fn clear(&mut self) {
+        self.login.clear();
         self.holder.clear();
         self.lock.clear();
     }
 
     /// The statement for people; `None` if the client has said nothing.
     pub(crate) fn decoded(&self) -> Option<Arc<Statement>> {
-        let (holder, lock) = (readable(&self.holder), readable(&self.lock));
-        (holder.is_some() || lock.is_some()).then(|| Arc::new(Statement { holder, lock }))
+        let holder = readable(&percent_decode(&self.holder).decode_utf8_lossy());
+        let lock = readable(&percent_decode(&self.lock).decode_utf8_lossy());
+        let login = readable(&String::from_utf8_lossy(&self.login));
+        (holder.is_some() || lock.is_some() || login.is_some())
+            .then(|| Arc::new(Statement { holder, lock, login }))
     }
 }
 
@@ -73,14 +86,13 @@ fn keep_start(room: &mut Vec<u8>, encoded: &[u8]) {
     room.extend_from_slice(&encoded[..encoded.len().min(ENCODED_BYTES_MAX)]);
 }
 
-/// Decodes a part. `�` replaces all that is no UTF-8, controls a terminal, or hides or reorders text.
-fn readable(encoded: &[u8]) -> Option<Box<str>> {
+/// `�` replaces all that controls a terminal, or hides or reorders text.
+fn readable(decoded: &str) -> Option<Box<str>> {
     let is_unsafe = |c: char| {
         c.is_control()
             || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
                 | '\u{2060}'..='\u{206f}' | '\u{feff}')
     };
-    let decoded = percent_decode(encoded).decode_utf8_lossy();
     let mut text = decoded.replace(is_unsafe, "\u{fffd}");
     if text.len() > PART_BYTES_MAX {
         text.truncate(text.floor_char_boundary(PART_BYTES_MAX));
@@ -96,6 +108,7 @@ pub(crate) struct Statement {
     pub(crate) holder: Option<Box<str>>,
     /// The lock that it names.
     pub(crate) lock: Option<Box<str>>,
+    pub(crate) login: Option<Box<str>>,
 }
 
 /// Keeps the statements of the latest raises alive. All who remember a raise have only a weak reference, so
@@ -155,6 +168,14 @@ impl Remarks {
             raiser: None,
             by_read: raiser.read,
         }
+    }
+
+    pub(crate) fn client_login(&self) -> Option<&str> {
+        self.client.as_ref()?.login.as_deref()
+    }
+
+    pub(crate) fn raiser_login(&self) -> Option<&str> {
+        self.raiser.as_ref()?.login.as_deref()
     }
 
     pub(crate) fn client_says(&self) -> Option<&str> {

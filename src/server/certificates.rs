@@ -1,11 +1,12 @@
-//! Looks at the files of TLS and of `upstream.credentials` about once a second. Changed files are used if
-//! they are valid. Invalid files are logged and counted, and the old ones stay in use.
+//! Looks at the files of TLS, of `upstream.credentials` and of `clients` about once a second. Changed files are
+//! used if they are valid. Invalid files are logged, and the old ones stay in use, except for those of a client.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
+use crate::config::Listener;
 use crate::gate::Config;
 use crate::net::{Refreshed, Watched};
 use crate::observe::{Metrics, NO_LISTENER, Side, TlsFiles};
@@ -19,6 +20,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub struct Certificates {
     tls: Vec<CertificateFiles>,
     credentials: Vec<CredentialFiles>,
+    with_clients: Vec<Arc<Listener>>,
 }
 
 #[derive(Debug)]
@@ -78,15 +80,19 @@ impl Certificates {
                 in_use,
             })
         });
+        let listeners = config.listeners.iter().map(|one| Arc::clone(&one.listener));
         Certificates {
             tls: all,
+            with_clients: listeners
+                .filter(|listener| listener.access.checks_logins())
+                .collect(),
             credentials: credentials.collect(),
         }
     }
 
     /// Looks at them until the task is aborted.
     pub async fn watch(mut self) {
-        if self.tls.is_empty() && self.credentials.is_empty() {
+        if self.tls.is_empty() && self.credentials.is_empty() && self.with_clients.is_empty() {
             return;
         }
         loop {
@@ -94,6 +100,9 @@ impl Certificates {
             let looked = crate::net::task::spawn_blocking(move || {
                 self.tls.iter().for_each(CertificateFiles::look);
                 self.credentials.iter().for_each(CredentialFiles::look);
+                self.with_clients
+                    .iter()
+                    .for_each(|listener| look_at_clients(listener));
                 self
             });
             match looked.await {
@@ -102,6 +111,24 @@ impl Certificates {
                     tracing::error!(%error, "the certificates and credentials are no longer checked for changes: restart fencegate after a change");
                     return;
                 }
+            }
+        }
+    }
+}
+
+fn look_at_clients(Listener { name, access, .. }: &Listener) {
+    let listener = &**name;
+    for client in &access.clients {
+        let client_login = &*client.name;
+        match client.refresh() {
+            Refreshed::Same => {}
+            Refreshed::Taken => tracing::info!(
+                listener,
+                client_login,
+                "a client's login has changed: the gate takes only the new one"
+            ),
+            Refreshed::Refused(unfit) => {
+                tracing::error!(listener, client_login, problem = %unfit, "a client's file can't be used: the gate refuses this client until the file is corrected");
             }
         }
     }

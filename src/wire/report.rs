@@ -58,6 +58,10 @@ impl Fencing {
 pub(crate) const FENCING_FIELD: &str = "Fencegate-Fencing";
 pub(crate) const QUESTION_FIELD: &str = "Fencegate-Question";
 pub(crate) const REPORT_FIELD: &str = "Fencegate-Report";
+/// Says why the gate has refused a login.
+pub(crate) const LOGIN_FIELD: &str = "Fencegate-Login";
+/// Its value if the request had none.
+pub(crate) const NO_LOGIN: &str = "missing";
 
 /// The start of the push for Redis. The word and a line's end follow.
 pub(crate) const FENCING_PUSH: &str = ">2\r\n$9\r\nfencegate\r\n+";

@@ -1402,7 +1402,11 @@ fn what_is_wrong_with_a_redis_listener_is_said() {
             "header: Fencing-Token",
             "it is for protocol: http, and this listener's is redis",
         ),
-        ("keys: \"orders:{id}*\"", "", "matches nothing"),
+        (
+            "keys: \"orders:{id}*\"",
+            "undeclared_keys: false",
+            "matches nothing",
+        ),
         (
             "keys: \"orders:{id}*\"",
             "path: \"/{id}\"",

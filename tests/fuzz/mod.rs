@@ -30,6 +30,20 @@ fn signed_chunks_give_the_same_payload_at_every_split() {
 }
 
 #[test]
+fn a_signature_holds_only_for_the_request_that_was_signed() {
+    run("login", checks::login::check, 4 * MUTATIONS);
+}
+
+#[test]
+fn the_test_vectors_of_aws_are_taken_unless_a_part_is_unsigned() {
+    assert!(checks::login::vectors().count() > 50);
+    for (name, head) in checks::login::vectors() {
+        let is_taken = checks::login::meaning_if_signed(head.as_bytes()).is_some();
+        assert_eq!(is_taken, !name.starts_with("post-sts-header-after"), "{name}");
+    }
+}
+
+#[test]
 fn no_spelling_of_a_path_leads_round_its_fence() {
     run("paths", checks::paths::check, MUTATIONS);
 }

@@ -3,6 +3,7 @@
 mod all_active;
 mod bodies;
 mod claims;
+mod clients;
 mod crashes;
 mod credentials;
 mod field_reports;

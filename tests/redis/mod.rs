@@ -1,6 +1,7 @@
 //! Tests of the Redis gate with a real Redis.
 
 mod changed_keys;
+mod clients;
 mod cluster;
 mod credentials;
 mod edges;

@@ -45,6 +45,18 @@ pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed>
     })
 }
 
+/// The gate at the default admin address. Its own user and root get its token from its note.
+pub(super) fn usual_gate() -> Found {
+    let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 9901));
+    let note = Note::all()
+        .into_iter()
+        .find(|note| note.bind == bind && !note.has_tls);
+    Found {
+        url: bind.to_string(),
+        token: note.and_then(|note| Found::in_note(&note).token),
+    }
+}
+
 impl Found {
     fn in_note(note: &Note) -> Found {
         let token = note.token.as_ref();

@@ -37,6 +37,14 @@ impl Kind {
     }
 }
 
+/// Whether a command that is no write also has no other effect, as `PUBLISH` or `CONFIG SET` have.
+pub(super) fn only_shows(command: &Command) -> bool {
+    const WITHOUT_FLAG: &str =
+        "asking cluster info lastsave pubsub readonly readwrite role time unwatch watch";
+    let first = command.name.split(' ').next();
+    command.flags.readonly || WITHOUT_FLAG.split(' ').any(|known| Some(known) == first)
+}
+
 /// Whether a rule asks for a harmless command by its name, and so makes it a write. A rule for `config` takes
 /// `config set`, but no subcommand that only shows something.
 fn is_guarded(name: &str, rules: &RedisRules) -> bool {

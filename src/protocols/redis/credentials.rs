@@ -1,10 +1,13 @@
 //! `upstream.credentials` for Redis: the gate's user, and the commands that a client may not run as this
 //! user.
 
+use std::sync::Arc;
+
 use super::command::lower;
 use crate::base::Secret;
-use crate::config::{AllowKeys, Credentials, File, Optional, Reader, Text};
+use crate::config::{AllowKeys, Client, Credentials, File, Optional, Reader, Text};
 use crate::section;
+use crate::wire::login::Login;
 
 /// A user of the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,7 +18,22 @@ pub struct User {
     pub password: Secret,
 }
 
+/// A login that the gate has checked.
+#[derive(Clone, Debug)]
+pub struct LoggedIn {
+    pub(crate) client: Arc<Client>,
+    /// It is checked again after a reload.
+    pub user: User,
+}
+
 impl User {
+    pub(super) fn login(&self) -> Login<'_> {
+        Login::Password {
+            user: self.username.as_deref().unwrap_or("default").as_bytes(),
+            password: self.password.reveal().as_bytes(),
+        }
+    }
+
     /// The words of the `AUTH` command. Servers before version 6 know no names.
     #[must_use]
     pub fn auth(&self) -> Vec<&[u8]> {
@@ -36,7 +54,7 @@ section! {
         /// The file with the user's password.
         password_file: File => "/run/secrets/redis",
         /// The clients that may use this listener at all, with or without a token. It is required, unless the
-        /// listener is on a loopback address or has tls.client_ca_file.
+        /// listener is on a loopback address, or has clients, allow or tls.client_ca_file.
         allow: Optional<AllowKeys>,
     }
 }
@@ -47,7 +65,7 @@ impl CredentialKeys {
         Credentials::load(reader, &self.places, files, self.allow, move |files| {
             Ok(User {
                 username: self.username.clone(),
-                password: files.secret("password_file")?,
+                password: files.password("password_file")?,
             })
         })
     }
@@ -96,4 +114,28 @@ pub fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
             _ => return None,
         };
     }
+}
+
+/// The login in an `AUTH` or a `HELLO`. `None` if there are several, because servers differ in which one counts.
+pub(super) fn login_in(words: &[&[u8]]) -> Option<User> {
+    let is = |word: &[u8], known: &str| word.eq_ignore_ascii_case(known.as_bytes());
+    let (username, password) = match *words {
+        [auth, password] if is(auth, "auth") => (None, password),
+        [auth, username, password] if is(auth, "auth") => (Some(username), password),
+        [first, ..] if !is(first, "hello") => return None,
+        [_, _, auth, username, password] if is(auth, "auth") => (Some(username), password),
+        [_, _, auth, username, password, other, _] | [_, _, other, _, auth, username, password]
+            if is(auth, "auth") && is(other, "setname") =>
+        {
+            (Some(username), password)
+        }
+        _ => return None,
+    };
+    Some(User {
+        username: username
+            .map(|name| String::from_utf8(name.to_vec()))
+            .transpose()
+            .ok()?,
+        password: Secret::of_password(str::from_utf8(password).ok()?)?,
+    })
 }

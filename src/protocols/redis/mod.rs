@@ -22,8 +22,11 @@ mod settings;
 mod tables;
 mod warnings;
 
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -111,6 +114,9 @@ impl Protocol for Redis {
         let mut connection = Connection::new(stream);
         loop {
             let serving = current_gate.get();
+            // One poll makes a reload wake this task, so that an idle client's login is checked again too.
+            let mut replacing = pin!(serving.replacing());
+            let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
             let env = Env {
                 current_gate: &current_gate,
                 serving: &serving,
@@ -120,7 +126,14 @@ impl Protocol for Redis {
                 idle: &idle,
             };
             let mut session = Session::new(env, connection);
-            if !serving.gate.settings.keeps_login_of(&gate.settings) {
+            let keeps_server = serving
+                .gate
+                .listener
+                .upstream
+                .takes_sessions_of(&gate.listener.upstream);
+            if !serving.gate.settings.keeps_login_of(&gate.settings)
+                || serving.gate.listener.access.checks_logins() && !keeps_server
+            {
                 session.end();
             }
             match session.run().await {
@@ -131,9 +144,11 @@ impl Protocol for Redis {
     }
 
     /// If the listener has another server now, the old configuration stays, because a connection stays with its
-    /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them.
+    /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them,
+    /// and none may stay out of the reach of `clients`.
     fn follows(gate: &Gate, new: &Gate) -> bool {
         gate.settings.credentials().is_some()
+            || new.listener.access.checks_logins()
             || new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
     }
 

@@ -110,7 +110,7 @@ section! {
     /// One rule.
     pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, RedisFence> {
         ..terms: TermKeys,
-        /// The keys and commands that the rule takes.
+        /// The keys and commands that the rule takes. {} takes all, also writes without a key, such as FLUSHDB.
         r#match: MatchKeys,
         /// The name of the resource. {name} stands for a part of the key.
         resource: Optional<Text> => "orders/{id}",
@@ -220,7 +220,11 @@ impl MatchKeys {
 
     fn check(self, reader: &mut Reader) -> Option<MatchKeys> {
         let places = &self.places;
-        if self.keys.is_none() && self.commands.is_none() && !self.undeclared_keys {
+        if self.keys.is_none()
+            && self.commands.is_none()
+            && places.has("undeclared_keys")
+            && !self.undeclared_keys
+        {
             let name = places.name();
             let message = format!("{name} matches nothing; give it keys, commands, or undeclared_keys: true");
             reader.problem(places.at, message);

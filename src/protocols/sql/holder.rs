@@ -270,6 +270,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
             FieldValue::Nothing | FieldValue::Twice => None,
         };
         self.stated = Stated::of(said(Label::Holder), said(Label::Lock));
+        let account = self.rule().map(|rule| rule.user_for_server(&self.login));
+        self.stated
+            .set_login(account.as_ref().unwrap_or(&self.login.user));
     }
 
     fn claims_of(&self, login: &Login) -> Claims {

@@ -1,5 +1,5 @@
 //! Decides which requests the admin address answers. If there is a token, each request must show it. Only
-//! health and readiness checks and the files of the page need none.
+//! health and readiness checks and the files of the page need none. With `open_reads`, only a change needs it.
 //!
 //! Without a token, requests from pages of other sites are refused. Such a page, open in an operator's
 //! browser, can send requests to a loopback address, with the operator's certificate. If the page's own host
@@ -27,6 +27,7 @@ use crate::observe::paced;
 pub(super) struct Guard {
     /// The token, if there is one.
     pub(super) token: Option<Secret>,
+    pub(super) has_open_reads: bool,
     /// Whether requests come over TLS.
     pub(super) secure: bool,
 }
@@ -60,7 +61,10 @@ fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
     if reads && (matches!(path, "/healthz" | "/readyz") || page::has_file(path)) {
         return Ok(());
     }
-    if let Some(token) = &guard.token {
+    let changes_nothing = reads || matches!(path, "/api/v1/explain" | "/api/v1/upstreams/check");
+    let is_open =
+        guard.has_open_reads && changes_nothing && !request.headers().contains_key(header::AUTHORIZATION);
+    if let Some(token) = guard.token.as_ref().filter(|_| !is_open) {
         check_token(request, token)?;
         // A page of another site doesn't know the token, so Host and Origin don't matter.
         return match reads {
@@ -193,7 +197,11 @@ mod tests {
         for (name, value) in fields {
             request = request.header(*name, *value);
         }
-        let guard = Guard { token: None, secure };
+        let guard = Guard {
+            token: None,
+            has_open_reads: false,
+            secure,
+        };
         match check(&request.body(Body::empty()).unwrap(), &guard) {
             Ok(()) => StatusCode::OK,
             Err(problem) => problem.into_response().status(),

@@ -46,6 +46,16 @@ fn counters(gates: &Gates) -> Json<Value> {
     Json(json!({ "rules": rules }))
 }
 
+/// The member `config_warnings` of the status: what `check` would have said when the configuration was read.
+pub(super) fn config_warnings(gates: &Gates) -> Value {
+    let all = gates
+        .first()
+        .and_then(|(listener, _)| listener.all_warnings.get());
+    all.iter()
+        .flat_map(|all| all.iter().map(String::as_str))
+        .collect()
+}
+
 /// The member `warnings` of the status.
 pub(super) fn warnings(gates: &Gates) -> Value {
     let mut all = Vec::new();

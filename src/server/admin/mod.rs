@@ -88,6 +88,7 @@ impl Admin {
 fn router(admin: Admin) -> Router {
     let guard = Guard {
         token: admin.token.clone(),
+        has_open_reads: admin.effective.load().json["admin"]["open_reads"] == true,
         secure: admin.tls.is_some(),
     };
     page::routes()
@@ -181,6 +182,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["last_reload_successful"] = json!(metrics.last_reload_successful());
     body["log_lines_dropped"] = json!(admin.log.dropped());
     body["listeners"] = upstreams::listed(&admin);
+    body["config_warnings"] = listeners::config_warnings(&admin.gates.load());
     body["warnings"] = listeners::warnings(&admin.gates.load());
     body["store_warning"] = json!(admin.agent.as_ref().and_then(|agent| agent.space()?.warning()));
     let locks = metrics.locks.all().into_iter();

@@ -93,7 +93,11 @@ fn mentions(one: &RepeatedRefusal, remarks: &Remarks, words: &str) -> bool {
         &one.example.subject,
     ];
     text.extend(others.into_iter().flatten().flat_map(|other| [" ", &**other]));
-    let said = [remarks.client_says(), remarks.client_says_lock()];
+    let said = [
+        remarks.client_login(),
+        remarks.client_says(),
+        remarks.client_says_lock(),
+    ];
     text.extend(said.into_iter().flatten().flat_map(|said| [" ", said]));
     text.extend(refused.status.map(|status| format!(" {status}")));
     let text = text.to_lowercase();

@@ -11,6 +11,8 @@ pub(super) fn remarked(remarks: &Remarks, is_refusal: bool) -> impl Iterator<Ite
     let members = [
         (by_read, json!(remarks.by_read.then_some(true))),
         ("advice", json!(advice)),
+        ("client_login", json!(remarks.client_login())),
+        ("raiser_login", json!(remarks.raiser_login())),
         ("client_says", json!(remarks.client_says())),
         ("client_says_lock", json!(remarks.client_says_lock())),
         ("raiser_says", json!(remarks.raiser_says())),

@@ -73,6 +73,7 @@ fn kind(name: &str) -> Kind {
         14 if is_named(name, b"content-length") => Kind::ContentLength,
         14 if is("http2-settings") => Kind::OtherHopByHop,
         14 if same_variable(name, "content-length") => Kind::Disguised,
+        15 if is("fencegate-login") => Kind::Gate,
         16 if is("fencegate-reason") => Kind::Gate,
         16 if is("proxy-connection") => Kind::OtherHopByHop,
         16 if is("www-authenticate") => Kind::Auth,

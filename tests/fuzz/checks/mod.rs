@@ -1,11 +1,12 @@
 //! Checks that must hold for any input. Each file has one check: a function of bytes that panics on a
 //! failure. `tests/fuzz` runs the checks on the seeds and on mutations of them, and `.ci/fuzz` runs them
-//! under libFuzzer. They use only the public interface of the crate.
+//! under libFuzzer. They use only the public interface of the crate, except for `login.rs`.
 
 pub mod aws_chunked;
 pub mod codec_request;
 pub mod codec_response;
 pub mod config;
+pub mod login;
 pub mod mysql;
 pub mod opening;
 pub mod paths;

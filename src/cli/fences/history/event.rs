@@ -26,11 +26,12 @@ pub(super) struct Event {
     pub(super) is_sum_of_raises: bool,
 }
 
-/// A client's own statement.
+/// A client's own statement, and its login.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClientLabels {
     pub(super) holder: Option<String>,
     pub(super) lock: Option<String>,
+    pub(super) login: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -88,7 +89,8 @@ impl Event {
             let value = line.get(one).or(line.get(other));
             value.filter(|value| !value.is_empty()).map(str::to_owned)
         };
-        let said = |holder, lock| ClientLabels {
+        let said = |holder, lock, login| ClientLabels {
+            login: line.get(login).map(str::to_owned),
             holder: line.get(holder).map(str::to_owned),
             lock: line.get(lock).map(str::to_owned),
         };
@@ -96,8 +98,8 @@ impl Event {
             token: either("token", "to"),
             before: either("before", "from"),
             by: either("client", "peer"),
-            client: said("client_says", "client_says_lock"),
-            raiser: said("raiser_says", "raiser_says_lock"),
+            client: said("client_says", "client_says_lock", "client_login"),
+            raiser: said("raiser_says", "raiser_says_lock", "raiser_login"),
             by_read: either("by_read", "raised_by_read").is_some(),
             ..Event::new(line.time, kind, with_details("", line) + note)
         }))
@@ -141,6 +143,7 @@ impl Event {
         json!({
             "time": shown(self.time), "event": self.kind, "token": self.token, "before": self.before,
             "by": self.by, "detail": self.detail,
+            "client_login": self.client.login, "raiser_login": self.raiser.login,
             "client_says": self.client.holder, "client_says_lock": self.client.lock,
             "raiser_says": self.raiser.holder, "raiser_says_lock": self.raiser.lock,
             "by_read": self.by_read && self.changes_mark(), "raised_by_read": self.is_shut_out_by_read(),
@@ -154,7 +157,7 @@ const SUMMED_UP: &str =
 /// The text, and then the fields that have no column of their own.
 fn with_details(text: &str, line: &Line) -> String {
     let names = "before from drained_ms reason times seconds highest method path command role keys lines \
-        by_read raised_by_read client_says client_says_lock raiser_says raiser_says_lock";
+        by_read raised_by_read client_login raiser_login client_says client_says_lock raiser_says raiser_says_lock";
     let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '=');
     let mut text = text.to_owned();
     for name in names.split(' ') {

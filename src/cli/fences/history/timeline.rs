@@ -20,6 +20,7 @@ pub(super) struct Answer {
     pub(super) at: String,
     token: Option<String>,
     by: Option<String>,
+    client_login: Option<String>,
     client_says: Option<String>,
     client_says_lock: Option<String>,
     since: Option<String>,
@@ -89,6 +90,7 @@ impl Timeline {
             at: shown(at),
             token: last.and_then(|last| last.token.clone()),
             by: last.and_then(|last| last.by.clone()),
+            client_login: last.and_then(|last| last.client.login.clone()),
             client_says: last.and_then(|last| last.client.holder.clone()),
             client_says_lock: last.and_then(|last| last.client.lock.clone()),
             since: last.map(|last| shown(last.time)),
@@ -118,6 +120,12 @@ fn holder(change: &Event) -> String {
         (None, Some(lock)) => format!(" (says: lock {lock:?})"),
         (None, None) => String::new(),
     };
+    let login = change
+        .client
+        .login
+        .as_ref()
+        .map(|name| format!(" as {name:?}"))
+        .unwrap_or_default();
     let how = if change.by_read { " with a read" } else { "" };
-    format!("token {token}, {verb} by {by}{says}{how} at {time}")
+    format!("token {token}, {verb} by {by}{login}{says}{how} at {time}")
 }

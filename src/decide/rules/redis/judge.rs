@@ -170,7 +170,7 @@ impl RedisRule {
     }
 
     fn takes_by_name(&self) -> bool {
-        self.commands.is_some() && self.keys.is_none() && !self.undeclared_keys
+        self.keys.is_none() && !self.undeclared_keys
     }
 
     /// A rule for `config` also takes `config set`.

@@ -22,7 +22,10 @@ impl RedisRule {
     /// Whether this rule takes every key of `later`, for the commands that both take.
     pub(super) fn covers_keys(&self, later: &RedisRule) -> bool {
         match (&self.keys, &later.keys) {
-            (None, None) => self.undeclared_keys == later.undeclared_keys,
+            (None, None) => {
+                self.undeclared_keys == later.undeclared_keys
+                    || self.commands.is_none() && !self.undeclared_keys
+            }
             (None, Some(_)) => !self.undeclared_keys,
             (Some(mine), Some(theirs)) => mine.covers(theirs),
             (Some(_), None) => false,

@@ -193,6 +193,16 @@ impl Claims {
         (self.rule, self.meets_enforcing_rule) = (all.rule, all.meets_enforcing_rule);
     }
 
+    /// Makes a read count as one without tokens. A refusal stays, because one about a token may hide another.
+    pub(crate) fn forget_tokens(&mut self) {
+        if self.refusal.is_none() {
+            self.resources.clear();
+            self.observers.clear();
+            self.drain_timeout = None;
+            self.has_conflict = false;
+        }
+    }
+
     /// Adds the enforced claims of another request, because both take effect together.
     ///
     /// # Errors

@@ -36,21 +36,37 @@ pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, 
     Ok(Some(method))
 }
 
-/// The report, if the claim is only a question. The scratch has its claims.
+/// Whether a claim is only a question.
+pub(super) fn is_question(request: &Request<'_>) -> bool {
+    request
+        .fields
+        .iter()
+        .any(|field| field.name.eq_ignore_ascii_case(QUESTION_FIELD))
+}
+
+/// The answer to a question. The scratch has its claims.
 #[cold]
-pub(super) fn report(gate: &Gate, request: &Request<'_>, scratch: &Scratch) -> Option<Box<Report>> {
-    let (settings, mut fields) = (&gate.settings, request.fields.iter());
-    fields.find(|field| field.name.eq_ignore_ascii_case(QUESTION_FIELD))?;
+pub(super) fn report(
+    gate: &Gate,
+    request: &Request<'_>,
+    scratch: &Scratch,
+    is_logged_in: bool,
+) -> Box<Report> {
+    let settings = &gate.settings;
     let miss = || {
         settings
             .rules
             .miss(request, |scratch| _ = settings.extract(request, None, scratch))
     };
-    Some(Box::new(Report {
+    let mut report = Box::new(Report {
         knows_s3: settings.keys.s3.is_some(),
         cuts_uploads: !gate.commits_at_first_byte(),
         ..gate.report_on(&scratch.claims, miss)
-    }))
+    });
+    if !is_logged_in && gate.listener.access.checks_logins() {
+        report.hide_marks();
+    }
+    report
 }
 
 impl<S: ClientSide> Client<'_, S> {

@@ -19,11 +19,12 @@ use std::sync::Arc;
 
 use self::keys::Deletion;
 use self::line::Line;
-use self::refusal::RefusedRequest;
+use self::refusal::{RefusedRequest, Unplanned};
 use super::answer::Answer;
 use super::body_end::BodyEnd;
 use super::credentials::SignedChunks;
 use super::exchange::{Answered, Exchange, Failure, RequestInfo, open_request};
+use super::login::LoggedIn;
 use super::redirect::Origin;
 use super::request::{Facts, refuse_upgrade};
 use super::side::{ClientSide, Next};
@@ -32,15 +33,16 @@ use crate::base::{Buf, ClientCert, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{self, Judged, Rule, Scratch, why};
-use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
 use crate::gate::report::fencing;
 use crate::gate::upstream::{Conn, Use};
+use crate::gate::{LoginFailure, ONLY_READS, OUTDATED};
 use crate::marks::keeper::Work;
 use crate::net::Alarm;
 use crate::observe::Uncompared;
 use crate::report::Report;
 use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
+use crate::wire::login::Flaw;
 
 /// A client with one request, and the gate that the request began with.
 pub struct Client<'a, S> {
@@ -81,12 +83,16 @@ pub struct Workspace {
     line: Line,
     /// How the client has named the gate in the current request, if that is a write.
     origin: Origin,
+    /// Room for the check of a login.
+    login: Vec<u8>,
 }
 
 impl Workspace {
     /// Makes it ready for another client.
     pub fn leave(&mut self) {
         self.own = None;
+        self.login.clear();
+        self.login.shrink_to(crate::base::buf::BUF_MIN);
         self.outbox.clear();
         self.outbox.release();
     }
@@ -129,7 +135,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub async fn handle(&mut self) -> Next {
         let mut plan = match self.read() {
             Ok(plan) => plan,
-            Err(refusal) => return Box::pin(self.refuse(refusal)).await,
+            Err(why) => return Box::pin(self.refuse_head(why)).await,
         };
         if plan.deletion.is_some() {
             // Boxed, like all that is rare and large.
@@ -228,7 +234,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
                     flight = unanswered;
                     plan = match self.read() {
                         Ok(plan) => plan,
-                        Err(refusal) => return Box::pin(self.refuse(refusal)).await,
+                        Err(why) => return Box::pin(self.refuse_head(why)).await,
                     };
                 }
             }
@@ -238,7 +244,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
     /// Reads the head and judges it by the rules. Leaves in the outbox what has come of the request for the
     /// backend.
     #[expect(clippy::result_large_err, reason = "its caller takes it apart at once")]
-    fn read(&mut self) -> Result<Plan<'a>, RefusedRequest<'a>> {
+    fn read(&mut self) -> Result<Plan<'a>, Unplanned<'a>> {
         let gate: &'a Arc<Gate> = self.gate;
         let settings: &'a Settings = &gate.settings;
         let mut storage = HeaderStorage::new();
@@ -248,11 +254,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
             path,
             line,
             origin,
+            login,
             ..
         } = &mut *self.space;
         line.clear();
         let raw = self.side.head();
-        let head = parse_request(raw, &mut storage).map_err(|error| RefusedRequest::unread(error.into()))?;
+        let head = parse_request(raw, &mut storage)
+            .map_err(|error| Unplanned::Refused(RefusedRequest::unread(error.into())))?;
         let mut facts = Facts::of(&head, raw.len(), &settings.rules);
         // With credentials, the backend never sees the client's login.
         facts.connection_auth &= settings.credentials().is_none();
@@ -277,10 +285,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
         if settings.keys.errors == Errors::S3 {
             path.push_str(asked_path);
         }
-        let refuse = |answer, rule| RefusedRequest {
-            answer,
-            facts: Some(facts),
-            rule,
+        let refuse = |answer, rule| {
+            Unplanned::Refused(RefusedRequest {
+                answer,
+                facts: Some(facts),
+                rule,
+            })
         };
         if facts.write && gate.sessions.has_stricter_rules() {
             return Err(refuse(Answer::new(Reason::Draining, OUTDATED), None));
@@ -291,6 +301,24 @@ impl<'a, S: ClientSide> Client<'a, S> {
             method: claimed.unwrap_or(head.method),
             ..self.peer.request(&head)
         };
+        let is_question = facts.claims && claim::is_question(&request);
+        let checked = gate
+            .listener
+            .access
+            .checks_logins()
+            .then(|| LoggedIn::check(gate, &head, login));
+        let logged_in = match checked.transpose() {
+            Ok(logged_in) => logged_in,
+            // A question changes nothing.
+            Err(LoginFailure::Flawed(Flaw::Missing)) if is_question => None,
+            Err(failure) => return Err(Unplanned::Stranger(failure, facts)),
+        };
+        if let Some(logged_in) = &logged_in {
+            line.stated.set_login(&logged_in.client.name);
+            if !is_question && !logged_in.allows(&facts) {
+                return Err(refuse(Answer::new(Reason::NotAllowed, ONLY_READS), None));
+            }
+        }
         warn::of_s3(gate, &request, asked_path);
         if settings
             .credentials()
@@ -304,10 +332,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
             needs_keys,
             ..
         } = settings.extract(&request, None, scratch);
-        let report = facts
-            .claims
-            .then(|| claim::report(gate, &request, scratch))
-            .flatten();
+        let report = is_question.then(|| claim::report(gate, &request, scratch, logged_in.is_some()));
+        if logged_in
+            .as_ref()
+            .is_some_and(|login| !login.may_raise(&scratch.claims))
+        {
+            scratch.claims.forget_tokens();
+        }
         if report.is_none()
             && let Some(mut refusal) = Self::refusal(gate, scratch, rule)
         {
@@ -336,6 +367,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
         drop(head);
         let mut chunks = None;
         if let Some(credentials) = settings.credentials().filter(|_| report.is_none()) {
+            if let Some(logged_in) = &logged_in {
+                logged_in.keep_body_hash(outbox);
+            }
             let checked = credentials.current().check(outbox, bucket);
             chunks = checked.map_err(|answer| refuse(answer, rule))?;
         }

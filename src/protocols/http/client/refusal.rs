@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use super::super::Errors;
 use super::super::answer::{Answer, Form, Reply, request_id};
+use super::super::login;
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Next};
 use super::claim::encoded;
 use super::{Client, Plan};
 use crate::base::Reason;
 use crate::decide::rules::Rule;
+use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
 use crate::observe::{Decision, events};
 
@@ -22,6 +24,12 @@ pub(super) struct RefusedRequest<'a> {
     /// `None` if the head could not be read.
     pub(super) facts: Option<Facts>,
     pub(super) rule: Option<&'a Rule>,
+}
+
+/// Why a request is refused by its head.
+pub(super) enum Unplanned<'a> {
+    Refused(RefusedRequest<'a>),
+    Stranger(LoginFailure<'a>, Facts),
 }
 
 impl RefusedRequest<'_> {
@@ -43,6 +51,18 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub async fn refuse_unread(&mut self, answer: Answer) -> Next {
         self.space.line.clear();
         self.refuse(RefusedRequest::unread(answer)).await
+    }
+
+    pub(super) async fn refuse_head(&mut self, why: Unplanned<'a>) -> Next {
+        match why {
+            Unplanned::Refused(refused) => self.refuse(refused).await,
+            Unplanned::Stranger(failure, facts) => {
+                self.gate.note_failed_login(failure, self.peer.address);
+                let whole = self.side.skip(&facts, self.gate).then_some(facts);
+                self.say(login::refusal(self.gate, failure, facts.head_only), whole)
+                    .await
+            }
+        }
     }
 
     /// Refuses a request whose body may have been sent in part.

@@ -19,7 +19,7 @@ section! {
         /// Keys for S3. fencegate signs each request with them (Signature Version 4).
         s3: Optional<S3Keys>,
         /// The clients that may use this listener at all, with or without a token. It is required, unless the
-        /// listener is on a loopback address or has tls.client_ca_file.
+        /// listener is on a loopback address, or has clients, allow or tls.client_ca_file.
         allow: Optional<AllowKeys>,
     }
 }
@@ -110,7 +110,7 @@ impl S3Keys {
         Credentials::load(reader, &self.places, files, allow, move |files| {
             let keys = aws_credential_types::Credentials::new(
                 files.secret("access_key_file")?.reveal(),
-                files.secret("secret_key_file")?.reveal(),
+                files.password("secret_key_file")?.reveal(),
                 files
                     .optional("session_token_file")?
                     .map(|token| token.reveal().to_owned()),

@@ -252,7 +252,7 @@ impl Lookahead<'_, '_> {
             number: self.number,
             resources,
             write,
-            stated: Stated::of(self.identity.holder(), self.identity.lock()),
+            stated: self.relay.profile.stated_with(&self.identity),
         })
     }
 }

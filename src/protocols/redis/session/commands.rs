@@ -8,7 +8,7 @@ use super::judge::Judge;
 use super::pending::ReplyKind;
 use super::record::Record;
 use super::relay::Relay;
-use super::{End, RULES_CHANGED, connection, report};
+use super::{End, RULES_CHANGED, access, connection, report};
 use crate::base::Reason;
 use crate::decide::rules::redis::Notes;
 use crate::marks::keeper::Flight;
@@ -97,6 +97,14 @@ async fn decide<'a>(relay: &mut Relay<'a>, judge: &mut Judge, received: &Receive
         return Err(NotSent::Error(
             "ERR only QUIT and RESET are allowed after MONITOR".into(),
         ));
+    }
+    if access::is_stranger(relay)
+        && let Some(decision) = access::decide_for_stranger(relay, command, is_whole)?
+    {
+        return Ok(decision);
+    }
+    if relay.profile.is_reader() && command.is_some_and(|command| !access::suits_a_reader(command, words)) {
+        return Err(access::only_reads(words[0]));
     }
     let has_credentials = relay.env.gate.settings.credentials().is_some();
     if has_credentials && touches_secrets(words, is_whole) {

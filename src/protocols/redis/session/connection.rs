@@ -1,11 +1,12 @@
 //! Decides about commands that change the connection, so that the gate itself has to understand them: names
 //! and tokens, transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
 
+use super::access;
 use super::backend::reach;
 use super::decision::{Decided, Decision, NotSent};
 use super::fence::{self, refuse_token};
 use super::judge::Judge;
-use super::login::login_in;
+use super::login::login_for_proof;
 use super::pending::{Naming, ReplyKind};
 use super::relay::Relay;
 use super::resource::Resources;
@@ -112,6 +113,7 @@ pub(super) async fn decide_login<'a>(
     for change in &naming.changes {
         relay.profile.identity.apply(change);
     }
+    relay.profile.login = naming.checked;
     Ok(Decision::Answer(b"+OK\r\n".to_vec()))
 }
 
@@ -141,6 +143,10 @@ async fn decide_exec<'a>(relay: &mut Relay<'a>, judge: &mut Judge, behind: &[u8]
 /// Reads the tokens in a user's name and in a client's name. They count once the server has accepted the
 /// names.
 fn naming(relay: &mut Relay<'_>, names: [Option<&[u8]>; 2], words: &[&[u8]]) -> Result<ReplyKind, NotSent> {
+    let checked = match names {
+        [Some(_user), _] => access::check(relay, words),
+        [None, _] => Ok(None),
+    };
     let mut changes = Vec::new();
     for (carrier, text) in [Carrier::User, Carrier::Name].into_iter().zip(names) {
         let Some(text) = text else { continue };
@@ -157,10 +163,17 @@ fn naming(relay: &mut Relay<'_>, names: [Option<&[u8]>; 2], words: &[&[u8]]) -> 
         }
         changes.push(change);
     }
+    // As after the server's refusal, an older token must not count in place of a refused one.
+    let checked = checked.inspect_err(|_| {
+        changes
+            .iter()
+            .for_each(|change| relay.profile.identity.refuse(change))
+    })?;
     Ok(ReplyKind::Naming(Box::new(Naming {
         changes,
         hello: words[0].eq_ignore_ascii_case(b"hello"),
-        login: login_in(relay, words),
+        login: login_for_proof(relay, words),
+        checked,
     })))
 }
 

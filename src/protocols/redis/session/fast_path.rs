@@ -4,6 +4,7 @@
 use std::iter;
 use std::ops::Range;
 
+use super::access::is_stranger;
 use super::admit::Request;
 use super::client::{Profile, Words};
 use super::env::Env;
@@ -49,6 +50,7 @@ impl FastPath {
         let (env, server, profile) = (&relay.env, &relay.server, &relay.profile);
         let is_usual = server.is_connected()
             && !(server.state.is_monitor || server.state.is_replica || server.is_spare())
+            && !(is_stranger(relay) || profile.is_reader())
             && profile.transaction.is_none()
             && profile.wants_all_replies()
             && judge.ahead.is_empty()

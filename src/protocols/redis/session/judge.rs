@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::access::only_reads;
 use super::admit::{Occasion, Request};
 use super::ahead::RaisedAhead;
 use super::backend::{find_keys, reach};
@@ -27,7 +28,7 @@ use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::decide::rules::{Renaming, Rules, Scope};
 use crate::gate::admission::{self, Refusal};
 use crate::marks::keeper::{Flight, Refused};
-use crate::protocols::redis::classify::Kind;
+use crate::protocols::redis::classify::{Kind, only_shows};
 use crate::protocols::redis::command::{lower, may_block};
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::wire::resp::addresses::Listing;
@@ -71,6 +72,12 @@ impl Judge {
         let kind @ Kind { write, .. } = Kind::of(command, &keys, rules);
         let act = relay.env.act(name, kind, &relay.profile.identity);
         rules.extract(&act, keys.of(words, write), &mut self.notes);
+        if relay.profile.is_reader() {
+            if write || !command.is_some_and(only_shows) {
+                return Err(only_reads(name.as_bytes()));
+            }
+            self.notes.claims.forget_tokens();
+        }
         let (claims, warnings) = (&self.notes.claims, &relay.env.gate.decisions(None).warnings);
         let uncompared = (claims.is_uncompared() && act.identity.carries_token())
             .then(|| warnings.sample(|| rules.miss(&act, keys.of(words, write), claims)));

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use super::decision::NotSent;
 use super::relay::Relay;
-use crate::base::{Reason, Secret};
+use crate::base::Reason;
 use crate::config::EXCLUDED_CLIENT;
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
 use crate::protocols::redis::User;
 use crate::protocols::redis::control::{self, ControlError};
+use crate::protocols::redis::credentials::login_in;
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::proof::ClientLogin;
 
@@ -53,23 +54,8 @@ pub(super) fn check_login(relay: &Relay<'_>) -> Result<(), NotSent> {
 }
 
 /// The login in an `AUTH` or a `HELLO`, if the gate may need it.
-pub(super) fn login_in(relay: &Relay<'_>, words: &[&[u8]]) -> Option<Arc<User>> {
-    let (username, password) = match words {
-        _ if !shares_logins(relay) => return None,
-        [first, password] if first.eq_ignore_ascii_case(b"auth") => (None, password),
-        [first, username, password] if first.eq_ignore_ascii_case(b"auth") => (Some(username), password),
-        [_, _, option, username, password, ..] | [_, _, _, _, option, username, password]
-            if option.eq_ignore_ascii_case(b"auth") =>
-        {
-            (Some(username), password)
-        }
-        _ => return None,
-    };
-    let username = username.map(|name| String::from_utf8(name.to_vec()));
-    Some(Arc::new(User {
-        username: username.transpose().ok()?,
-        password: Secret::of_password(std::str::from_utf8(password).ok()?)?,
-    }))
+pub(super) fn login_for_proof(relay: &Relay<'_>, words: &[&[u8]]) -> Option<Arc<User>> {
+    shares_logins(relay).then(|| login_in(words))?.map(Arc::new)
 }
 
 /// The client comes to a fence. Its login may see old sessions that the gate has not seen.

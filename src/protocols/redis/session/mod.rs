@@ -4,6 +4,7 @@
 //! `connection.rs`, or to the [`Judge`] if it may touch data. Only `admit.rs` waits at fences.
 //! `fast_path.rs` takes the usual commands without a wait, and `steady.rs` is the short loop around it.
 
+mod access;
 mod admit;
 mod ahead;
 mod backend;
@@ -111,6 +112,7 @@ impl<'a> Session<'a> {
     /// under a new configuration.
     pub async fn run(mut self) -> Option<Connection> {
         check_client(&mut self.relay);
+        access::check_again(&mut self.relay);
         let Err(end) = self.serve().await;
         if end != End::Replaced {
             self.relay.close(end, self.judge.record.into_recorded()).await;

@@ -1,18 +1,24 @@
 //! `FENCE REPORT`, by which `hold` and `verify` learn about their protection: see `wire/report.rs`.
 
 use std::iter::once;
+use std::time::Duration;
 
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use super::access::{is_stranger, no_login};
 use super::backend::reach;
 use super::decision::{Decided, Decision, NotSent};
 use super::login::{check_login, share_login};
 use super::record::Record;
 use super::relay::Relay;
+use crate::config::{Target, Url};
 use crate::decide::rules::redis::{Identity, Key, Notes};
 use crate::decide::rules::verdict::Claims;
 use crate::gate::report::{PROOF_IS_OFF, fencing, proof_of};
 use crate::protocols::redis::classify::Kind;
 use crate::protocols::redis::proof::try_rights;
-use crate::report::{Proof, Report};
+use crate::report::{Proof, Report, server_id};
 use crate::wire::report::{FENCING_PUSH, Fencing, PROOF};
 
 /// `arguments` are the words behind `FENCE REPORT`.
@@ -26,7 +32,15 @@ pub(super) async fn decide<'a>(
             push_fencing(relay, Fencing::Ok);
             "OK".into()
         }
-        [b"WRITE", command, key] => report_on(relay, &String::from_utf8_lossy(command), key).text(),
+        [b"WRITE", command, key] => {
+            let mut report = report_on(relay, &String::from_utf8_lossy(command), key);
+            report.servers.extend(
+                relay
+                    .meanwhile(resolved(&relay.env.gate.listener.upstream.url))
+                    .await?,
+            );
+            report.text()
+        }
         [question] if question.eq_ignore_ascii_case(PROOF.as_bytes()) => {
             let mut report = report_on(relay, "set", b"");
             report.proof = Some(try_proof(relay, record).await?);
@@ -63,11 +77,29 @@ fn report_on(relay: &Relay<'_>, command: &str, name: &[u8]) -> Report {
     let key = Key { name, write: true };
     rules.extract(&act, once(key), &mut notes);
     let miss = || rules.miss(&act, once(key), &notes.claims);
-    relay.env.gate.report_on(&notes.claims, miss)
+    let mut report = relay.env.gate.report_on(&notes.claims, miss);
+    if is_stranger(relay) {
+        report.hide_marks();
+    }
+    report
+}
+
+/// The ids of the server's addresses. `hold` may know the server of its lock by another name.
+async fn resolved(url: &Url) -> Vec<String> {
+    let Target::Tcp { host, port } = &url.target else {
+        return Vec::new();
+    };
+    match timeout(Duration::from_secs(1), lookup_host((&**host, *port))).await {
+        Ok(Ok(addresses)) => addresses.map(|address| server_id(&address.to_string())).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
 }
 
 async fn try_proof(relay: &mut Relay<'_>, record: &mut Record) -> Result<Proof, NotSent> {
     let gate = relay.env.gate;
+    if is_stranger(relay) {
+        return Err(no_login(relay));
+    }
     if !gate.settings.keys.upstream.proof {
         return Ok(Proof::Unused(PROOF_IS_OFF.into()));
     }

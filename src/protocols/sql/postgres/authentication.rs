@@ -32,6 +32,7 @@ impl<'a> Authentication<'a> {
     ) -> Result<Option<Vec<u8>>, End> {
         send_server(self.server, &startup.to_bytes()).await?;
         let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
+        let mut lacks_password = self.gate.settings.options.upstream.require_password;
         loop {
             // GSSAPI needs no answer to its last request, so the gate listens to both sides. A message stays in
             // its inbox if the other branch wins.
@@ -45,6 +46,9 @@ impl<'a> Authentication<'a> {
                     continue;
                 }
             };
+            if kind == b'R' && std::mem::take(&mut lacks_password) && body == [0, 0, 0, SUCCESS] {
+                return Err(End::new(Reason::NotAllowed, TRUSTED));
+            }
             match (kind, &body[..]) {
                 (b'Z', _) => return self.client.send(&unsent).await.map(|()| key),
                 (b'R', [0, 0, 0, SASL, offered @ ..]) if self.must_hide_binding(offered) => {
@@ -158,6 +162,8 @@ async fn from_client(client: &mut ClientLink) -> Result<Vec<u8>, End> {
     Ok(body)
 }
 
+const TRUSTED: &str = "the server asks for no password here, and the listener has upstream.require_password; let pg_hba.conf \
+    ask the gate's host for one";
 const SCRAM: &[u8] = b"SCRAM-SHA-256\0";
 const ANSWER_MAX: usize = 66_000;
 

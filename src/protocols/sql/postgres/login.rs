@@ -52,7 +52,10 @@ pub async fn log_in(
 async fn negotiate(holder: &Holder<'_, Postgres>, client: &mut ClientLink) -> Result<Opening, End> {
     let (listener, rules) = (&holder.gate().listener, &holder.gate().settings.rules);
     let needs_tls = listener.tls.is_some() && client.stream.secured().is_none();
-    let passes_tls = listener.tls.is_none() && listener.upstream.tls.is_none() && rules.reads_only_tlvs();
+    let passes_tls = listener.tls.is_none()
+        && listener.upstream.tls.is_none()
+        && rules.reads_only_tlvs()
+        && !holder.gate().settings.options.upstream.require_password;
     // Since PostgreSQL 17 a client may start TLS without asking.
     if (needs_tls || passes_tls) && client.stream.begins_with_tls().await {
         return Ok(if needs_tls {

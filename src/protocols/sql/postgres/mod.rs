@@ -76,6 +76,7 @@ pub struct PostgresServer {
     username: Option<String>,
     password: Option<Secret>,
     proof_covers: Vec<String>,
+    require_password: bool,
 }
 
 impl PostgresServerKeys {
@@ -85,6 +86,7 @@ impl PostgresServerKeys {
             keys: self.server,
             username: self.username,
             proof_covers: Vec::new(),
+            require_password: false,
         })
     }
 }

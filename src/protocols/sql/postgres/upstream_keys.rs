@@ -1,7 +1,7 @@
 //! The keys of `upstream` that the released struct has no field for.
 
 use super::{PostgresServer, PostgresServerKeys};
-use crate::config::{List, Optional, Reader, Text};
+use crate::config::{Flag, List, Optional, Reader, Text};
 use crate::section;
 
 section! {
@@ -11,6 +11,9 @@ section! {
         /// Foreign data wrappers and extensions through which no holder writes, as the log names them. With others
         /// that reach another server, a new holder waits for settle_after after a cancelled or lost statement.
         proof_covers: Optional<List<Text>> => "[my_fdw]",
+        /// With true, fencegate refuses a client whom the server lets in without a password. The server may trust the
+        /// gate's address or certificate, and not the client's.
+        require_password: Flag = "false",
     }
 }
 
@@ -18,6 +21,7 @@ impl PostgresUpstreamKeys {
     fn check(self, reader: &mut Reader) -> Option<PostgresServer> {
         Some(PostgresServer {
             proof_covers: self.proof_covers.unwrap_or_default(),
+            require_password: self.require_password,
             ..self.keys.check(reader)?
         })
     }

@@ -54,6 +54,8 @@ async function send(path, options) {
     throw new Error("The gate doesn't answer.", { cause });
   });
   if (answer.ok) return answer;
+  // With admin.open_reads, the first change asks for the token.
+  if (answer.status === 401 && options.method === "POST") dispatchEvent(new Event("needs-token"));
   const problem = await answer.json().catch(() => ({}));
   const error = new Error(`The gate says: ${problem.detail ?? `status ${answer.status}`}.`);
   throw Object.assign(error, { status: answer.status });

@@ -18,8 +18,8 @@ export function explainRefusal(refusal, listener) {
       isObserved && " The rule only observes, so the request went through.",
       refusal.reason === "stale-token" && refusal.status && " The gate stopped the request, so it changed no data."),
     facts([
-      ["Client", [code(refusal.client), says(refusal.client_says, refusal.client_says_lock)]],
-      ["Overtaken by", refusal.raised_by && [actor(refusal.raised_by), says(refusal.raiser_says, refusal.raiser_says_lock)]],
+      ["Client", [code(refusal.client), says(refusal.client_says, refusal.client_says_lock, refusal.client_login)]],
+      ["Overtaken by", refusal.raised_by && [actor(refusal.raised_by), says(refusal.raiser_says, refusal.raiser_says_lock, refusal.raiser_login)]],
       ["Request", requestText(refusal) && code(requestText(refusal))],
       ["Resource", refusal.resource && [fenceLink(refusal.resource), " (opens its time line)"]],
       ["Reason", [code(refusal.reason), refusal.status && `, status ${refusal.status}`]],

@@ -59,7 +59,7 @@ function handOvers(all, fence) {
     const isCurrent = !next && one.token === fence?.mark;
     return el("li", { class: isCurrent ? "good" : "plain", "data-key": `${one.at} ${one.token}` },
       strong(time(one.at)), " · ", change(one), " ", isCurrent && badge("good", "current"),
-      says(one.client_says, one.client_says_lock),
+      says(one.client_says, one.client_says_lock, one.client_login),
       small(ago(one.at),
         one.before ? [" · the mark was ", code(one.before)] : " · the first mark",
         one.drained_ms > 0 && ` · waited ${duration(one.drained_ms)}`,

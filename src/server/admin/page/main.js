@@ -57,6 +57,11 @@ function drawFrame({ title, tab, controls }) {
   find("#sign-out").hidden = !adminToken.get();
 }
 
+addEventListener("needs-token", () => {
+  document.querySelector("dialog[open]")?.close();
+  askForToken();
+});
+
 async function refresh() {
   if (!screen) return;
   const mine = (latest = { began: performance.now() });

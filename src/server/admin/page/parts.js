@@ -32,12 +32,13 @@ export function actor(by) {
   return by === "operator" ? "an operator" : code(by);
 }
 
-/** What a client says about itself, if it says anything. The gate can't check it. */
-export function says(holder, lock) {
+/** A client's login, and what it says about itself. The gate can't check the latter. */
+export function says(holder, lock, login) {
   const title = "The client's own statement. The gate can't check it.";
   const parts = holder?.split(/(?<=,)/).map((part) => [part, el("wbr")]);
-  return (holder || lock) && el("small", { class: "says", title },
+  const said = (holder || lock) && el("small", { class: "says", title },
     "says: ", holder && code(parts), holder && lock && " · ", lock && ["lock ", code(lock)]);
+  return [login && el("small", { class: "says" }, "login: ", code(login)), said];
 }
 
 /** Each column is [title, function from an item to its cell, optional class]. */

@@ -65,13 +65,13 @@ function when({ count, first_at, last_at }) {
 }
 
 function client(one) {
-  return [link("refusals", { client: one.client }, code(one.client)), says(one.client_says, one.client_says_lock)];
+  return [link("refusals", { client: one.client }, code(one.client)), says(one.client_says, one.client_says_lock, one.client_login)];
 }
 
 function raiser(one) {
   return one.raised_by && [
     actor(one.raised_by), " ", one.raised_by_read && badge("warn", "by a read"),
-    says(one.raiser_says, one.raiser_says_lock), small("at ", time(one.raised_at)),
+    says(one.raiser_says, one.raiser_says_lock, one.raiser_login), small("at ", time(one.raised_at)),
   ];
 }
 

@@ -69,6 +69,8 @@ export function alerts(status, config) {
     status.locks.map(({ name, went_back }) =>
       went_back && alert("bad", "The tokens of the lock service ", code(name), " went back, so its holders are refused. ",
         "If it was restored, stop all holders from before that, and run ", code(`fencegate fences reset-service ${name} --reason WHY`), ".")),
+    status.config_warnings.slice(0, 10).map((text) => notice("warn", "The configuration has a warning: ", text)),
+    status.config_warnings.length > 10 && notice("warn", code("fencegate check"), " shows more warnings."),
     status.warnings.map(({ listener, message, subject, nearest_rule, why, advice }) =>
       notice("warn", "At ", code(listener), `, ${message}: `, code(subject), ". ",
         nearest_rule && ["The nearest rule, ", code(nearest_rule), `, ${why}. `],

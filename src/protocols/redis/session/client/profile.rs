@@ -5,11 +5,14 @@ use crate::decide::rules::redis::{Identity, Place, RedisRules};
 use crate::decide::rules::verdict::{Claims, Objection};
 use crate::gate::upstream::Use;
 use crate::observe::statement::Stated;
+use crate::protocols::redis::credentials::LoggedIn;
 use crate::protocols::redis::session::pending::ReplyKind;
 
 /// The client's settings. Those that the server has to accept are noted after its reply.
 #[derive(Debug, Default)]
 pub struct Profile {
+    /// Only at a listener with `clients`.
+    pub login: Option<LoggedIn>,
     /// The tokens that the connection presents.
     pub identity: Identity,
     /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
@@ -54,7 +57,7 @@ impl Profile {
     /// Which of the connections to the server it may use.
     pub fn wanted(&self, rules: &RedisRules) -> Use {
         // If only transactions have tokens, no client can present one before it has a connection.
-        match self.is_holder || !rules.takes_tokens_of_connections() {
+        match !self.is_reader() && (self.is_holder || !rules.takes_tokens_of_connections()) {
             true => Use::FencedWrite,
             false => Use::Other,
         }
@@ -62,7 +65,21 @@ impl Profile {
 
     /// Who the client says it is.
     pub fn stated(&self) -> Stated {
-        Stated::of(self.identity.holder(), self.identity.lock())
+        self.stated_with(&self.identity)
+    }
+
+    /// The same for the tokens that it will have later.
+    pub fn stated_with(&self, identity: &Identity) -> Stated {
+        let mut stated = Stated::of(identity.holder(), identity.lock());
+        if let Some(login) = &self.login {
+            stated.set_login(&login.client.name);
+        }
+        stated
+    }
+
+    #[inline]
+    pub fn is_reader(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.client.is_read_only)
     }
 
     /// Whether the client wants the replies to all commands.

@@ -8,6 +8,7 @@ use crate::decide::rules::redis::Change;
 use crate::gate::upstream::QueuedRequest;
 use crate::marks::keeper::{Cut, Flight, Lost, Recorded};
 use crate::protocols::redis::command::SubscriptionKind;
+use crate::protocols::redis::credentials::LoggedIn;
 use crate::protocols::redis::session::resource::{Resource, Resources};
 use crate::protocols::redis::{Gate, User};
 use crate::wire::resp::addresses::{Awaited, Listing};
@@ -83,6 +84,8 @@ pub struct Naming {
     pub hello: bool,
     /// The login, if the gate keeps it for proof.
     pub login: Option<Arc<User>>,
+    /// The login, if the listener has `clients`.
+    pub checked: Option<LoggedIn>,
 }
 
 impl ReplyKind {

@@ -185,6 +185,9 @@ impl<'a> Relay<'a> {
                 if naming.login.is_some() {
                     self.server.state.login.clone_from(&naming.login);
                 }
+                if naming.checked.is_some() {
+                    self.profile.login.clone_from(&naming.checked);
+                }
                 if naming.hello {
                     self.server.state.is_resp3 = frame.kind() == b'%';
                 }

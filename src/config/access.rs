@@ -1,0 +1,195 @@
+//! The keys that say who may use a listener: `allow` for hosts, and `clients` for logins. They are read beside the
+//! protocol's own keys, whose public types can't grow.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::client::{Access, Client, LoginFiles};
+use super::key::Section;
+use super::kinds::{List, Optional};
+use super::reader::{Map, Places, Reader};
+use super::rule::Network;
+use super::shape::Key;
+use super::values::{File, Flag, Name, Text};
+use crate::decide::rules::Allow;
+use crate::section;
+
+impl Access {
+    /// The keys for a listener of this protocol.
+    pub(super) fn keys(protocol: &str) -> Vec<Key> {
+        match protocol {
+            "http" => HttpAccessKeys::keys(),
+            "redis" => RedisAccessKeys::keys(),
+            "postgres" | "mysql" | "tcp" => HostKeys::keys(),
+            // Another program's protocol may use these names itself.
+            _ => Vec::new(),
+        }
+    }
+
+    /// `None` means that a problem was reported.
+    pub(super) fn read(reader: &mut Reader, map: &Map<'_>) -> Option<Access> {
+        let (hosts, clients) = match reader.protocol() {
+            "http" => HttpAccessKeys::read_keys(reader, map).map(|keys| (keys.hosts, keys.clients))?,
+            "redis" => RedisAccessKeys::read_keys(reader, map).map(|keys| (keys.hosts, keys.clients))?,
+            other if Access::keys(other).is_empty() => return Some(Access::default()),
+            _ => (HostKeys::read_keys(reader, map)?, None),
+        };
+        let clients = clients.unwrap_or_default();
+        if clients.len() > CLIENTS_MAX {
+            let message = format!("can have {CLIENTS_MAX} entries; give the others another listener");
+            reader.problem_at_key(&hosts.places, "clients", &message);
+        }
+        Some(Access {
+            hosts: hosts.allow.map(|keys| Allow {
+                cidr: keys.cidr.into(),
+                client_cert: None,
+            }),
+            clients,
+        })
+    }
+}
+
+section! {
+    /// The hosts that may connect.
+    struct HostKeys = "a listener" {
+        /// The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
+        allow: Optional<NetworkKeys> => "{ cidr: [10.0.0.0/8] }",
+    }
+}
+
+section! {
+    /// The hosts that may connect.
+    struct NetworkKeys = "allow" {
+        /// Their networks, such as 10.0.0.0/8, or single IP addresses. The address in a PROXY header doesn't count.
+        cidr: List<Network> => "[10.0.0.0/8]",
+    }
+}
+
+section! {
+    /// Who may use a listener for HTTP.
+    struct HttpAccessKeys = "a listener" {
+        ..hosts: HostKeys,
+        /// The logins that fencegate takes. It checks the login of each request before it looks at a token, and reads
+        /// the files again when they change. If left out, it checks no login.
+        clients: Optional<List<HttpClientKeys>> => "[{ name: job, basic: { username: job, password_file: /run/secrets/job } }]",
+    }
+}
+
+section! {
+    /// Who may use a listener for Redis.
+    struct RedisAccessKeys = "a listener" {
+        ..hosts: HostKeys,
+        /// The logins that fencegate takes in AUTH and HELLO. It takes no other command before such a login, and reads
+        /// the files again when they change. If left out, it checks no login.
+        clients: Optional<List<RedisClientKeys>> => "[{ name: job, username: job, password_file: /run/secrets/job }]",
+    }
+}
+
+section! {
+    /// The keys that the clients of all protocols have.
+    struct ClientKeys = "a client" {
+        /// The client's name in the log and at the admin address.
+        name: Name => "job",
+        /// With true, the client can't write, and its tokens raise nothing.
+        read_only: Flag = "false",
+    }
+}
+
+section! {
+    /// A client of HTTP.
+    struct HttpClientKeys = "a client" => Arc<Client> {
+        ..client: ClientKeys,
+        /// The client uses HTTP Basic authentication.
+        basic: Optional<PasswordKeys>,
+        /// The client sends a bearer token.
+        bearer: Optional<BearerKeys>,
+        /// The client signs its requests or URLs for S3 (Signature Version 4).
+        s3: Optional<SignerKeys>,
+    }
+}
+
+section! {
+    /// A client of Redis.
+    struct RedisClientKeys = "a client" => Arc<Client> {
+        ..client: ClientKeys,
+        /// The user's name. AUTH without a name means default.
+        username: Text = "default",
+        /// The file with the client's password.
+        password_file: File => "/run/secrets/job",
+    }
+}
+
+section! {
+    /// A client's user and password.
+    struct PasswordKeys = "basic" {
+        /// The user's name.
+        username: Text => "job",
+        /// The file with the client's password.
+        password_file: File => "/run/secrets/job",
+    }
+}
+
+section! {
+    /// A client's bearer token.
+    struct BearerKeys = "bearer" {
+        /// The file with the client's token.
+        token_file: File => "/run/secrets/job",
+    }
+}
+
+section! {
+    /// A client's keys for S3.
+    struct SignerKeys = "s3" {
+        /// The file with the client's access key ID.
+        access_key_file: File => "/run/secrets/job-access-key",
+        /// The file with the client's secret access key.
+        secret_key_file: File => "/run/secrets/job-secret-key",
+    }
+}
+
+impl HttpClientKeys {
+    fn check(self, reader: &mut Reader) -> Option<Arc<Client>> {
+        let (places, files) = match (self.basic, self.bearer, self.s3) {
+            (Some(keys), None, None) => {
+                if keys.username.contains(':') {
+                    reader.problem_at_key(&keys.places, "username", "can't have a colon");
+                }
+                (keys.places, password(keys.username, keys.password_file))
+            }
+            (None, Some(keys), None) => (keys.places, LoginFiles::Bearer(keys.token_file)),
+            (None, None, Some(keys)) => {
+                let files = LoginFiles::S3 {
+                    access_key: keys.access_key_file,
+                    secret_key: keys.secret_key_file,
+                };
+                (keys.places, files)
+            }
+            _ => {
+                let message = format!("{} needs exactly one of basic, bearer and s3", self.places.name());
+                reader.problem(self.places.at, message);
+                return None;
+            }
+        };
+        self.client.load(reader, &places, files)
+    }
+}
+
+impl RedisClientKeys {
+    fn check(self, reader: &mut Reader) -> Option<Arc<Client>> {
+        self.client
+            .load(reader, &self.places, password(self.username, self.password_file))
+    }
+}
+
+impl ClientKeys {
+    fn load(self, reader: &mut Reader, places: &Places, files: LoginFiles) -> Option<Arc<Client>> {
+        super::tls::report(reader, places, Client::load(self.name, self.read_only, files)).map(Arc::new)
+    }
+}
+
+fn password(user: String, file: PathBuf) -> LoginFiles {
+    LoginFiles::Password { user, file }
+}
+
+/// A login is compared with one entry after the other.
+const CLIENTS_MAX: usize = 256;

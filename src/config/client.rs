@@ -1,0 +1,200 @@
+//! The clients of a listener, with the secrets that their files have now. A request never reads a file: the server does that.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+
+use super::secret_text::{line_in, password_in};
+use crate::base::Secret;
+use crate::decide::rules::Allow;
+use crate::net::{Contents, FromFiles, Refreshed, Unfit, Watched};
+use crate::report::LoginKind;
+use crate::wire::login::{Login, Signature, SigningKey};
+
+/// Who may use a listener.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Access {
+    /// `None` for all hosts.
+    pub(crate) hosts: Option<Allow>,
+    /// Empty if the gate checks no login.
+    pub(crate) clients: Vec<Arc<Client>>,
+}
+
+impl Access {
+    #[inline]
+    pub(crate) fn checks_logins(&self) -> bool {
+        !self.clients.is_empty()
+    }
+}
+
+/// A client that may use a listener.
+pub(crate) struct Client {
+    pub(crate) name: String,
+    pub(crate) is_read_only: bool,
+    pub(crate) kind: LoginKind,
+    files: FromFiles<Account>,
+    /// `None` while the files can't be used. The old secret must not stay, because an operator may remove a file
+    /// to revoke it.
+    account: ArcSwapOption<Account>,
+}
+
+/// Where a client's login is.
+pub(super) enum LoginFiles {
+    Password {
+        user: String,
+        file: PathBuf,
+    },
+    Bearer(PathBuf),
+    S3 {
+        access_key: PathBuf,
+        secret_key: PathBuf,
+    },
+}
+
+/// How a login compares with that of a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Comparison {
+    Same,
+    /// Only the user or the access key is the client's.
+    WrongSecret,
+    Other,
+}
+
+struct Account {
+    /// The user or the access key. A bearer token has none.
+    id: String,
+    secret: Secret,
+    /// Both, as [`Login::Basic`] has them.
+    basic: Secret,
+    /// That of the last right signature.
+    signing_key: ArcSwapOption<SigningKey>,
+}
+
+impl Client {
+    pub(super) fn load(name: String, is_read_only: bool, files: LoginFiles) -> Result<Client, Unfit> {
+        let (kind, paths) = match &files {
+            LoginFiles::Password { file, .. } => (LoginKind::Password, vec![("password_file", file)]),
+            LoginFiles::Bearer(file) => (LoginKind::Bearer, vec![("token_file", file)]),
+            LoginFiles::S3 {
+                access_key,
+                secret_key,
+            } => (
+                LoginKind::S3,
+                vec![("access_key_file", access_key), ("secret_key_file", secret_key)],
+            ),
+        };
+        let paths: Vec<_> = paths
+            .into_iter()
+            .map(|(key, path)| (key, Some(path.clone())))
+            .collect();
+        let files = FromFiles::new(paths, move |contents| Ok((files.account(contents)?, None)))?;
+        Ok(Client {
+            name,
+            is_read_only,
+            kind,
+            account: ArcSwapOption::new(Some(files.get())),
+            files: files.only_when_steady(),
+        })
+    }
+
+    /// The time that this takes doesn't show how much of a secret is right.
+    pub(crate) fn compare(&self, login: &Login<'_>) -> Comparison {
+        let Some(account) = &*self.account.load() else {
+            return Comparison::Other;
+        };
+        let is_right = match (self.kind, login) {
+            (LoginKind::Password, Login::Basic(pair)) if account.basic.is(pair) => true,
+            (LoginKind::Password, Login::Basic(pair)) if account.is_user_of(pair) => false,
+            (LoginKind::Password, Login::Password { user, password }) if *user == account.id.as_bytes() => {
+                account.secret.is(password)
+            }
+            (LoginKind::S3, Login::Signature(signature)) if signature.access_key() == account.id => {
+                account.has_made(signature)
+            }
+            (LoginKind::S3, Login::UrlOfVersion2(url)) if url.access_key == account.id => {
+                url.is_made_with(account.secret.reveal())
+            }
+            (LoginKind::Bearer, Login::Bearer(token)) if account.secret.is(token) => true,
+            _ => return Comparison::Other,
+        };
+        match is_right {
+            true => Comparison::Same,
+            false => Comparison::WrongSecret,
+        }
+    }
+}
+
+impl LoginFiles {
+    fn account(&self, contents: &Contents) -> Result<Account, Unfit> {
+        let (id, secret) = match self {
+            LoginFiles::Password { user, .. } => (user.clone(), password_in(contents, "password_file")?),
+            LoginFiles::Bearer(_) => (String::new(), line_in(contents, "token_file")?),
+            LoginFiles::S3 { .. } => (
+                line_in(contents, "access_key_file")?.reveal().to_owned(),
+                password_in(contents, "secret_key_file")?,
+            ),
+        };
+        let basic = BASE64_STANDARD_NO_PAD.encode(format!("{id}:{}", secret.reveal()));
+        Ok(Account {
+            basic: Secret::of_password(&basic).expect("it has at least the colon"),
+            id,
+            secret,
+            signing_key: ArcSwapOption::empty(),
+        })
+    }
+}
+
+impl Account {
+    #[cold]
+    fn is_user_of(&self, basic: &[u8]) -> bool {
+        let pair = BASE64_STANDARD_NO_PAD.decode(basic).unwrap_or_default();
+        pair.split(|byte| *byte == b':').next() == Some(self.id.as_bytes())
+    }
+
+    #[inline(never)]
+    fn has_made(&self, signature: &Signature<'_>) -> bool {
+        if self
+            .signing_key
+            .load()
+            .as_ref()
+            .is_some_and(|key| signature.is_made_with(key))
+        {
+            return true;
+        }
+        let key = signature.key_of(self.secret.reveal());
+        let is_right = signature.is_made_with(&key);
+        if is_right {
+            self.signing_key.store(Some(Arc::new(key)));
+        }
+        is_right
+    }
+}
+
+impl Watched for Client {
+    fn refresh(&self) -> Refreshed {
+        let refreshed = self.files.refresh();
+        match refreshed {
+            Refreshed::Same => {}
+            Refreshed::Taken => self.account.store(Some(self.files.get())),
+            Refreshed::Refused(_) => self.account.store(None),
+        }
+        refreshed
+    }
+
+    fn not_after(&self) -> Option<i64> {
+        None
+    }
+}
+
+/// Shows the paths, and never what is in the files.
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client")
+            .field(&self.name)
+            .field(&self.files)
+            .finish()
+    }
+}

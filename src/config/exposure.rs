@@ -1,0 +1,181 @@
+//! Warns of listeners through which somebody could do more than at the store, with the lines that prevent it.
+
+use serde_json::Value as Json;
+
+use super::listener::{Configured, Listener};
+use super::reader::{Reader, assemble};
+
+/// A listener with the values of its keys.
+struct Examined<'c> {
+    listener: &'c Listener,
+    keys: &'c Json,
+}
+
+pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
+    let shown = assemble(&reader.shown);
+    let all = listeners.iter().zip(entries(&shown["listeners"]));
+    let all: Vec<_> = all
+        .map(|(one, keys)| Examined {
+            listener: &one.listener,
+            keys,
+        })
+        .collect();
+    for (at, one) in all.iter().enumerate() {
+        let warnings = [
+            one.lent_login(),
+            one.lent_certificate(),
+            one.unchecked_tokens(),
+            one.lent_address(),
+            one.any_account(),
+            one.split_server(&all[..=at]),
+        ];
+        for warning in warnings.into_iter().flatten() {
+            let message = format!("listener {:?}: {warning}", one.listener.name);
+            reader.warn(one.listener.places.at, message);
+        }
+    }
+}
+
+impl Examined<'_> {
+    fn lent_login(&self) -> Option<String> {
+        let credentials = self.keys["upstream"].get("credentials")?;
+        let policy = match credentials.get("s3") {
+            Some(_) => ", and give the gate's user no right that the job lacks",
+            None => "",
+        };
+        (!self.identifies_clients()).then(|| {
+            format!(
+                "the gate logs in for its clients and checks no login, so they need no password; add {}{policy}",
+                self.line_for_clients()
+            )
+        })
+    }
+
+    fn lent_certificate(&self) -> Option<String> {
+        self.keys["upstream"]["tls"].get("cert_file")?;
+        (!self.identifies_clients()).then(|| {
+            "the gate shows its certificate for clients that have none; add `tls: { cert_file: FILE, key_file: FILE, \
+             client_ca_file: FILE }`, and to each rule `allow: { client_cert: CN=NAME }`"
+                .into()
+        })
+    }
+
+    fn unchecked_tokens(&self) -> Option<String> {
+        let is_open = matches!(self.listener.protocol, "http" | "redis")
+            && self.keys["upstream"].get("credentials").is_none()
+            && self.is_in_service()
+            && self.takes_any_host();
+        is_open.then(|| {
+            format!(
+                "a client that may not write to the store can still send a high token, and shut out the holder; add {}, or if \
+                 the gate can't check the login, {ALLOW}",
+                self.line_for_clients()
+            )
+        })
+    }
+
+    fn lent_address(&self) -> Option<String> {
+        (self.is_database() && self.is_on_a_network() && self.takes_any_host()).then(|| {
+            format!(
+                "each host can connect, and the server takes it for the gate's host; add {ALLOW}, and let the server ask that \
+                 host for passwords{}", if self.listener.protocol == "postgres" { ", which `require_password: true` under upstream checks" } else { "" }
+            )
+        })
+    }
+
+    fn any_account(&self) -> Option<String> {
+        let rule = self
+            .fencing_rules()
+            .find(|rule| user(rule).is_none() && rule.get("allow").is_none())?;
+        (self.is_database() && self.is_in_service() && !self.identifies_clients()).then(|| {
+            format!(
+                "rule {} takes each account, so one without grants can send a high token, and shut out the holder; add \
+                 `user: NAME` to its match",
+                rule["name"]
+            )
+        })
+    }
+
+    /// A session of MySQL can write to each database of its account. `so_far` are the listeners up to this one.
+    fn split_server(&self, so_far: &[Examined<'_>]) -> Option<String> {
+        let is_beside = |other: &&Examined<'_>| other.listener.upstream.url == self.listener.upstream.url;
+        let is_in_service = self.is_in_service();
+        let mut own = self.rules_by_database().take_while(|_| is_in_service);
+        let (rule, other) = own.find_map(|rule| {
+            let mut others = so_far
+                .iter()
+                .filter(is_beside)
+                .flat_map(Examined::rules_by_database);
+            let shares_account =
+                |other: &Json| user(rule).zip(user(other)).is_none_or(|(one, two)| one == two);
+            let other =
+                others.find(|other| other["resource"] != rule["resource"] && shares_account(other))?;
+            Some((rule, other))
+        })?;
+        Some(format!(
+            "a session for the resource {own} can also write to the database of {other}, where no new holder waits for it; \
+             give rule {name} `resource: {other}` and remove any entry of locks for {own}, or match accounts that each have one database",
+            own = rule["resource"],
+            other = other["resource"],
+            name = rule["name"],
+        ))
+    }
+
+    fn rules_by_database(&self) -> impl Iterator<Item = &Json> {
+        let rules = self
+            .fencing_rules()
+            .take_while(|_| self.listener.protocol == "mysql");
+        let named =
+            rules.filter(|rule| rule["match"]["database"].is_string() && rule["resource"].is_string());
+        named.take(COMPARED_RULES_MAX)
+    }
+
+    fn fencing_rules(&self) -> impl Iterator<Item = &Json> {
+        entries(&self.keys["rules"]).filter(|rule| rule["action"] == "fence" && rule["mode"] == "enforce")
+    }
+
+    fn identifies_clients(&self) -> bool {
+        self.listener.access.checks_logins() || self.keys["tls"].get("client_ca_file").is_some()
+    }
+
+    fn takes_any_host(&self) -> bool {
+        !self.identifies_clients()
+            && self.listener.access.hosts.is_none()
+            && self.fencing_rules().any(|rule| rule.get("allow").is_none())
+    }
+
+    /// A listener on loopback counts as a first try, unless it has the rule that `init` writes for a real job.
+    fn is_in_service(&self) -> bool {
+        self.is_on_a_network() || self.fencing_rules().any(|rule| rule["name"] == "job")
+    }
+
+    fn is_on_a_network(&self) -> bool {
+        !self.listener.bind.ip().to_canonical().is_loopback()
+    }
+
+    fn is_database(&self) -> bool {
+        matches!(self.listener.protocol, "postgres" | "mysql")
+    }
+
+    fn line_for_clients(&self) -> String {
+        let is_s3 = self.keys["errors"] == "s3" || self.keys["upstream"]["credentials"].get("s3").is_some();
+        let login = match self.listener.protocol {
+            "redis" => "username: USER, password_file: FILE",
+            _ if is_s3 => "s3: { access_key_file: FILE, secret_key_file: FILE }",
+            _ => "basic: { username: USER, password_file: FILE }",
+        };
+        format!("`clients: [{{ name: job, {login} }}]` with the job's own login")
+    }
+}
+
+fn entries(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+fn user(rule: &Json) -> Option<&str> {
+    rule["match"]["user"].as_str()
+}
+
+const ALLOW: &str = "`allow: { cidr: [NETWORK] }` with the job's hosts";
+/// Each pair of these rules is compared.
+const COMPARED_RULES_MAX: usize = 64;

@@ -1,0 +1,42 @@
+//! Finds the secret in the bytes of a file.
+
+use crate::base::Secret;
+use crate::base::encoding::text_of;
+use crate::net::{Contents, Unfit};
+
+/// The secret in a file with these bytes, in any encoding of Unicode.
+pub(super) fn of_file(bytes: &[u8]) -> Option<Secret> {
+    Secret::of_file(text_of(bytes)?.as_bytes())
+}
+
+/// The same for a password, which may have spaces and accents.
+pub(super) fn password(bytes: &[u8]) -> Option<Secret> {
+    let text = text_of(bytes)?;
+    let line = text.trim_ascii().trim_start_matches('\u{feff}');
+    Secret::of_password(line).filter(|_| !line.contains(char::is_control))
+}
+
+/// The password in a file that is watched for changes.
+pub(super) fn password_in(files: &Contents, key: &'static str) -> Result<Secret, Unfit> {
+    let secret = password(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
+    secret.ok_or_else(|| {
+        files.unfit(
+            key,
+            format!("the file must hold one line of 1 to {WATCHED_BYTES_MAX} bytes of text"),
+        )
+    })
+}
+
+/// The same for a secret that stands in a header field.
+pub(super) fn line_in(files: &Contents, key: &'static str) -> Result<Secret, Unfit> {
+    let secret = of_file(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
+    secret.ok_or_else(|| {
+        let what = format!(
+            "the file must hold one line of 1 to {WATCHED_BYTES_MAX} visible ASCII characters, without spaces"
+        );
+        files.unfit(key, what)
+    })
+}
+
+/// Session tokens can have several thousand bytes.
+const WATCHED_BYTES_MAX: usize = 16 * 1024;

@@ -1,0 +1,221 @@
+//! Signature Version 4, in the field `Authorization` or in a presigned URL. Only the head is checked.
+
+use std::borrow::Cow;
+use std::hint::black_box;
+use std::ops::Range;
+
+use chrono::{DateTime, NaiveDate};
+use ring::digest::{SHA256, digest};
+use ring::hmac::{self, HMAC_SHA256};
+
+use super::canonical::{self, BODY_HASH};
+use super::{ALGORITHM, Flaw, INCOMPLETE, OTHER_VERSION, Request};
+
+/// A signature, and the text that it must be made of.
+pub(crate) struct Signature<'a> {
+    /// `ACCESS_KEY/DAY/REGION/SERVICE/aws4_request`
+    credential: Cow<'a, str>,
+    /// Where the day begins in it.
+    scope_at: usize,
+    signed_text: &'a [u8],
+    hex: &'a [u8; 64],
+    /// In seconds since 1970.
+    made_at: i64,
+    /// For how many seconds a presigned URL lasts.
+    lifetime: Option<i64>,
+    /// The body's hash, if only the query has it.
+    pub(crate) hash_in_query: Option<&'a str>,
+}
+
+/// A secret key for one day, region and service. Making it costs more than a check.
+pub(crate) struct SigningKey {
+    scope: Box<str>,
+    key: hmac::Key,
+}
+
+/// What both forms have.
+struct Parts<'a> {
+    credential: Cow<'a, str>,
+    names: Cow<'a, str>,
+    hex: &'a str,
+    time: Cow<'a, str>,
+    body_hash: &'a str,
+}
+
+impl<'a> Signature<'a> {
+    /// `list` is what follows the algorithm in the field.
+    pub(super) fn in_field(list: &'a str, request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+        let mut entries = list.splitn(3, ',');
+        let mut next = |start| {
+            let entry = entries.next().unwrap_or_default();
+            entry.trim_ascii().strip_prefix(start).ok_or(INCOMPLETE)
+        };
+        let parts = Parts {
+            credential: next("Credential=")?.into(),
+            names: next("SignedHeaders=")?.into(),
+            hex: next("Signature=")?,
+            time: time_in_fields(request)?,
+            body_hash: match request.only(BODY_HASH)? {
+                Some(hash) => hash,
+                None if request.has_body => return Err(NO_HASH),
+                None => HASH_OF_NOTHING,
+            },
+        };
+        parts.into_signature(request, room)
+    }
+
+    pub(super) fn in_query(request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+        let written = |name| request.parameter(name)?.ok_or(INCOMPLETE);
+        if written("X-Amz-Algorithm")? != ALGORITHM {
+            return Err(OTHER_VERSION);
+        }
+        let lifetime = number(written("X-Amz-Expires")?).filter(|seconds| *seconds <= LIFETIME_SECONDS_MAX);
+        let lifetime = lifetime.ok_or(Flaw::Malformed("X-Amz-Expires must be at most 604800 seconds"))?;
+        let credential = request.decoded("X-Amz-Credential")?;
+        let in_field = request.only(BODY_HASH)?;
+        let in_query = request.parameter(BODY_HASH)?;
+        let parts = Parts {
+            names: request.decoded("X-Amz-SignedHeaders")?,
+            hex: written("X-Amz-Signature")?,
+            time: request.decoded("X-Amz-Date")?,
+            body_hash: match (in_field, in_query) {
+                (Some(one), Some(other)) if one != other => return Err(Flaw::Unsigned),
+                (Some(hash), _) | (None, Some(hash)) => hash,
+                (None, None) if credential.ends_with(FOR_S3) => "UNSIGNED-PAYLOAD",
+                (None, None) => HASH_OF_NOTHING,
+            },
+            credential,
+        };
+        Ok(Signature {
+            lifetime: Some(lifetime.into()),
+            hash_in_query: in_query.filter(|_| in_field.is_none()),
+            ..parts.into_signature(request, room)?
+        })
+    }
+
+    pub(crate) fn access_key(&self) -> &str {
+        &self.credential[..self.scope_at - 1]
+    }
+
+    pub(crate) fn is_presigned(&self) -> bool {
+        self.lifetime.is_some()
+    }
+
+    pub(crate) fn is_for_s3(&self) -> bool {
+        self.credential.ends_with(FOR_S3)
+    }
+
+    /// `now` is in seconds since 1970.
+    pub(crate) fn check_time(&self, now: i64) -> Result<(), Flaw> {
+        let age = now - self.made_at;
+        match self.lifetime {
+            _ if age < -SKEW_SECONDS_MAX => Err(Flaw::Skewed),
+            None if age > SKEW_SECONDS_MAX => Err(Flaw::Skewed),
+            Some(lifetime) if age >= lifetime => Err(Flaw::Expired),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The key with which the owner of this secret would have signed.
+    pub(crate) fn key_of(&self, secret: &str) -> SigningKey {
+        let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
+        let next = |key, part: &str| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
+        SigningKey {
+            scope: self.scope().into(),
+            key: self.scope().split('/').fold(first, next),
+        }
+    }
+
+    /// It takes the same time however many digits are right.
+    pub(crate) fn is_made_with(&self, key: &SigningKey) -> bool {
+        if *key.scope != *self.scope() {
+            return false;
+        }
+        let right = hex(hmac::sign(&key.key, self.signed_text).as_ref());
+        let differences = right.iter().zip(self.hex).map(|(one, other)| one ^ other);
+        black_box(differences.fold(0, |all, bits| all | bits)) == 0
+    }
+
+    fn scope(&self) -> &str {
+        &self.credential[self.scope_at..]
+    }
+}
+
+impl<'a> Parts<'a> {
+    fn into_signature(self, request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Signature<'a>, Flaw> {
+        let made_at = seconds(&self.time).ok_or(NO_TIME)?;
+        // An access key may have slashes too.
+        let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
+        let scope_at = slashes.nth(3).ok_or(WRONG_SCOPE)? + 1;
+        let scope = &self.credential[scope_at..];
+        // Otherwise the key of one day would sign for ever.
+        let rest = scope.strip_prefix(&self.time[..8]).ok_or(WRONG_SCOPE)?;
+        if !rest.starts_with('/') || !rest.ends_with("/aws4_request") {
+            return Err(WRONG_SCOPE);
+        }
+        canonical::write(room, request, &self.names, self.body_hash)?;
+        let hash = digest(&SHA256, room);
+        room.clear();
+        for line in [ALGORITHM, &self.time, scope] {
+            room.extend_from_slice(line.as_bytes());
+            room.push(b'\n');
+        }
+        room.extend_from_slice(&hex(hash.as_ref()));
+        Ok(Signature {
+            credential: self.credential,
+            scope_at,
+            signed_text: room,
+            hex: self.hex.as_bytes().try_into().map_err(|_| INCOMPLETE)?,
+            made_at,
+            lifetime: None,
+            hash_in_query: None,
+        })
+    }
+}
+
+fn time_in_fields(request: Request<'_>) -> Result<Cow<'_, str>, Flaw> {
+    if let Some(time) = request.only("x-amz-date")? {
+        return Ok(time.into());
+    }
+    let date = request.only("date")?.ok_or(NO_TIME)?;
+    Ok(match DateTime::parse_from_rfc2822(date) {
+        Ok(time) => time.to_utc().format("%Y%m%dT%H%M%SZ").to_string().into(),
+        Err(_) => date.into(),
+    })
+}
+
+/// The seconds since 1970 of a time such as `20150830T123600Z`.
+fn seconds(time: &str) -> Option<i64> {
+    let part = |range: Range<usize>| number(time.get(range)?);
+    if time.get(8..9)? != "T" || time.get(15..)? != "Z" {
+        return None;
+    }
+    let day = NaiveDate::from_ymd_opt(part(0..4)?.cast_signed(), part(4..6)?, part(6..8)?)?;
+    let time = day.and_hms_opt(part(9..11)?, part(11..13)?, part(13..15)?)?;
+    Some(time.and_utc().timestamp())
+}
+
+fn number(digits: &str) -> Option<u32> {
+    digits.parse().ok().filter(|_| !digits.starts_with('+'))
+}
+
+fn hex(hash: &[u8]) -> [u8; 64] {
+    let mut hex = [0; 64];
+    for (pair, byte) in hex.chunks_exact_mut(2).zip(hash) {
+        pair.copy_from_slice(&[byte >> 4, byte & 15]);
+    }
+    for digit in &mut hex {
+        *digit += if *digit < 10 { b'0' } else { b'a' - 10 };
+    }
+    hex
+}
+
+/// Both limits are those of S3.
+const SKEW_SECONDS_MAX: i64 = 15 * 60;
+const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3600;
+const FOR_S3: &str = "/s3/aws4_request";
+const HASH_OF_NOTHING: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const NO_TIME: Flaw = Flaw::Malformed("the signature needs x-amz-date, such as 20150830T123600Z");
+const NO_HASH: Flaw = Flaw::Malformed("a signed request with a body needs x-amz-content-sha256");
+const WRONG_SCOPE: Flaw =
+    Flaw::Malformed("the credential must be KEY/DAY/REGION/s3/aws4_request, with the day of x-amz-date");

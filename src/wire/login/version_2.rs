@@ -1,0 +1,98 @@
+//! A presigned URL of Signature Version 2, which boto3 and s3fs make by default. It doesn't cover `Host`, so the caller
+//! must make sure that the bucket is in the path.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use percent_encoding::percent_decode_str;
+use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
+
+use super::canonical::{is_of_amazon, loses_a_field};
+use super::{Flaw, INCOMPLETE, Request};
+
+pub(crate) struct UrlOfVersion2<'a> {
+    pub(crate) access_key: Cow<'a, str>,
+    signed_text: &'a [u8],
+    tag: Vec<u8>,
+    /// In seconds since 1970.
+    ends_at: i64,
+}
+
+impl<'a> UrlOfVersion2<'a> {
+    pub(super) fn read(request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+        let expires = request.decoded("Expires")?;
+        let [md5, kind] = CONTENT_FIELDS.map(|name| request.only(name).map(Option::unwrap_or_default));
+        room.extend_from_slice(format!("{}\n{}\n{}\n{expires}\n", request.method, md5?, kind?).as_bytes());
+        write_fields(room, request)?;
+        write_resource(room, request)?;
+        Ok(UrlOfVersion2 {
+            access_key: request.decoded("AWSAccessKeyId")?,
+            signed_text: room,
+            tag: BASE64_STANDARD
+                .decode(&*request.decoded("Signature")?)
+                .map_err(|_| INCOMPLETE)?,
+            ends_at: expires.parse().map_err(|_| INCOMPLETE)?,
+        })
+    }
+
+    pub(crate) fn check_time(&self, now: i64) -> Result<(), Flaw> {
+        if now <= self.ends_at {
+            Ok(())
+        } else {
+            Err(Flaw::Expired)
+        }
+    }
+
+    pub(crate) fn is_made_with(&self, secret: &str) -> bool {
+        let key = hmac::Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+        hmac::verify(&key, self.signed_text, &self.tag).is_ok()
+    }
+}
+
+fn write_fields(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
+    let mut fields = BTreeMap::<String, Vec<&[u8]>>::new();
+    for field in request.fields.iter().filter(|field| is_of_amazon(field.name)) {
+        fields
+            .entry(field.name.to_ascii_lowercase())
+            .or_default()
+            .push(field.value.trim_ascii());
+    }
+    for (name, values) in &fields {
+        out.extend([name.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
+    }
+    match loses_a_field(request, fields.keys().map(String::as_str).chain(CONTENT_FIELDS)) {
+        true => Err(Flaw::Unsigned),
+        false => Ok(()),
+    }
+}
+
+/// Only some parameters are signed. Any other could choose another operation, and is refused.
+fn write_resource(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
+    out.extend(request.target.bytes().take_while(|byte| *byte != b'?'));
+    let mut parameters = Vec::from_iter(request.parameters());
+    parameters.sort_by_key(|(name, _)| *name);
+    let mut separator = b'?';
+    for (name, value) in parameters {
+        let value = Vec::from_iter(percent_decode_str(&value.replace('+', " ")));
+        let is_in = |names: &str| names.split(' ').any(|known| known == name);
+        // boto3 repeats the signed fields in the query.
+        let repeats_a_field = || {
+            (is_of_amazon(name) || CONTENT_FIELDS.contains(&name)) && request.values(name).eq([&value[..]])
+        };
+        if is_in(SIGNED) {
+            let equals = if value.is_empty() { "" } else { "=" };
+            out.extend([&[separator], name.as_bytes(), equals.as_bytes(), &value].concat());
+            separator = b'&';
+        } else if !is_in("AWSAccessKeyId Expires Signature") && !repeats_a_field() {
+            return Err(Flaw::Malformed(
+                "Signature Version 2 doesn't cover this query; in boto3, set signature_version to s3v4",
+            ));
+        }
+    }
+    Ok(())
+}
+
+const CONTENT_FIELDS: [&str; 2] = ["content-md5", "content-type"];
+const SIGNED: &str = "acl delete partNumber response-cache-control response-content-disposition response-content-encoding \
+    response-content-language response-content-type response-expires tagging uploadId uploads versionId";
