@@ -24,10 +24,11 @@
 //!  7 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
 //!  6 marks/ledger/             where marks are durable: in a file, in etcd or in memory
 //!  5 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
+//!    setup/                    what `init`, `verify` and `bypass` do with each kind of store
 //!  4 hold/                     runs a job under a lock, and adds the lock's number to its writes
 //!  3 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
-//!  2 clients/                  our own connections to Redis, etcd, PostgreSQL and MySQL
+//!  2 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them
 //!    decide/crew/              pure: how several active gates share the fences
@@ -81,6 +82,7 @@ pub mod protocols;
 mod released;
 mod report;
 pub mod server;
+mod setup;
 pub mod wire;
 
 #[doc(hidden)]

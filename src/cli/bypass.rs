@@ -12,12 +12,12 @@ use std::process::ExitCode;
 use tokio::net::{TcpStream, lookup_host};
 
 use super::failed::{Failed, print};
-use super::stores::{GATE_ERROR, in_time};
 use super::text::plain;
 use crate::base::url::Parts;
 use crate::hold::Protocol;
 use crate::locks::{StoreUrl, random_id, variable};
 use crate::net::{ClientFiles, ClientTls, Stream, dial};
+use crate::setup::stores::{GATE_ERROR, in_time};
 
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes: 0 closed, 1 open or can't tell, 2 wrong arguments or the URL of a gate.")]

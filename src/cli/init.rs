@@ -1,12 +1,5 @@
-//! `fencegate init`: looks at each store, writes a configuration for them, and prints the next commands. A file for each
-//! kind of store adds its part to the draft.
+//! `fencegate init`: reads the URLs, writes the files that `setup/` drafts for them, and prints the next commands.
 
-mod draft;
-mod http;
-mod redis;
-mod sql;
-
-use std::collections::VecDeque;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-use self::draft::Draft;
 use super::failed::{Failed, print};
-use super::stores::{in_time, refuse_late_login};
 use super::text::plain;
 use crate::base::url::{Parts, is_secret};
 use crate::hold::{GateUrl, Protocol};
+use crate::setup::draft::{Draft, GateTls};
+use crate::setup::init::add_all;
+use crate::setup::stores::{Store, refuse_late_login};
 
 #[derive(clap::Args)]
 pub(super) struct Arguments {
@@ -33,50 +27,38 @@ pub(super) struct Arguments {
     /// The name of the job's lock. The gate then refuses the tokens of other locks.
     #[arg(long, value_name = "NAME", value_parser = lock_name)]
     name: Option<String>,
-    /// The hosts of the job, as names, addresses or networks. If left out, only this host can reach the gate.
+    /// The hosts of the job, as names, addresses or networks. The gate refuses all others. If left out, only this host.
     #[arg(long, value_name = "HOST[,HOST...]", value_delimiter = ',', value_parser = networks)]
     jobs: Vec<Vec<IpNet>>,
+    /// The certificate for TLS between the job and the gate. It needs this host's address or name.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let output = &arguments.output;
     refuse_existing(output)?;
-    let mut draft = Draft::new(output, arguments.name.clone(), arguments.jobs.concat())
-        .map_err(|error| Failed::now(format!("--jobs can't be reached from this host: {error}")))?;
-    let runtime = super::runtime()?;
-    let mut stores = VecDeque::new();
-    for (number, text) in (1..).zip(&arguments.stores) {
-        draft.has_password |= Parts::split(text.trim()).is_some_and(|parts| {
-            !parts.user_and_password().1.is_empty() || parts.options().any(|(name, _)| is_secret(name))
-        });
-        stores.push_back(read(text.trim()).map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+    let draft = Draft::new(output, arguments.name.clone(), arguments.jobs.concat());
+    let mut draft = draft.map_err(|error| Failed::now(error.to_string()))?;
+    if let (Some(cert), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) {
+        let tls = GateTls::read(cert, key, draft.ip);
+        draft.tls = Some(tls.map_err(|error| Failed::wrong(format!("--tls-cert: {error}")))?);
     }
-    refuse_overlaps(stores.make_contiguous())?;
-    while let Some((url, service)) = stores.pop_front() {
-        let looking = async {
-            draft.check_reach(&url).await?;
-            match url.protocol {
-                Protocol::Redis => redis::add(&mut draft, &url, service).await,
-                Protocol::Postgres | Protocol::Mysql => sql::add(&mut draft, &url).await,
-                Protocol::Http | Protocol::Tcp => {
-                    let is_beside = |(other, _): &(GateUrl, _)| other.address() == url.address();
-                    let (beside, rest): (VecDeque<_>, _) = stores.drain(..).partition(is_beside);
-                    stores = rest;
-                    let urls: Vec<_> = [url.clone()]
-                        .into_iter()
-                        .chain(beside.into_iter().map(|(url, _)| url))
-                        .collect();
-                    http::add(&mut draft, &urls).await
-                }
-            }
-        };
-        let added = runtime.block_on(in_time(looking)).flatten();
-        added.map_err(|error| {
-            Failed::now(plain(&format!(
-                "{}: {error}. Nothing was written",
-                url.shown().unwrap_or_default()
-            )))
-        })?;
+    let mut stores = Vec::new();
+    for (number, text) in (1..).zip(&arguments.stores) {
+        stores.push(read(text.trim()).map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+    }
+    refuse_overlaps(&stores)?;
+    let added = super::runtime()?.block_on(add_all(&mut draft, stores));
+    added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
+    if arguments.stores.iter().any(|url| has_password(url.trim())) {
+        draft.steps.note(
+            "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
+             find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.",
+        );
     }
     let mut written = Vec::new();
     let saved = save(&draft, output, &mut written);
@@ -84,11 +66,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         written.iter().for_each(|path| drop(fs::remove_file(path)));
     }
     saved?;
-    print(&draft.next_steps())
+    print(&Vec::from_iter(draft.next_steps(output).lines().map(plain)).join("\n"))
 }
 
-/// The URL. One of Sentinels becomes that of the first of them, and the name of their service.
-fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
+fn has_password(url: &str) -> bool {
+    Parts::split(url).is_some_and(|parts| {
+        !parts.user_and_password().1.is_empty() || parts.options().any(|(name, _)| is_secret(name))
+    })
+}
+
+fn read(text: &str) -> Result<Store, String> {
     let parts = Parts::split(text)
         .ok_or("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")?;
     refuse_late_login(text)?;
@@ -97,10 +84,10 @@ fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
         let (has_tls, hosts, name) = crate::locks::sentinel_service(bare)
             .ok_or("write it as redis+sentinel://HOST,HOST/MASTER_NAME")?;
         let scheme = if has_tls { "rediss" } else { "redis" };
-        return Ok((
-            GateUrl::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))?,
-            Some(name),
-        ));
+        return Ok(Store {
+            url: GateUrl::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))?,
+            service: Some(name),
+        });
     }
     let url = match super::bypass::protocol(text)?.0 {
         Protocol::Tcp => return Err("tcp:// doesn't say what the store is; use postgres://, mysql://, redis:// or http://, or start from config/tcp.yaml".into()),
@@ -110,17 +97,19 @@ fn read(text: &str) -> Result<(GateUrl, Option<String>), String> {
     };
     match url.address().starts_with(':') {
         true => Err("name the store's host and port, and no socket".into()),
-        false => Ok((url, None)),
+        false => Ok(Store { url, service: None }),
     }
 }
 
-/// The same data would get two fences, and neither would know the other's tokens.
-fn refuse_overlaps(stores: &[(GateUrl, Option<String>)]) -> Result<(), Failed> {
-    let data = |(url, service): &(GateUrl, Option<String>)| match url.protocol {
-        Protocol::Redis => Path::new(&url.address()).join(service.as_deref().unwrap_or_default()),
-        _ => Path::new(&url.address()).join(url.login().place),
-    };
-    for (at, one) in stores.iter().map(data).enumerate() {
+/// The same files would get two fences, and neither would know the other's tokens.
+fn refuse_overlaps(stores: &[Store]) -> Result<(), Failed> {
+    let data = |Store { url, .. }: &Store| Path::new(&url.address()).join(url.login().place);
+    for (at, store) in stores
+        .iter()
+        .enumerate()
+        .filter(|(_, store)| store.url.protocol == Protocol::Http)
+    {
+        let one = data(store);
         let overlaps = |other: PathBuf| one.starts_with(&other) || other.starts_with(&one);
         if let Some(earlier) = stores[..at].iter().map(data).position(overlaps) {
             return Err(Failed::wrong(format!(
@@ -138,7 +127,7 @@ fn save(draft: &Draft, output: &Path, written: &mut Vec<PathBuf>) -> Result<(), 
     let secrets = draft
         .secrets
         .iter()
-        .map(|(path, secret)| (&**path, format!("{secret}\n"), 0o600));
+        .map(|(path, secret)| (Path::new(path), format!("{secret}\n"), 0o600));
     for (path, text, mode) in secrets.chain([(output, draft.configuration(), 0o644)]) {
         refuse_existing(path)?;
         let failed = |error: io::Error| Failed::now(format!("{} can't be written: {error}", path.display()));

@@ -17,7 +17,6 @@ mod reload;
 mod schema;
 mod serve;
 mod store;
-mod stores;
 mod text;
 mod verify;
 

@@ -2,7 +2,7 @@
 //!
 //! It first asks each gate what a write would raise (`place.rs`), and says so. Only then does it take the lock twice,
 //! and writes a scratch object (`scratch.rs`) with both tokens (`checks.rs`, `uploads.rs`, `spellings.rs`). Last, it
-//! tries the store directly (`direct.rs`).
+//! tries the gate without a login (`strangers.rs`), and the store directly (`direct.rs`).
 
 mod checks;
 mod direct;
@@ -10,6 +10,7 @@ mod findings;
 mod place;
 mod scratch;
 mod spellings;
+mod strangers;
 mod uploads;
 
 use std::io::IsTerminal;
@@ -79,6 +80,12 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
             eprintln!("verify sends no token, and raises nothing.");
         }
         for findings in all.iter_mut().filter(|_| stop.is_none()) {
+            if findings.is_ok(Check::Gate) {
+                findings.note(
+                    Check::Stranger,
+                    strangers::check(findings.place, options.strict).await,
+                );
+            }
             checks::without_token(findings, trial.has_tokens, arguments.anonymous).await;
         }
         let is_verified = findings::print(&all, stop.as_ref().map(|(_, why)| &**why), arguments.json)?;

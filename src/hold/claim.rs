@@ -6,20 +6,19 @@ use std::io;
 use std::pin::pin;
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::header::HOST;
-use hyper::{Request, Response};
+use hyper::Response;
 use tokio::time::{sleep, timeout};
 
 use super::gate::{GateUrl, Protocol};
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
-use super::via::claim_over_tcp;
+use super::via::{Question, claim_over_tcp};
 use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
-use crate::net::ask;
+use crate::clients::http::{Head, PASSWORD};
 use crate::wire::destination::Answer;
+use crate::wire::report::LOGIN_FIELD;
 
 /// A URL whose resource is claimed.
 pub(super) struct Claim {
@@ -120,18 +119,29 @@ impl Claim {
     async fn ask_over_http(&self, presented: &Presented, header: &str) -> io::Result<Response<Bytes>> {
         let place = &self.gate.places[0];
         let slash = if self.gate.rest.starts_with('/') { "" } else { "/" };
-        let mut request = Request::head(format!("{slash}{}", self.gate.rest))
-            .header(HOST, &place.host)
-            .header(header, presented.token())
-            .header(HOLDER_FIELD, presented.holder())
-            .header("Fencegate-Claim", "PUT");
-        for (name, value) in [(NAME_FIELD, presented.name()), (LIST_FIELD, presented.list())] {
-            if let Some(value) = value {
-                request = request.header(name, value);
-            }
-        }
-        let request = request.body(Full::default()).map_err(io::Error::other)?;
-        ask(place.connect().await?, request, 0).await
+        let target = &format!("{slash}{}", self.gate.rest);
+        let mut fields = vec![
+            (header, presented.token()),
+            (HOLDER_FIELD, presented.holder()),
+            ("Fencegate-Claim", "PUT"),
+        ];
+        fields.extend(presented.name().map(|name| (NAME_FIELD, name)));
+        fields.extend(presented.list().map(|list| (LIST_FIELD, list)));
+        // The job's secret goes only to a gate that asks for one.
+        let kinds = Question::about(target)
+            .ask(&self.gate)
+            .await
+            .map(|report| report.logins);
+        let head = Head {
+            method: "HEAD",
+            host: &place.host,
+            target,
+            fields: &fields,
+        };
+        self.gate
+            .http_login(&kinds.unwrap_or_default())
+            .ask(place.connect().await?, head, b"")
+            .await
     }
 }
 
@@ -142,6 +152,12 @@ impl Outcome {
             Some(reason) => Outcome::Refused {
                 why: format!("{reason}: {detail}"),
                 is_temporary: answer.status() == 503,
+            },
+            None if field(answer, LOGIN_FIELD).is_some() => Outcome::Refused {
+                why: format!(
+                    "{detail}; put the job's keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or its user into the URL and its password into {PASSWORD}"
+                ),
+                is_temporary: false,
             },
             None if answer.status() != 204 || field(answer, "fencegate-resource").is_none() => {
                 Outcome::Unfenced

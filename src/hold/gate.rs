@@ -6,7 +6,9 @@ mod hosts;
 mod options;
 mod parts;
 mod place;
+mod rewritten;
 mod tls;
+mod upstream;
 
 use std::fmt::Display;
 

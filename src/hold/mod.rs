@@ -9,6 +9,7 @@
 mod catch;
 mod choice;
 mod claim;
+mod flush;
 mod following;
 mod gate;
 mod job;
@@ -138,8 +139,12 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
     if !plan.catches.is_empty() {
         plan.catcher = Some(Catcher::new(&plan.catches).map_err(Stop::failed)?);
     }
+    let checking = async {
+        flush::warn(&plan).await;
+        strict::before_job(&plan).await
+    };
     tokio::select! {
-        checked = strict::before_job(&plan) => checked?,
+        checked = checking => checked?,
         signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
     }
     let code = match &options.identity {

@@ -55,11 +55,7 @@ async fn gap(gate: &GateUrl) -> Result<Option<String>, String> {
         ),
         Protocol::Tcp => (String::new(), true),
     };
-    let question = Question {
-        name: &name,
-        deletes: false,
-        host: None,
-    };
+    let question = Question::about(&name);
     let hosts = gate.for_each_host();
     let mut unavailable = Vec::new();
     for answer in join_all(hosts.iter().map(|host| question.ask(host))).await {

@@ -15,6 +15,10 @@ pub(super) struct TlsOptions {
     /// `Disable`, `Prefer` or `Require`. The check stands apart, because `hold` can make it with `Prefer` too.
     pub(super) mode: Mode,
     pub(super) checks_certificate: bool,
+    /// The first option that demands a check of the certificate. The job's own client may make none without it.
+    pub(super) demands_check: Option<String>,
+    /// The first option about trust that `hold` doesn't use.
+    pub(super) unused: Option<String>,
     pub(super) ca: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(super) pair: Option<(PathBuf, PathBuf)>,
@@ -29,6 +33,8 @@ impl TlsOptions {
         TlsOptions {
             mode,
             checks_certificate: true,
+            demands_check: None,
+            unused: None,
             ca: None,
             pair: None,
             switch_off: None,
@@ -100,8 +106,15 @@ impl TlsOptions {
             self.checks_certificate = false;
             self.query.push("ssl_cert_reqs=none".to_owned());
         }
+        let demand = given
+            .0
+            .iter()
+            .find(|one| demands_check(one))
+            .filter(|_| !given.0.iter().any(waives_check));
+        self.demands_check = demand.map(|one| one.written_name.clone());
         for unused in given.0.iter().filter(|setting| setting.is_named(UNUSED)) {
             let name = &unused.written_name;
+            self.unused.get_or_insert(name.clone());
             say!("warning: hold makes the TLS connection to the gate, and doesn't use the option {name}");
         }
         self
@@ -123,6 +136,20 @@ pub(super) fn checks_as_node(setting: &Setting) -> Option<bool> {
     let mut members: BTreeMap<String, bool> = serde_json::from_str(&setting.value).ok()?;
     let checks = members.remove("rejectUnauthorized").unwrap_or(true);
     (setting.name == "ssl" && members.is_empty()).then_some(checks)
+}
+
+fn demands_check(setting: &Setting) -> bool {
+    let value = setting.value.to_ascii_lowercase();
+    match &*setting.name {
+        "sslmode" => value.starts_with("verify"),
+        "ssl" | "tls" => {
+            value.starts_with("verify") || flag(&value) == Some(true) || checks_as_node(setting) == Some(true)
+        }
+        "sslrootcert" => value == "system",
+        "sslaccept" => value == "strict",
+        "sslfactory" => true,
+        name => (name.contains("verify") || name == "sslcheckhostname") && setting.is_on(),
+    }
 }
 
 /// Whether the option says that the certificate is not to be checked.

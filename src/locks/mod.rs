@@ -43,10 +43,12 @@ pub use self::observer::{Changes, LockState, Observer};
 pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
 pub(crate) use self::redis::sentinel_service;
+pub(crate) use self::redis::{RedisDatabase, redis_database};
 pub use self::store_url::StoreUrl;
 use self::url::{Form, Url};
 use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
+pub(crate) use crate::clients::variable;
 
 /// One lock at some service.
 ///
@@ -455,11 +457,6 @@ impl fmt::Debug for ServiceUrl {
 
 /// An observer has no lease, but its sessions end after so long a silence.
 const OBSERVER_TTL: Duration = Duration::from_secs(15);
-
-/// The value of a variable that is set to some text.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
 
 /// 32 hex digits that no other holder has.
 pub(crate) fn random_id() -> String {

@@ -38,7 +38,7 @@ pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
-pub(crate) use self::tls::{Check, Checked, Like, as_libpq, system_authorities};
+pub(crate) use self::tls::{Check, Checked, Like, as_libpq, names, system_authorities};
 pub use self::tls::{
     ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
 };

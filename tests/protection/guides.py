@@ -12,12 +12,10 @@ import sys
 import textwrap
 
 from guide import ROOT, Guide, named
-from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from hosts import GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
+from servers import ACCESS, PSQL, start_minio, start_postgres
 from setting import DATA, PATIENCE
-
-PSQL = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d"
-ACCESS = DATA / "store/pg/pg_hba.conf"
 
 
 def readme():
@@ -56,15 +54,16 @@ def cron_job():
         guide.save(host, "job", "job.env", "nightly", change=lambda text: text.replace("=SECRET", f"={PASSWORD}"))
     guide.run(GATE, "fencegate init", lambda command: command + " >> printed")
     steps = Steps(sh(GATE, "cat printed"))
+    until(GATE, "fencegate health --ready")
     for printed, part in [(steps.preparation, "CREATE"), (steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
-        assert printed in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
+        assert " ".join(printed.split()) in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
     sh(STORE, f"{PSQL} app", guide.text("CREATE"))
     guide.run(JOB1, "chmod")
     places = json.loads(sh(JOB1, f". ./job.env; ! {steps.verify} --json"))["places"]
     assert [[one["check"] for one in place["checks"] if one["result"] == "fails"] for place in places] == [["direct-write"]] * 2
     ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
     sh(STORE, f"{PSQL} app", steps.lines("SELECT"))
-    sh(GATE, steps.lines("echo", "KEY=", "mc "))
+    sh(GATE, steps.lines("").split(steps.lines("SELECT"))[1])
     guide.run(JOB2, "chmod")
     guide.run(JOB2, "fencegate verify")
     assert sh(JOB1, f". ./job.env; {steps.verify}").endswith("and so is a direct one with this login\n")
@@ -85,7 +84,7 @@ def cron_job():
     init = "fencegate init -o shop.yaml --name shop --jobs job1,job2 http://store:9000/photos http://store:9000/logs/shop"
     upload = guide.text("# job\n").splitlines()[-1]
     steps = Steps.begin(init, upload.replace("reports", "photos") + "\n" + upload.replace("reports", "logs/shop"))
-    sh(GATE, steps.lines("echo", "KEY=", "mc "))
+    sh(GATE, steps.lines(""))
     steps.assert_closed()
 
 
@@ -239,19 +238,6 @@ def start_etcd(host=GATE):
     etcd = start(host, "etcd")
     until(host, "etcdctl get nothing")
     return etcd
-
-
-def start_postgres(database):
-    sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -E UTF8 -A trust -U admin pg")
-    ACCESS.write_text("local all all trust\nhost all all all md5\n")
-    sh(STORE, "openssl req -x509 -nodes -subj /CN=self-signed -keyout pg/server.key -out pg/server.crt")
-    start(STORE, f"{AS_SERVER} postgres -D pg --ssl=on -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
-    until(STORE, f"createdb -h {DATA} -U admin {database}")
-
-
-def start_minio(*buckets):
-    start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server minio")
-    until(GATE, "mc alias set store http://store:9000 admin administrator && mc mb -p" + "".join(f" store/{name}" for name in buckets))
 
 
 if __name__ == "__main__":

@@ -3,8 +3,10 @@
 import json
 import os
 import re
+import shlex
 
 from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from servers import MARIADB, start_mariadb
 from setting import DATA, PATIENCE
 
 PASSWORD = "s3cret-of-the-job"
@@ -12,12 +14,8 @@ PASSWORD = "s3cret-of-the-job"
 
 def mariadb_and_webdav():
     here = DATA / "store"
-    options = f"--no-defaults --datadir={here}/db --tmpdir={here} --innodb-log-file-size=4M"
-    administer = f"mariadb --no-defaults -S {here}/socket -u root"
-    sh(STORE, f"{AS_SERVER} mariadb-install-db {options} --skip-test-db --auth-root-authentication-method=normal")
-    start(STORE, f"{AS_SERVER} mariadbd {options} --socket={here}/socket --skip-name-resolve")
-    until(STORE, f"{administer} -e 'CREATE DATABASE app'")
-    sh(STORE, administer, f"GRANT ALL ON app.* TO job IDENTIFIED BY '{PASSWORD}'")
+    start_mariadb()
+    sh(STORE, MARIADB, f"CREATE DATABASE app; GRANT ALL ON app.* TO job IDENTIFIED BY '{PASSWORD}'")
     sh(STORE, "mkdir -p www/apache www/nginx www/rclone && touch of-apache of-nginx")
     modules = ["mpm_event", "authz_core", "authz_host", "dav", "dav_fs"]
     (here / "httpd.conf").write_text(
@@ -28,7 +26,7 @@ def mariadb_and_webdav():
     temporary = "".join(f"{kind}_temp_path temp;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
     (here / "nginx.conf").write_text(
         f"daemon off; pid nginx.pid; events {{}} http {{ access_log off; {temporary} server {{ listen 9002; root www;"
-        "location / { dav_methods PUT DELETE MOVE; include of-nginx; } } }"
+        "include of-nginx; location / { dav_methods PUT DELETE MOVE; if ($arg_stranger) { return 401; } } } }"
     )
     web = [f"{AS_SERVER} apache2 -X -d {here} -f httpd.conf", f"{AS_SERVER} nginx -e stderr -p {here} -c nginx.conf"]
     servers = [start(STORE, command) for command in web]
@@ -47,19 +45,20 @@ def mariadb_and_webdav():
     assert "as they reach it" in sh(STORE, "! fencegate init --jobs job1 mysql://job@localhost/app 2>&1")
     steps = Steps.begin(f"fencegate init --name nightly --jobs job1,job2 mysql://job@store/app {urls}", job)
     assert "Found MariaDB" in steps.text and "Found WebDAV" in steps.text, steps.text
-    sh(STORE, f"MYSQL_PWD= {administer}", steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
+    sh(STORE, MARIADB, steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
     steps.assert_open()
-    sh(STORE, f"MYSQL_PWD= {administer}", "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
-    sh(STORE, f"MYSQL_PWD= {administer}", steps.lines("RENAME", "GRANT") + "SELECT * FROM app.seen")
+    sh(STORE, MARIADB, "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
+    sh(STORE, MARIADB, steps.lines("RENAME", "GRANT") + "SELECT * FROM app.seen")
     sh(STORE, steps.lines("nft"))
     (here / "of-apache").write_text(steps.lines("<", "AuthMerging", "Require"))
-    (here / "of-nginx").write_text(steps.lines("limit_except"))
+    (here / "of-nginx").write_text(steps.lines("set ", "if "))
     for server, command in zip(servers, web, strict=True):
         server.terminate()
         server.wait(PATIENCE)
         start(STORE, command)
     until(GATE, f"curl --fail-early {urls}")
     steps.assert_closed()
+    assert "401" in sh(GATE, "curl -X DELETE http://store:9002/nginx/today?stranger=1")
     assert sh(STORE, "cat www/*/*") == "job2" * 3
 
 
@@ -83,7 +82,7 @@ def redis():
     sh(STORE, f"redis-cli --cluster create {STORE.address}:701{{1,2,3}} --cluster-yes")
     until(STORE, "for PORT in 701{1,2,3}; do redis-cli -p $PORT CLUSTER INFO | grep state:ok; done")
     until(STORE, "redis-cli -p 26379 SENTINEL REPLICAS main | grep 7002")
-    job = """for URL in $REDIS_URL $REDIS_URL_2 $REDIS_URL_3; do for KEY in a b c; do
+    job = """for URL in "$REDIS_URL --user job" $REDIS_URL_2 $REDIS_URL_3; do for KEY in a b c; do
         test $(redis-cli -c -p ${URL##*:} SET $KEY $WHO) = OK; done; done"""
 
     for at, url in enumerate(["redis://store:26379", "redis+sentinel://store:26379/main"]):
@@ -95,7 +94,7 @@ def redis():
     assert attempt(GATE, f"REDISCLI_AUTH=typo\n{lock_down}").returncode != 0
     steps.assert_open()
     without_password = f"unset REDISCLI_AUTH; LOCK_URL=redis://:{PASSWORD}@store:7000; {steps.verify}"
-    assert sh(JOB1, without_password).endswith("past the gate is unknown\n")
+    assert "Redis refuses the login" in sh(JOB1, f"! ({without_password})")
     sh(GATE, lock_down)
     steps.assert_closed()
     assert sh(JOB1, "redis-cli -h store GET a") == "job2\n"
@@ -114,14 +113,20 @@ class Steps:
         assert "warning" not in sh(GATE, f"fencegate check -c {file} 2>&1")
 
     @classmethod
-    def begin(cls, init, job):
+    def begin(cls, init, job, log=""):
         """Runs `init` and its gate, and gives the job to its hosts."""
         steps = cls(sh(GATE, init))
-        start(GATE, steps.serve)
+        steps.gate = start(GATE, f"sh -c 'exec {steps.serve} {log}'")
         until(GATE, f"fencegate health -c {steps.serve.split()[-1]} --ready --upstreams")
         for host in [JOB1, JOB2]:
             sh(host, "cat > job && chmod +x job", f"#!/bin/sh -e\n{job}\n")
         return steps
+
+    def as_holder(self, token, script, catch=None, via=0):
+        """A command that runs the script with this token, and with one of the printed gates in $URL or behind an address."""
+        url = re.findall(r"--via \w+=(\S+)", self.hold)[via]
+        way = f"--catch {catch}={url}" if catch else f"--via URL={url}"
+        return f"fencegate hold --lock 'exec:echo {token}' --lock-name nightly {way} -- sh -ec {shlex.quote(script)}"
 
     def lines(self, *starts):
         return "".join(f"{line}\n" for line in self.lock_down if line.startswith(starts))
@@ -132,6 +137,8 @@ class Steps:
         assert len(places) == self.verify.count("--store"), places
         for place in places:
             assert [one["check"] for one in place["checks"] if one["result"] == "fails"] == ["direct-write"], place
+            # The gate has no login to check where the URL has no user.
+            assert place["checks"][-1]["result"] == "ok" or place["place"].startswith("http://"), place
 
     def assert_closed(self):
         for host in [JOB1, JOB2]:

@@ -115,7 +115,7 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
                 .err,
             ""
         );
-        assert!(file().contains("sslmode=require"), "{}", file());
+        assert!(file().to_lowercase().contains("mode=verify"), "{}", file());
         let words = format!(
             "init -o {0}.yaml {0}://me@{1}/app",
             store.scheme(),
@@ -125,6 +125,19 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
         let written = job.locks.folder.path().join(format!("{}.yaml", store.scheme()));
         assert!(fs::read_to_string(written).unwrap().contains("ca_file"));
         if store.scheme() == "mysql" {
+            let output = init(&format!(
+                "?ssl-mode=VERIFY_IDENTITY&ssl-ca={}",
+                pki.show("ca.pem")
+            ));
+            // Twice for the lock, and once for --store.
+            assert_eq!(
+                output
+                    .is_fine()
+                    .out
+                    .matches("?ssl-mode=VERIFY_IDENTITY&ssl-ca=")
+                    .count(),
+                3
+            );
             store.sql("ALTER USER me REQUIRE SSL");
             assert!(init("").failed().err.contains("sslrootcert=FILE"));
         }

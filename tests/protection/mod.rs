@@ -1,5 +1,6 @@
 //! Seeing that a job is protected: the warnings of `hold`, `--strict`, `verify` and `init`, with real stores.
 
+mod access;
 mod guides;
 mod init;
 mod strict;

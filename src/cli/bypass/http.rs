@@ -8,7 +8,7 @@ use hyper::Response;
 
 use super::{Probe, Verdict, in_time};
 use crate::base::percent::encoded;
-use crate::cli::stores::http::{Head, Login, PASSWORD, field, s3_code, target};
+use crate::clients::http::{Head, Login, PASSWORD, field, s3_code, target};
 
 /// The file that the attempt writes.
 struct File<'p> {
@@ -65,7 +65,7 @@ impl<'p> File<'p> {
         let (status, code, url) = (answer.status(), s3_code(answer), &self.probe.url);
         let how = match self.login {
             Login::Anonymous => "without credentials",
-            Login::Field(_) | Login::S3(_) => "with the job's credentials",
+            Login::Password { .. } | Login::S3(_) => "with the job's credentials",
         };
         let detail = code.map(|code| format!(" ({code})")).unwrap_or_default();
         let text = format!("the store answers a PUT {how} with {status}{detail}");
@@ -94,9 +94,10 @@ impl<'p> File<'p> {
 
     /// Whether the refusal offers another kind of login than the one that was tried, such as Digest.
     fn offers_other_login(&self, refusal: &Response<Bytes>) -> bool {
-        let Login::Field(sent) = &self.login else {
+        let Login::Password { user, .. } = &self.login else {
             return false;
         };
+        let sent = if user.is_some() { "Basic" } else { "Bearer" };
         let scheme = |text: &[u8]| {
             text.split(|byte| *byte == b' ')
                 .next()

@@ -6,8 +6,8 @@ use mysql_async::{DriverError, Error, Opts};
 use regex::Regex;
 
 use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
-use crate::cli::stores::sql::{COMMAND_DENIED, LOGIN_DENIED};
 use crate::clients::mysql::log_in;
+use crate::setup::stores::sql::{COMMAND_DENIED, LOGIN_DENIED};
 
 /// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
 pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {

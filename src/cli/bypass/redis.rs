@@ -4,8 +4,7 @@
 use std::io;
 
 use super::{Probe, Verdict, in_time};
-use crate::cli::stores::redis::PASSWORD;
-use crate::clients::redis::{Connection, NoReply};
+use crate::clients::redis::{Connection, NoReply, PASSWORD};
 use crate::wire::resp::Value;
 
 pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {

@@ -6,10 +6,10 @@ use super::findings::{Check, Findings, Outcome};
 use super::place::{Gate, Place};
 use super::scratch::{Scratch, is_refusal};
 use super::{direct, spellings, uploads};
-use crate::cli::stores::in_time;
-use crate::cli::stores::sql::Sql;
 use crate::hold::{OwnPort, Protocol, Token};
 use crate::report::{Proof, Report};
+use crate::setup::stores::in_time;
+use crate::setup::stores::sql::Sql;
 use crate::wire::report::PROOF;
 
 /// Whether each address is a gate, and fences the place for these locks.
@@ -126,6 +126,7 @@ pub(super) async fn without_token(findings: &mut Findings<'_>, has_tokens: bool,
         Check::CutUpload,
         Check::Spellings,
         Check::Proof,
+        Check::Stranger,
     ] {
         findings.note(check, Outcome::NotChecked(why.into()));
     }

@@ -5,7 +5,7 @@ use super::place::Place;
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
 use crate::cli::bypass::{self, Verdict};
-use crate::cli::stores::http::target;
+use crate::clients::http::target;
 use crate::hold::GateUrl;
 
 pub(super) async fn check(place: &Place, anonymous: bool) -> Outcome {

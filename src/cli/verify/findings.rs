@@ -17,6 +17,7 @@ pub(super) enum Check {
     CutUpload,
     Spellings,
     Proof,
+    Stranger,
 }
 
 /// What was seen, the reason, or the cure. Of two outcomes, the greater one counts.
@@ -24,6 +25,8 @@ pub(super) enum Check {
 pub(super) enum Outcome {
     Ok(String),
     NotChecked(String),
+    /// It leaves the exit code as it is.
+    Warning(String),
     Fails(String),
 }
 
@@ -58,9 +61,10 @@ impl<'p> Findings<'p> {
     }
 
     /// The name, the result and the detail of each check.
-    fn rows(&self) -> [[&str; 3]; 7] {
+    fn rows(&self) -> [[&str; 3]; 8] {
         NAMES.map(|(check, name)| match self.outcomes.get(&check) {
             Some(Outcome::Ok(seen)) => [name, "ok", seen],
+            Some(Outcome::Warning(cure)) => [name, "warning", cure],
             Some(Outcome::Fails(cure)) => [name, "fails", cure],
             Some(Outcome::NotChecked(why)) => [name, "not checked", why],
             None => [name, "not checked", "verify has stopped before"],
@@ -133,7 +137,7 @@ pub(super) fn print(all: &[Findings<'_>], stop: Option<&str>, as_json: bool) -> 
 
 pub(super) const OTHER_ADDRESS: &str =
     "Make sure that this is the gate's store: upstream.url has another address";
-const NAMES: [(Check, &str); 7] = [
+const NAMES: [(Check, &str); 8] = [
     (Check::Gate, "gate"),
     (Check::LateWrite, "late-write"),
     (Check::OtherGates, "other-gates"),
@@ -141,4 +145,5 @@ const NAMES: [(Check, &str); 7] = [
     (Check::CutUpload, "cut-upload"),
     (Check::Spellings, "spellings"),
     (Check::Proof, "proof"),
+    (Check::Stranger, "stranger"),
 ];

@@ -1,13 +1,10 @@
 //! Finds the places that the arguments name, each with its gates and its store, and asks the gates about them.
 
-use std::net::SocketAddr;
-
-use tokio::net::lookup_host;
-
-use crate::cli::stores::{aws, http, refuse_late_login, sql};
+use crate::clients::{aws, http};
 use crate::hold::{GateUrl, NoReport, Protocol, Question, Trial};
 use crate::locks::random_id;
-use crate::report::{Report, Resource, server_id};
+use crate::report::{Report, Resource};
+use crate::setup::stores::{refuse_late_login, sql};
 
 /// A folder, a bucket, a database or a resource of plain TCP.
 #[derive(Clone)]
@@ -69,6 +66,7 @@ pub(super) async fn find(trial: &Trial<'_>, stores: &[String], prefix: &str) -> 
     if named.is_empty() {
         return Err("the arguments name no gate; give the job's --via or --catch".into());
     }
+    let paths = Vec::from_iter(named.iter().map(|(.., path)| path.clone()));
     let has_redis = named.iter().any(|(url, ..)| url.protocol == Protocol::Redis);
     let (id, mut places) = (random_id(), Vec::<Place>::new());
     for (url, host, path) in named {
@@ -80,7 +78,7 @@ pub(super) async fn find(trial: &Trial<'_>, stores: &[String], prefix: &str) -> 
             };
         let name = format!("{}fencegate_verify_{id}", if has_prefix { prefix } else { "" });
         let asked = Place::ask(url, &host, &path, &name).await;
-        for store in asked.stores_among(&stores, &places).await {
+        for store in asked.stores_among(&stores, &places, &paths).await {
             let mut place = match store.map(|store| store.url.login().place) {
                 Some(of_store) if path.is_empty() && !of_store.is_empty() => {
                     Place::ask(url, &host, &of_store, &name).await
@@ -121,13 +119,12 @@ impl Place {
             gates: Vec::new(),
             store: None,
         };
-        let (url, subject) = match url.protocol {
-            Protocol::Http => (url.clone(), place.target()),
-            Protocol::Redis | Protocol::Tcp => (url.clone(), place.name.clone()),
-            Protocol::Postgres | Protocol::Mysql => match sql::account(url, path) {
-                Ok((user, password)) => (url.with_login(&user, password.as_deref()), place.path.clone()),
-                Err(_told_later) => (url.clone(), place.path.clone()),
-            },
+        let subject = place.subject(url.protocol);
+        let url = match url.protocol {
+            Protocol::Postgres | Protocol::Mysql if let Ok((user, password)) = sql::account(url, path) => {
+                url.with_login(&user, password.as_deref())
+            }
+            _ => url.clone(),
         };
         for url in url.for_each_host() {
             let mut gate = Gate {
@@ -149,8 +146,13 @@ impl Place {
         place
     }
 
-    /// The stores that the gate leads to. If it names none of them, their order decides.
-    async fn stores_among<'s>(&self, stores: &'s [Store], earlier: &[Place]) -> Vec<Option<&'s Store>> {
+    /// The stores that the gate leads to. If it names none of them, their order decides. `paths` are those of all gates.
+    async fn stores_among<'s>(
+        &self,
+        stores: &'s [Store],
+        earlier: &[Place],
+        paths: &[String],
+    ) -> Vec<Option<&'s Store>> {
         let mut own = Vec::new();
         for store in stores {
             for server in &store.servers {
@@ -159,6 +161,14 @@ impl Place {
                     break;
                 }
             }
+        }
+        // One server can have several places, each with its own --store.
+        let has_path =
+            |store: &Option<&Store>| store.is_some_and(|store| store.url.login().place == self.path);
+        if !self.path.is_empty() && own.iter().any(has_path) {
+            own.retain(|store| {
+                has_path(store) || store.is_some_and(|store| !paths.contains(&store.url.login().place))
+            });
         }
         if own.is_empty() {
             let alike = stores
@@ -172,34 +182,9 @@ impl Place {
 
     /// Whether a gate has this server as its upstream.
     pub async fn leads_to(&self, server: &GateUrl) -> bool {
-        let addresses = resolved(server).await;
-        let is_here = addresses.iter().any(|address| address.ip().is_loopback());
         for gate in &self.gates {
-            let of_gate = resolved(&gate.url).await;
-            // A loopback address means another machine to a gate that runs elsewhere.
-            if is_here
-                && !of_gate
-                    .iter()
-                    .any(|address| std::net::UdpSocket::bind((address.ip(), 0)).is_ok())
-            {
-                continue;
-            }
-            let mut names: Vec<String> = addresses
-                .iter()
-                .map(SocketAddr::to_string)
-                .chain([server.address()])
-                .collect();
-            if let Some(beside) = addresses
-                .iter()
-                .find(|one| of_gate.iter().any(|other| other.ip() == one.ip()))
-            {
-                names.extend(
-                    ["localhost", "127.0.0.1", "[::1]"].map(|host| format!("{host}:{}", beside.port())),
-                );
-            }
-            if gate
-                .report()
-                .is_some_and(|report| names.iter().any(|name| report.servers.contains(&server_id(name))))
+            if let Some(report) = gate.report()
+                && gate.url.leads_to(report, &server.address()).await
             {
                 return true;
             }
@@ -230,6 +215,15 @@ impl Place {
 
     pub fn protocol(&self) -> Protocol {
         self.gates[0].url.protocol
+    }
+
+    /// What a question names: the scratch file, the scratch key, or the database.
+    pub fn subject(&self, protocol: Protocol) -> String {
+        match protocol {
+            Protocol::Http => self.target(),
+            Protocol::Redis | Protocol::Tcp => self.name.clone(),
+            Protocol::Postgres | Protocol::Mysql => self.path.clone(),
+        }
     }
 
     /// The encoded path of the scratch file.
@@ -269,7 +263,7 @@ impl Gate {
 
     pub async fn ask(&self, name: &str, deletes: bool) -> Result<Report, NoReport> {
         let host = self.host.as_deref();
-        Question { name, deletes, host }.ask(&self.url).await
+        Question { name, deletes, host }.ask_as_job(&self.url).await
     }
 
     async fn ask_both(&self, name: &str) -> Result<[Report; 2], NoReport> {
@@ -295,8 +289,4 @@ impl Store {
             text: text.to_owned(),
         })
     }
-}
-
-async fn resolved(url: &GateUrl) -> Vec<SocketAddr> {
-    lookup_host(url.address()).await.into_iter().flatten().collect()
 }

@@ -9,12 +9,12 @@ use tokio::time::timeout;
 
 use super::place::{Gate, Place};
 use crate::base::percent::encoded;
-use crate::cli::stores::http::{Head, Login, field, is_of_s3, s3_code};
-use crate::cli::stores::redis::Redis;
-use crate::cli::stores::sql::Sql;
-use crate::cli::stores::{GATE_ERROR, in_time};
+use crate::clients::http::{Head, Login, field, is_of_s3, s3_code};
 use crate::hold::{OwnPort, Protocol, Token};
 use crate::net::{Stream, dial};
+use crate::setup::stores::redis::Redis;
+use crate::setup::stores::sql::Sql;
+use crate::setup::stores::{GATE_ERROR, in_time};
 use crate::wire::destination::Answer;
 use crate::wire::resp::Value;
 
@@ -30,11 +30,14 @@ pub(super) struct Scratch<'p> {
 
 impl<'p> Scratch<'p> {
     pub fn new(place: &'p Place) -> Scratch<'p> {
+        let gate = &place.gates[0];
         Scratch {
             place,
             may_exist: false,
             is_s3: false,
-            login: Login::Anonymous,
+            login: gate
+                .url
+                .http_login(gate.report().map_or(&[], |report| &report.logins)),
             versions: Vec::new(),
         }
     }

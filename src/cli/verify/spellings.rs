@@ -5,7 +5,7 @@ use std::io;
 
 use super::findings::Outcome;
 use super::scratch::{Scratch, is_refusal};
-use crate::cli::stores::http::target;
+use crate::clients::http::target;
 use crate::hold::{Protocol, Token};
 
 pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Result<Outcome> {

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use super::findings::Outcome;
 use super::scratch::{Scratch, host};
 use crate::base::Buf;
-use crate::cli::stores::http::{Head, Login};
-use crate::cli::stores::in_time;
+use crate::clients::http::{Head, Login};
 use crate::hold::{Protocol, Token};
+use crate::setup::stores::in_time;
 use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

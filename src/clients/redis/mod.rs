@@ -94,3 +94,6 @@ impl Decoder {
         Ok(None)
     }
 }
+
+/// The variable from which `redis-cli` takes its password.
+pub(crate) const PASSWORD: &str = "REDISCLI_AUTH";

@@ -1,15 +1,17 @@
-//! The parts of a URL, for the commands that log in with it, or that print one like it.
+//! The parts of a URL, for the commands that log in with it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::path::PathBuf;
 
-use super::{GateUrl, Protocol, place};
+use super::{GateUrl, Protocol};
 use crate::base::percent::{decoded, encoded};
-use crate::base::url::{Host, Parts, is_secret};
+use crate::base::url::{Host, Parts};
 use crate::clients::tls::Mode;
-use crate::hold::tls_options::{TlsOptions, setting};
+use crate::clients::{aws, http};
+use crate::hold::tls_options::setting;
 use crate::locks::variable;
 use crate::net::Stream;
+use crate::report::LoginKind;
 
 /// The parts are decoded. It has no `Debug`, because that would show the password.
 pub(crate) struct Login {
@@ -68,57 +70,55 @@ impl GateUrl {
         }
     }
 
-    /// A URL for the same hosts and the same TLS. The user and the path may be empty.
-    pub(crate) fn with_parts(&self, user: &str, path: &str) -> String {
-        let login = if user.is_empty() {
-            String::new()
-        } else {
-            encoded(user) + "@"
-        };
-        let mut url = place::origin(&self.places, &login);
-        let path = path.split('/').filter(|segment| !segment.is_empty());
-        let path: String = path.map(|segment| format!("/{}", encoded(segment))).collect();
-        url.insert_str(url.find('?').unwrap_or(url.len()), &path);
-        url
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.places[0].tls_options.pair.is_some()
     }
 
-    /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
-    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<GateUrl, String>; 2]> {
-        let origin = self.with_parts("", "");
-        let (hosts, query) = origin.split_once('?').unwrap_or((&origin, ""));
-        let with = |mode| {
-            let options = query
-                .split('&')
-                .filter(|option| !setting(option).is_named("sslmode sslcertreqs"));
-            let options: Vec<&str> = options
-                .filter(|option| !option.is_empty())
-                .chain([mode])
-                .collect();
-            GateUrl::read(&format!("{hosts}?{}", options.join("&")))
-        };
-        (self.places[0].tls_mode == Mode::Prefer).then(|| ["sslmode=require", "sslmode=disable"].map(with))
+    /// The file with the authorities for the server's certificate, if that is checked.
+    pub(crate) fn authority(&self) -> Option<PathBuf> {
+        let own = self.places[0].tls_options.ca.clone();
+        own.or(variable("SSL_CERT_FILE").map(Into::into))
+            .filter(|_| self.checks_certificate())
     }
 
-    /// The application's URL for a listener without TLS. It has no password.
-    pub(crate) fn for_listener(&self, address: SocketAddr, user: &str) -> String {
-        let (path, query) = self.rest.split_once('?').unwrap_or((&self.rest, ""));
-        let is_kept = |option: &&str| {
-            let name = option.split('=').next().unwrap_or_default();
-            self.protocol != Protocol::Http
-                && !name.is_empty()
-                && !is_secret(name)
-                && !TlsOptions::is_for_tls(&setting(option))
-        };
-        let query = query.split('&').filter(is_kept).collect::<Vec<_>>().join("&");
-        // JDBC takes no login before the host.
-        let login = if user.is_empty() || self.scheme.starts_with("jdbc:") {
-            String::new()
-        } else {
-            encoded(user) + "@"
-        };
-        format!("{}://{login}{address}{path}?{query}", self.scheme)
-            .trim_end_matches('?')
-            .to_owned()
+    /// An option that asks for a check which our connections don't make.
+    pub(crate) fn unheeded_check(&self) -> Option<&str> {
+        let options = &self.places[0].tls_options;
+        let demand = options
+            .demands_check
+            .as_deref()
+            .filter(|_| !options.checks_certificate);
+        let query = self.rest.split(['?', '&']).skip(1);
+        let own = query
+            .map(setting)
+            .find(|option| option.is_named("channelbinding"));
+        let binding = own
+            .map(|option| option.value)
+            .or_else(|| variable("PGCHANNELBINDING"));
+        let binds = self.protocol == Protocol::Postgres && binding.as_deref() == Some("require");
+        options
+            .unused
+            .as_deref()
+            .or(demand)
+            .or(binds.then_some("channel_binding=require"))
+    }
+
+    pub(crate) fn has_tls_of(&self, other: &GateUrl) -> bool {
+        let tls = |url: &GateUrl| (url.places[0].tls_mode, url.checks_certificate(), url.authority());
+        tls(self) == tls(other)
+    }
+
+    /// The job's login for an HTTP listener whose `clients` have these kinds.
+    pub(crate) fn http_login(&self, kinds: &[LoginKind]) -> http::Login {
+        let Login { user, password, .. } = self.login();
+        let found = kinds.iter().find_map(|kind| match (kind, user.as_deref()) {
+            (LoginKind::S3, None) => aws::Keys::find(None).map(http::Login::S3),
+            (LoginKind::Password, user @ Some(_)) | (LoginKind::Bearer, user @ None) => {
+                http::Login::with_password(user, password.clone())
+            }
+            _ => None,
+        });
+        found.unwrap_or(http::Login::Anonymous)
     }
 
     pub(crate) fn login(&self) -> Login {

@@ -35,18 +35,12 @@ pub(in crate::hold) struct Place {
 
 impl Place {
     pub(super) fn new(address: Address, scheme: &Scheme, options: &TlsOptions) -> Result<Place, String> {
-        let alpn = match scheme.protocol {
-            Protocol::Postgres => "postgresql",
-            Protocol::Mysql => "mysql",
-            Protocol::Redis => "redis",
-            Protocol::Http | Protocol::Tcp => "http/1.1",
-        };
         let (host, port, tls) = match &address {
             Address::Unix(path) => (path.clone(), None, None),
             Address::Tcp { host, .. } => {
                 let with_port = host.address(0);
                 let written = with_port.strip_suffix(":0").unwrap_or(&with_port);
-                let load = || Connector::load(options, alpn, &host.name).map(Arc::new);
+                let load = || Connector::load(options, alpn(scheme.protocol), &host.name).map(Arc::new);
                 (
                     written.to_owned(),
                     host.port,
@@ -111,6 +105,15 @@ impl Place {
         })
     }
 
+    pub(super) fn without_certificate(&self) -> Result<Place, String> {
+        let mut place = self.clone();
+        if let (Some(_), Address::Tcp { host, .. }) = (place.tls_options.pair.take(), &self.address) {
+            let connector = Connector::load(&place.tls_options, alpn(self.protocol), &host.name)?;
+            place.tls = Some(Ok(Arc::new(connector)));
+        }
+        Ok(place)
+    }
+
     pub(super) fn is_local_port(&self, port: &str) -> bool {
         matches!(self.host.rsplit_once(':'), Some(("127.0.0.1" | "localhost", own)) if own == port)
     }
@@ -163,6 +166,15 @@ impl Place {
                 None => encoded(path),
             },
         }
+    }
+}
+
+fn alpn(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Postgres => "postgresql",
+        Protocol::Mysql => "mysql",
+        Protocol::Redis => "redis",
+        Protocol::Http | Protocol::Tcp => "http/1.1",
     }
 }
 

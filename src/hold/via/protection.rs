@@ -81,4 +81,4 @@ impl Port {
 }
 
 pub(super) const NO_GATE: &str = "the address is no gate, or one before version 0.7 that can't say what it fences; \
-    name the gate's listener (with TLS, if it has that) and not the store, or upgrade the gate";
+    name the gate's listener (with TLS, if it has that) and not the store, see that its allow has this host, or upgrade the gate";

@@ -5,20 +5,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
-use hyper::Request;
 use mysql_async::OptsBuilder;
 use tokio::time::timeout;
 
 use super::protection::NO_GATE;
 use super::{Ports, tcp_node};
-use crate::clients::{mysql, postgres, redis};
+use crate::clients::{http, mysql, postgres, redis, variable};
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::gate::{GateUrl, Protocol};
 use crate::hold::term::Term;
-use crate::net::{Stream, ask, dial};
-use crate::report::Report;
-use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE};
+use crate::net::{Stream, dial};
+use crate::report::{LoginKind, Report};
+use crate::wire::report::{
+    LOGIN_FIELD, QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE,
+};
 use crate::wire::resp::Value;
 
 /// A write.
@@ -73,13 +73,34 @@ impl OwnPort {
     }
 }
 
-impl Question<'_> {
+impl<'q> Question<'q> {
+    pub(crate) fn about(name: &'q str) -> Self {
+        Question {
+            name,
+            deletes: false,
+            host: None,
+        }
+    }
+
     /// The URL has one host.
     pub(crate) async fn ask(self, gate: &GateUrl) -> Result<Report, NoReport> {
+        self.ask_with(gate, &[]).await
+    }
+
+    /// The same with the job's login, if the gate checks logins. Only then does it say how large its marks are.
+    pub(crate) async fn ask_as_job(self, gate: &GateUrl) -> Result<Report, NoReport> {
+        let report = self.ask(gate).await?;
+        match report.logins.is_empty() {
+            true => Ok(report),
+            false => self.ask_with(gate, &report.logins).await,
+        }
+    }
+
+    async fn ask_with(self, gate: &GateUrl, logins: &[LoginKind]) -> Result<Report, NoReport> {
         let asking = async {
             match gate.protocol {
-                Protocol::Http => self.over_http(gate).await,
-                Protocol::Redis => self.over_redis(gate).await,
+                Protocol::Http => self.over_http(gate, logins).await,
+                Protocol::Redis => self.over_redis(gate, logins).await,
                 Protocol::Postgres => self.over_postgres(gate).await,
                 Protocol::Mysql => self.over_mysql(gate).await,
                 Protocol::Tcp => tcp_node::question(gate).await,
@@ -103,25 +124,39 @@ impl Question<'_> {
         })
     }
 
-    async fn over_http(self, gate: &GateUrl) -> io::Result<String> {
+    async fn over_http(self, gate: &GateUrl, logins: &[LoginKind]) -> io::Result<String> {
         let place = &gate.places[0];
-        let request = Request::head(self.name)
-            .header("Host", self.host.unwrap_or(&place.host))
-            .header(QUESTION_FIELD, if self.deletes { "DELETE" } else { "PUT" });
-        let request = request.body(Full::default()).map_err(io::Error::other)?;
-        let answer = ask(place.connect().await?, request, 0).await?;
+        let head = http::Head {
+            method: "HEAD",
+            host: self.host.unwrap_or(&place.host),
+            target: self.name,
+            fields: &[(QUESTION_FIELD, if self.deletes { "DELETE" } else { "PUT" })],
+        };
+        let answer = gate
+            .http_login(logins)
+            .ask(place.connect().await?, head, b"")
+            .await?;
         let field = |name: &str| answer.headers().get(name).and_then(|value| value.to_str().ok());
-        Ok(match field("fencegate-reason") {
-            Some(reason) => format!(
-                "fencegate: {reason}: {}",
-                field("fencegate-detail").unwrap_or_default()
-            ),
-            None => field(REPORT_FIELD).unwrap_or_default().into(),
-        })
+        Ok(
+            match field("fencegate-reason").or(field(LOGIN_FIELD).and(Some("login"))) {
+                Some(reason) => format!(
+                    "fencegate: {reason}: {}",
+                    field("fencegate-detail").unwrap_or_default()
+                ),
+                None => field(REPORT_FIELD).unwrap_or_default().into(),
+            },
+        )
     }
 
-    async fn over_redis(self, gate: &GateUrl) -> io::Result<String> {
+    async fn over_redis(self, gate: &GateUrl, logins: &[LoginKind]) -> io::Result<String> {
         let mut connection = redis::Connection::new(gate.places[0].connect().await?, 1 << 20);
+        let login = gate.login();
+        if !logins.is_empty()
+            && let Some(password) = login.password.or_else(|| variable(redis::PASSWORD))
+        {
+            let auth = ["AUTH", login.user.as_deref().unwrap_or("default"), &password];
+            let _refused_later = connection.ask(&auth.map(str::as_bytes)).await;
+        }
         let words = [
             "FENCE",
             "REPORT",

@@ -59,6 +59,29 @@ pub(super) const SERVICE: Service = Service {
     open_barrier: None,
 };
 
+/// The place of a lock's key.
+pub(crate) struct RedisDatabase {
+    /// Each is `HOST:PORT`, of a server or a Sentinel.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) number: u32,
+}
+
+/// `None` if this is no valid URL of a lock in Redis.
+pub(crate) fn redis_database(text: &str, name: Option<&str>) -> Option<RedisDatabase> {
+    let service = super::service_of(text)
+        .ok()
+        .filter(|service| service.schemes == SERVICE.schemes)?;
+    let target = Target::read(
+        &service.lock_url(text, name, &mut Vec::new()).ok()?,
+        HEDGE_DELAY_MIN,
+    )
+    .ok()?;
+    Some(RedisDatabase {
+        hosts: target.hosts,
+        number: target.access.database,
+    })
+}
+
 struct RedisLock {
     servers: Servers,
     locker: Locker,

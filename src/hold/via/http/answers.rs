@@ -7,12 +7,12 @@ use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
 use crate::base::reason::WENT_BACK;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
-use crate::hold::via::refusals::Request;
+use crate::hold::via::refusals::{Request, printable};
 use crate::hold::via::relay::Session;
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
 };
-use crate::wire::report::{FENCING_FIELD, Fencing};
+use crate::wire::report::{FENCING_FIELD, Fencing, LOGIN_FIELD, NO_LOGIN};
 
 pub(super) async fn forward(
     answers: &mut OneWay,
@@ -91,7 +91,14 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
     // A proxy before the gate may give these answers itself.
     let may_be_of_proxy =
         || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.protection.is_unknown();
-    if reason.is_none() && (fencing.is_some() || !may_be_of_proxy()) {
+    if let Some(failure) = head.field(LOGIN_FIELD) {
+        // Many clients log in only after a challenge.
+        if failure != NO_LOGIN {
+            let detail = printable(head.field("fencegate-detail").unwrap_or(failure));
+            port.refusals
+                .warn_once("the gate has refused a login", &format!(": {detail}"));
+        }
+    } else if reason.is_none() && (fencing.is_some() || !may_be_of_proxy()) {
         port.note_fencing(&request.as_ref()?.what, fencing);
     }
     let note = &mut request.as_mut()?.note;

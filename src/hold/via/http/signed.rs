@@ -17,6 +17,7 @@ use super::names::Names;
 use super::own_answer;
 use crate::hold::via::Port;
 use crate::net::ask;
+use crate::wire::report::QUESTION_FIELD;
 
 /// What is known about the signatures at one local port.
 pub(in crate::hold::via) struct Signed {
@@ -142,11 +143,11 @@ async fn routes_by_name(path: &str, port: &Port) -> bool {
     by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
 }
 
-/// Sends a claim for a read, without a token. The gate answers it itself, and it changes nothing.
+/// Sends a question, which needs no login. The gate answers it itself, and it changes nothing.
 async fn status_for(host: &str, path: &str, port: &Port) -> Option<u16> {
     let request = Request::head(path)
         .header("Host", host)
-        .header("Fencegate-Claim", "GET");
+        .header(QUESTION_FIELD, "GET");
     let request = request.body(Full::default()).ok()?;
     let asking = async { ask(port.gate.places[0].connect().await?, request, 0).await };
     let answer = timeout(ANSWER_MAX, asking).await.ok()?.ok()?;
@@ -166,7 +167,7 @@ fn parameter<'u>(url: &'u str, name: &str) -> Option<&'u str> {
 
 const WAYS_OUT: &str = ". Give --via an address that takes every name. Or keep the gate's name in the client, and use the \
     local port as its HTTP proxy: --via http_proxy=URL";
-/// The gate's answer to a claim.
+/// The gate's answer to a question.
 const FROM_GATE: u16 = 204;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 100_000;

@@ -2,13 +2,13 @@
 
 use std::io;
 
-use crate::clients::redis::Connection;
+use crate::clients::redis::{Connection, PASSWORD};
+use crate::clients::variable;
 use crate::hold::GateUrl;
-use crate::locks::variable;
 use crate::net::Stream;
 use crate::wire::resp::Value;
 
-pub(in crate::cli) struct Redis {
+pub(crate) struct Redis {
     connection: Connection,
     /// The password that the server has taken.
     pub password: Option<String>,
@@ -30,6 +30,9 @@ impl Redis {
                 .collect();
             // The error is not shown, because it may repeat the password.
             redis.password = redis.ask(&words).await.is_ok().then_some(password);
+        } else if let Some(user) = &login.user {
+            // A user with `nopass` takes any password.
+            let _refused_later = redis.ask(&["AUTH", user, ""]).await;
         }
         Ok(redis)
     }
@@ -51,5 +54,3 @@ impl Redis {
         }
     }
 }
-
-pub(in crate::cli) const PASSWORD: &str = "REDISCLI_AUTH";

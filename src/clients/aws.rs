@@ -9,11 +9,13 @@ use aws_sigv4::http_request::{
     UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_key};
+use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
-use crate::locks::variable;
+use crate::base::percent::encoded;
+use crate::clients::variable;
 
-pub(in crate::cli) struct Keys {
+pub(crate) struct Keys {
     credentials: Credentials,
     pub region: String,
 }
@@ -32,17 +34,24 @@ impl Keys {
         Some(Keys { credentials, region })
     }
 
-    /// Each secret, with its name in the configuration.
-    pub fn secrets(&self) -> Vec<(&'static str, &str)> {
-        let own = &self.credentials;
-        let token = own.session_token().map(|token| ("session_token", token));
-        [
-            ("access_key", own.access_key_id()),
-            ("secret_key", own.secret_access_key()),
-        ]
-        .into_iter()
-        .chain(token)
-        .collect()
+    pub fn access_key(&self) -> &str {
+        self.credentials.access_key_id()
+    }
+
+    pub fn secret_key(&self) -> &str {
+        self.credentials.secret_access_key()
+    }
+
+    pub fn are_temporary(&self) -> bool {
+        self.credentials.session_token().is_some()
+    }
+
+    pub fn with_wrong_secret(&self) -> Keys {
+        let secret = format!("not-{}", self.secret_key());
+        Keys {
+            credentials: Credentials::new(self.access_key(), secret, None, None, "job"),
+            region: self.region.clone(),
+        }
     }
 
     /// Gives each chunk of a body its signature, in their order. `fields` are those of the signed request.
@@ -109,9 +118,12 @@ impl Keys {
             .time(SystemTime::now())
             .settings(settings);
         let params = params.build().expect("all parameters are set").into();
+        // Stores sign the path as the SDKs spell it.
+        let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+        let path = encoded(&percent_decode_str(path).decode_utf8_lossy()).replace("%2F", "/");
         let request = SignableRequest::new(
             method,
-            format!("http://{host}{target}"),
+            format!("http://{host}{path}{query}"),
             fields
                 .iter()
                 .copied()

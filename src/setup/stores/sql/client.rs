@@ -12,13 +12,13 @@ use crate::hold::{GateUrl, OwnPort, Protocol};
 use crate::locks::StoreUrl;
 use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_OPTION};
 
-pub(in crate::cli) enum Sql {
+pub(crate) enum Sql {
     Postgres(postgres::Connection),
     Mysql(mysql_async::Conn),
 }
 
 /// The user and the password for a database: from the URL, or from where the database's own client finds them.
-pub(in crate::cli) fn account(url: &GateUrl, database: &str) -> io::Result<(String, Option<String>)> {
+pub(crate) fn account(url: &GateUrl, database: &str) -> io::Result<(String, Option<String>)> {
     let (login, is_postgres) = (url.login(), url.protocol == Protocol::Postgres);
     let user = login.user.map(|user| encoded(&user) + "@").unwrap_or_default();
     let text = format!(
@@ -47,7 +47,8 @@ pub(in crate::cli) fn account(url: &GateUrl, database: &str) -> io::Result<(Stri
 }
 
 impl Sql {
-    /// An error has the server's text. Its kind is `PermissionDenied` if only a password or a right is missing.
+    /// An error has the server's text. Its kind is `PermissionDenied` if only a password or a right is missing,
+    /// and `NotFound` if the database is.
     pub async fn open(
         port: &OwnPort,
         url: &GateUrl,
@@ -83,13 +84,16 @@ impl Sql {
 
     /// Runs one statement at the store itself. A local port won't do for MySQL: over TLS, only a gate takes a
     /// password that the client has encrypted for a connection without TLS.
-    pub async fn ask_store(url: &GateUrl, database: &str, statement: &str) -> io::Result<String> {
+    pub async fn ask_store(url: &GateUrl, database: &str, statement: &str) -> io::Result<Vec<String>> {
         if url.protocol == Protocol::Postgres {
             let port = OwnPort::without_token(url)?;
-            return Sql::open(&port, url, database, None).await?.run(statement).await;
+            return Sql::open(&port, url, database, None)
+                .await?
+                .column(statement)
+                .await;
         }
         let session = Sql::open_mysql(url.mysql_options(), account(url, database)?, database).await?;
-        session.run(statement).await
+        session.column(statement).await
     }
 
     async fn open_mysql(
@@ -112,25 +116,40 @@ impl Sql {
 
     /// Runs one statement, and ends the session. Returns the first value of the result, or an empty text.
     pub async fn run(self, statement: &str) -> io::Result<String> {
-        let first = match self {
+        Ok(self
+            .column(statement)
+            .await?
+            .into_iter()
+            .next()
+            .unwrap_or_default())
+    }
+
+    /// The same with the first value of each row.
+    async fn column(self, statement: &str) -> io::Result<Vec<String>> {
+        match self {
             Sql::Postgres(mut connection) => {
                 let messages = connection.client.simple_query(statement).await;
                 connection.ends_gracefully = true;
-                messages
+                let first = |message| match message {
+                    SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
+                    _ => None,
+                };
+                Ok(messages
                     .map_err(of_postgres)?
                     .into_iter()
-                    .find_map(|message| match message {
-                        SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
-                        _ => None,
-                    })
+                    .filter_map(first)
+                    .collect())
             }
             Sql::Mysql(mut connection) => {
-                let row: Result<Option<mysql_async::Row>, _> = connection.query_first(statement).await;
+                let rows: Result<Vec<mysql_async::Row>, _> = connection.query(statement).await;
                 let _has_ended_already = connection.disconnect().await;
-                row.map_err(of_mysql)?.and_then(|row| row.get_opt(0)?.ok())
+                Ok(rows
+                    .map_err(of_mysql)?
+                    .iter()
+                    .filter_map(|row| row.get_opt(0)?.ok())
+                    .collect())
             }
-        };
-        Ok(first.unwrap_or_default())
+        }
     }
 }
 
@@ -142,6 +161,10 @@ fn lacks(user: &str, places: &str) -> io::Error {
 }
 
 fn of_postgres(error: tokio_postgres::Error) -> io::Error {
+    // invalid_catalog_name
+    if postgres::has_class(&error, &["3D000"]) {
+        return io::Error::new(ErrorKind::NotFound, postgres::text_of(&error));
+    }
     // insufficient_privilege and invalid_schema_name
     with_kind(
         postgres::has_class(&error, &["42501", "3F000"]),
@@ -151,6 +174,9 @@ fn of_postgres(error: tokio_postgres::Error) -> io::Error {
 
 fn of_mysql(error: mysql_async::Error) -> io::Error {
     match error {
+        mysql_async::Error::Server(error) if error.code == UNKNOWN_DATABASE => {
+            io::Error::new(ErrorKind::NotFound, error.message)
+        }
         mysql_async::Error::Server(error) => with_kind(error.code == COMMAND_DENIED, error.message),
         other => io::Error::other(other),
     }
@@ -167,5 +193,6 @@ fn with_kind(lacks_right: bool, text: String) -> io::Error {
     )
 }
 
-pub(in crate::cli) const LOGIN_DENIED: u16 = 1045;
-pub(in crate::cli) const COMMAND_DENIED: u16 = 1142;
+pub(crate) const LOGIN_DENIED: u16 = 1045;
+pub(crate) const COMMAND_DENIED: u16 = 1142;
+const UNKNOWN_DATABASE: u16 = 1049;

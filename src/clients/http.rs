@@ -10,19 +10,22 @@ use hyper::{Request, Response};
 
 use super::aws;
 use crate::base::percent::encoded;
-use crate::locks::variable;
+use crate::clients::variable;
 use crate::net::{Stream, ask};
 
-pub(in crate::cli) enum Login {
+pub(crate) enum Login {
     Anonymous,
-    /// The value of the Authorization field.
-    Field(String),
+    /// Basic, or without a user Bearer.
+    Password {
+        user: Option<String>,
+        password: String,
+    },
     S3(aws::Keys),
 }
 
 /// A request without its body and its login.
 #[derive(Clone, Copy)]
-pub(in crate::cli) struct Head<'h> {
+pub(crate) struct Head<'h> {
     pub method: &'h str,
     pub host: &'h str,
     pub target: &'h str,
@@ -32,14 +35,19 @@ pub(in crate::cli) struct Head<'h> {
 impl Login {
     /// The job's credentials for the store that has sent this refusal. The user and the password are those of the URL.
     pub fn after(refusal: &Response<Bytes>, user: Option<&str>, password: Option<String>) -> Option<Login> {
-        if s3_code(refusal).is_some() {
-            return aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
+        if s3_code(refusal).is_none() {
+            return Login::with_password(user, password);
         }
-        let password = password.or_else(|| variable(PASSWORD))?;
-        Some(Login::Field(match user {
-            Some(user) => format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
-            None => format!("Bearer {password}"),
-        }))
+        let keys = aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
+        // A gate can have clients of both kinds.
+        keys.or_else(|| Login::with_password(user, password).filter(|_| refusal.status() == 401))
+    }
+
+    pub fn with_password(user: Option<&str>, password: Option<String>) -> Option<Login> {
+        Some(Login::Password {
+            user: user.map(str::to_owned),
+            password: password.or_else(|| variable(PASSWORD))?,
+        })
     }
 
     /// All fields of the request.
@@ -49,7 +57,14 @@ impl Login {
             .chain(head.fields.iter().copied());
         let own = match self {
             Login::Anonymous => Vec::new(),
-            Login::Field(value) => vec![("authorization", value.clone())],
+            Login::Password { user: None, password } => vec![("authorization", format!("Bearer {password}"))],
+            Login::Password {
+                user: Some(user),
+                password,
+            } => {
+                let pair = BASE64_STANDARD.encode(format!("{user}:{password}"));
+                vec![("authorization", format!("Basic {pair}"))]
+            }
             Login::S3(keys) => keys.fields(head.method, head.host, head.target, head.fields, body)?,
         };
         Ok(given
@@ -71,14 +86,14 @@ impl Login {
 }
 
 /// The target for a decoded path. It is empty for the root.
-pub(in crate::cli) fn target(path: &str) -> String {
+pub(crate) fn target(path: &str) -> String {
     let segments = path.split('/').filter(|segment| !segment.is_empty());
     segments
         .flat_map(|segment| ["/".into(), encoded(segment)])
         .collect()
 }
 
-pub(in crate::cli) fn is_of_s3(answer: &Response<Bytes>) -> bool {
+pub(crate) fn is_of_s3(answer: &Response<Bytes>) -> bool {
     // Other stores have errors of the same form, but other codes.
     matches!(
         s3_code(answer),
@@ -88,14 +103,14 @@ pub(in crate::cli) fn is_of_s3(answer: &Response<Bytes>) -> bool {
 }
 
 /// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
-pub(in crate::cli) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
+pub(crate) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
     let (_, rest) = std::str::from_utf8(answer.body()).ok()?.split_once("<Code>")?;
     Some(rest.split_once("</Code>")?.0).filter(|code| code.len() <= 64)
 }
 
-pub(in crate::cli) fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
     answer.headers().get(name)?.to_str().ok()
 }
 
-pub(in crate::cli) const PASSWORD: &str = "FENCEGATE_STORE_PASSWORD";
+pub(crate) const PASSWORD: &str = "FENCEGATE_STORE_PASSWORD";
 const ANSWER_BYTES_MAX: usize = 1 << 20;

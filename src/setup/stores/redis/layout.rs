@@ -1,20 +1,24 @@
-//! Redis alone, with Sentinel or as a cluster. An ACL can't name an address, so the gate logs in as the job's user,
-//! and the lock-down gives that user a password that only the gate knows.
+//! Finds the servers and the Sentinels of a Redis, and writes the lock-down for all of them.
 
 use std::io;
+use std::net::IpAddr;
 
-use super::draft::{Draft, Part, authority, check_store, shell, yaml};
-use crate::cli::stores::redis::Redis;
+use super::client::Redis;
+use super::scheme;
 use crate::clients::redis::replies::{Instance, address, info_fields};
 use crate::hold::GateUrl;
+use crate::setup::draft::shell;
+use crate::setup::stores::firewall;
 use crate::wire::resp::Value;
 use crate::wire::resp::addresses::NodeLine;
 
 /// The addresses of a store.
-struct Layout {
-    kind: &'static str,
+pub(super) struct Layout {
+    /// It tells stores apart, whichever address leads to them.
+    pub id: Option<String>,
+    pub kind: &'static str,
     /// With the replicas.
-    servers: Vec<String>,
+    pub servers: Vec<String>,
     sentinels: Option<Sentinels>,
 }
 
@@ -24,105 +28,9 @@ struct Sentinels {
     password: Option<String>,
 }
 
-/// `service` is the name that a URL of Sentinels has.
-pub(super) async fn add(draft: &mut Draft, url: &GateUrl, service: Option<String>) -> io::Result<()> {
-    check_store(url, "key").await?;
-    let layout = Layout::find(url, service).await?;
-    let mut server = open(url, &layout.servers[0]).await?;
-    server
-        .ask(&["COMMAND", "COUNT"])
-        .await
-        .map_err(|error| io::Error::other(format!("{error}{RIGHTS}")))?;
-    let (login, name) = (url.login(), draft.unique("redis"));
-    let user = login.user.clone().unwrap_or("default".into());
-    if login.user.is_some() && server.password.is_none() && server.ask(&["AUTH", &user, ""]).await.is_err() {
-        return Err(io::Error::other(format!(
-            "Redis refuses the login of {user}; put its password into REDISCLI_AUTH"
-        )));
-    }
-    // A user without a password takes any.
-    let (in_yaml, file) = draft.secret(
-        &format!("{name}-password"),
-        server.password.as_deref().unwrap_or("none"),
-    );
-    let mut lines = vec![
-        "  credentials:".into(),
-        format!("    username: {}", yaml(&user)),
-        format!("    password_file: {in_yaml}"),
-    ];
-    lines.extend(draft.allow());
-    lines.extend(authority(url).map(|key| format!("  {key}")));
-    draft.is_anonymous |= server.password.is_none();
-    let (scheme, origin) = (
-        if url.family().ends_with("ss") || url.family() == "valkeys" {
-            "rediss"
-        } else {
-            "redis"
-        },
-        url.with_parts("", ""),
-    );
-    let query = origin.find('?').map_or("", |at| &origin[at..]);
-    let upstreams = match &layout.sentinels {
-        Some(Sentinels {
-            addresses,
-            service,
-            password,
-        }) => {
-            if let Some(password) = password {
-                lines.extend(
-                    login
-                        .user
-                        .iter()
-                        .map(|user| format!("  sentinel_username: {}", yaml(user))),
-                );
-                lines.push(format!(
-                    "  sentinel_password_file: {}",
-                    draft.secret(&format!("{name}-sentinel-password"), password).0
-                ));
-            }
-            vec![format!(
-                "{scheme}+sentinel://{}/{service}{query}",
-                addresses.join(",")
-            )]
-        }
-        None => layout
-            .servers
-            .iter()
-            .map(|server| format!("{scheme}://{server}{query}"))
-            .collect(),
-    };
-    let resource = draft.resource(&format!("{name}/keys"));
-    lines.extend(["rules:".into(), format!("  - {{ name: job, match: {{ keys: \"*\" }}, resource: {resource}, token: {{ connection: true }} }}")]);
-    let mut binds = Vec::new();
-    for upstream in upstreams {
-        let own = if binds.is_empty() {
-            name.clone()
-        } else {
-            draft.unique(&name)
-        };
-        let start = [
-            "protocol: redis".into(),
-            "upstream:".into(),
-            format!("  url: {}", yaml(&upstream)),
-        ];
-        binds.push(draft.listener(&own, 6380, &[&start[..], &lines].concat()));
-    }
-    let part = Part {
-        found: format!("{} at {}", layout.kind, layout.servers.join(", ")),
-        via: format!(
-            "{}={}",
-            draft.unique("REDIS_URL"),
-            url.for_listener(binds[0], login.user.as_deref().unwrap_or_default())
-        ),
-        stores: vec![format!("{scheme}://{}", layout.servers.join(","))],
-        lock_down: layout.lock_down(scheme, &user, &file),
-    };
-    draft.parts.push(part);
-    Ok(())
-}
-
 impl Layout {
-    async fn find(url: &GateUrl, service: Option<String>) -> io::Result<Layout> {
+    /// `service` is the name that a URL of Sentinels has.
+    pub async fn find(url: &GateUrl, service: Option<String>) -> io::Result<Layout> {
         let mut redis = open(url, &url.address()).await?;
         let info = redis
             .ask(&["INFO"])
@@ -133,10 +41,16 @@ impl Layout {
                 .find(|(name, _)| names.contains(name))
                 .map(|(_, value)| value)
         };
+        let mut id = said(&["run_id"]).map(str::to_owned);
         let (kind, servers) = match said(&["redis_mode", "server_mode"]) {
             Some("sentinel") => return Layout::of_sentinel(url, url.address(), service).await,
             Some("cluster") => {
                 let nodes = redis.ask(&["CLUSTER", "NODES"]).await?;
+                let lines = nodes.as_str().unwrap_or_default().lines();
+                id = lines
+                    .filter_map(|line| line.split(' ').next())
+                    .min()
+                    .map(str::to_owned);
                 let nodes = nodes
                     .as_str()
                     .unwrap_or_default()
@@ -158,6 +72,7 @@ impl Layout {
             _ => ("Redis", vec![url.address()]),
         };
         Ok(Layout {
+            id,
             kind,
             servers,
             sentinels: None,
@@ -199,6 +114,7 @@ impl Layout {
         let servers = with_all(Instance::read(primary).address.unwrap_or_default(), "REPLICAS").await?;
         let addresses = with_all(first, "SENTINELS").await?;
         Ok(Layout {
+            id: primary.get(b"runid").and_then(Value::as_str).map(str::to_owned),
             kind: "Redis with Sentinel",
             servers,
             sentinels: Some(Sentinels {
@@ -209,8 +125,60 @@ impl Layout {
         })
     }
 
-    fn lock_down(&self, scheme: &str, user: &str, file: &str) -> String {
-        let client = |address: &String| format!("redis-cli -u {}", shell(&format!("{scheme}://{address}")));
+    pub fn password_of_sentinels(&self) -> Option<&str> {
+        self.sentinels.as_ref()?.password.as_deref()
+    }
+
+    /// The `upstream.url` of each listener.
+    pub fn upstreams(&self, url: &GateUrl) -> Vec<String> {
+        let scheme = scheme(url);
+        let origin = url.for_upstream("");
+        let query = origin.find('?').map_or("", |at| &origin[at..]);
+        match &self.sentinels {
+            Some(Sentinels {
+                addresses, service, ..
+            }) => vec![format!(
+                "{scheme}+sentinel://{}/{service}{query}",
+                addresses.join(",")
+            )],
+            None => self
+                .servers
+                .iter()
+                .map(|server| format!("{scheme}://{server}{query}"))
+                .collect(),
+        }
+    }
+
+    /// The lock-down for a job without a password. Servers and Sentinels must still reach each other.
+    pub async fn firewalls(&self, gate: IpAddr) -> io::Result<String> {
+        let mut allowed = vec![gate];
+        let sentinels = self.sentinels.iter().flat_map(|sentinels| &sentinels.addresses);
+        for peer in self
+            .servers
+            .iter()
+            .filter(|_| self.servers.len() > 1)
+            .chain(sentinels)
+        {
+            allowed.extend(tokio::net::lookup_host(peer).await?.map(|address| address.ip()));
+        }
+        allowed.sort_unstable();
+        allowed.dedup();
+        Ok(Vec::from_iter(self.servers.iter().map(|server| firewall(server, &allowed))).join("\n"))
+    }
+
+    /// The lock-down for a job with a password. `file` has the gate's.
+    pub fn lock_down(&self, url: &GateUrl, user: &str, file: &str) -> String {
+        let file = shell(file);
+        let authority = url
+            .authority()
+            .map(|file| format!(" --cacert {}", shell(&file.to_string_lossy())));
+        let authority = authority.unwrap_or_default();
+        let client = |address: &String| {
+            format!(
+                "redis-cli -u {}{authority}",
+                shell(&format!("{}://{address}", scheme(url)))
+            )
+        };
         // Replicas and Sentinels usually log in as this user.
         let (is_default, user) = (user == "default", shell(user));
         let for_replica = if is_default && self.servers.len() > 1 {
@@ -244,9 +212,9 @@ impl Layout {
             commands.extend(addresses.iter().map(set));
         }
         format!(
-            "Redis: give the user {user} a password that only the gate knows. Other clients of this user need one of their own first, and \
+            "Redis: give the user {user} a password that only the gate knows. The job keeps its own for the gate. Other clients of this user need one of their own first, and \
              the user default needs a password in any case. On this host, with the administrator's password in REDISCLI_AUTH:\n    {}\n\
-             With an ACL file, also send ACL SAVE. Open connections stay logged in until CLIENT KILL USER {user}.",
+             With an ACL file, also send ACL SAVE. A server without a configuration file needs the new password in its command line, or a restart undoes this. Open connections stay logged in until CLIENT KILL USER {user}.",
             commands.join(" &&\n    ")
         )
     }
@@ -269,7 +237,7 @@ async fn greeting_sentinel(redis: &mut Redis) -> Option<(String, String)> {
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 
-async fn open(url: &GateUrl, address: &str) -> io::Result<Redis> {
+pub(super) async fn open(url: &GateUrl, address: &str) -> io::Result<Redis> {
     let host = crate::base::url::Host::read(address).ok_or(io::ErrorKind::InvalidData)?;
     let other = url
         .beside(&host.name, host.port.unwrap_or_default())
@@ -281,5 +249,5 @@ async fn open(url: &GateUrl, address: &str) -> io::Result<Redis> {
     Redis::open(stream, url).await
 }
 
-const RIGHTS: &str =
+pub(super) const RIGHTS: &str =
     ". For the gate, that user needs +info +command +ping +client|id +client|kill +client|unblock";

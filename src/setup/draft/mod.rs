@@ -1,0 +1,233 @@
+//! The configuration that `init` writes, while the stores add their parts. All its paths are absolute, so that it means
+//! the same from any folder.
+
+mod steps;
+mod tls;
+mod yaml;
+
+use std::collections::HashSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
+
+use ipnet::IpNet;
+
+use self::steps::Steps;
+pub(crate) use self::steps::{LockStep, shell};
+pub(crate) use self::tls::GateTls;
+pub(crate) use self::yaml::{Yaml, yaml};
+use crate::hold::GateUrl;
+
+pub(crate) struct Draft {
+    /// The configuration's path without its extension. The names of the other files begin with it.
+    stem: String,
+    lock_name: Option<String>,
+    jobs: Vec<IpNet>,
+    /// The address at which the jobs reach the gate.
+    pub ip: IpAddr,
+    pub tls: Option<GateTls>,
+    /// The ports and the names that are given out.
+    taken: HashSet<String>,
+    admin: Yaml,
+    listeners: Vec<Yaml>,
+    resources: Vec<Resource>,
+    /// Each file with its secret.
+    pub secrets: Vec<(String, String)>,
+    pub steps: Steps,
+}
+
+struct Resource {
+    name: String,
+    /// What identifies the server, if the resource covers a whole one.
+    server: Option<String>,
+}
+
+impl Draft {
+    pub fn new(output: &Path, lock_name: Option<String>, mut jobs: Vec<IpNet>) -> io::Result<Draft> {
+        let first = jobs
+            .iter()
+            .min_by_key(|jobs| (jobs.addr().is_loopback(), jobs.addr().is_ipv6()));
+        let ip = first
+            .and_then(|jobs| jobs.hosts().next())
+            .map(source_for)
+            .transpose();
+        let ip =
+            ip.map_err(|error| io::Error::other(format!("--jobs can't be reached from this host: {error}")))?;
+        let ip = ip.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        // A job on this host connects from the listener's own address.
+        if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
+            jobs.push(ip.into());
+        }
+        jobs.sort_unstable();
+        jobs.dedup();
+        let mut draft = Draft {
+            stem: whole_path(&output.with_extension(""))?,
+            lock_name,
+            jobs,
+            ip,
+            tls: None,
+            taken: HashSet::new(),
+            admin: Yaml::Absent,
+            listeners: Vec::new(),
+            resources: Vec::new(),
+            secrets: Vec::new(),
+            steps: Steps::default(),
+        };
+        draft.admin = draft.admin()?;
+        Ok(draft)
+    }
+
+    /// Without a token, each user of this host could change marks.
+    fn admin(&mut self) -> io::Result<Yaml> {
+        let mut token = [0; 20];
+        getrandom::fill(&mut token).map_err(io::Error::other)?;
+        let bind = self.free_address(Ipv4Addr::LOCALHOST.into(), ADMIN_PORT);
+        Ok(yaml! {
+            bind: (bind.port() != ADMIN_PORT).then(|| bind.to_string()),
+            token_file: self.secret("admin-token", &crate::base::hex(&token))?,
+            open_reads: "true",
+        })
+    }
+
+    /// Whether the store will take other hosts for this one.
+    pub fn lends_address(&self) -> bool {
+        self.jobs
+            .iter()
+            .any(|jobs| *jobs != self.ip.into() && !jobs.addr().is_loopback())
+    }
+
+    /// Who can connect to the listeners, in words.
+    pub fn hosts(&self) -> &'static str {
+        if self.lends_address() {
+            "the hosts of --jobs"
+        } else {
+            "this host"
+        }
+    }
+
+    /// The end of a lock-down that knows the gate by its address.
+    pub fn warning_of_one_host(&self) -> &'static str {
+        match self.jobs.contains(&self.ip.into()) {
+            true => {
+                "\nThis can't stop a job on the gate's own host, which has the same address. Give the gate another host, and name the job's with --jobs."
+            }
+            false => "",
+        }
+    }
+
+    /// This name, with a number if it is given out already.
+    pub fn unique(&mut self, name: &str) -> String {
+        let numbered = (2..).map(|number| format!("{name}_{number}"));
+        let mut names = [name.to_owned()].into_iter().chain(numbered);
+        names
+            .find(|name| self.taken.insert(name.clone()))
+            .expect("the numbers don't end")
+    }
+
+    /// Adds a listener with these further keys, at the first free port from this one on. Returns the `HOST:PORT` at
+    /// which the jobs reach it.
+    pub fn listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
+        let bind = self.free_address(self.ip, port);
+        let start = yaml! {
+            name: name,
+            bind: bind.to_string(),
+            allow: yaml! { cidr: Vec::from_iter(self.jobs.iter().map(IpNet::to_string)) },
+            tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
+        };
+        self.listeners.push(start.and(keys));
+        self.host_name()
+            .map_or(bind.to_string(), |name| format!("{name}:{}", bind.port()))
+    }
+
+    /// The name by which the jobs must know the gate, if its address won't do.
+    pub fn host_name(&self) -> Option<&str> {
+        self.tls.as_ref()?.name.as_deref()
+    }
+
+    fn free_address(&mut self, ip: IpAddr, port: u16) -> SocketAddr {
+        let is_free =
+            |port: &u16| TcpListener::bind((ip, *port)).is_ok() && self.taken.insert(port.to_string());
+        SocketAddr::new(ip, (port..u16::MAX).find(is_free).unwrap_or(port))
+    }
+
+    /// Adds a `--via` that replaces this URL of the job.
+    pub fn via(&mut self, variable: &str, url: &GateUrl, listener: &str, user: &str) {
+        let variable = self.unique(variable);
+        let url = url.for_listener(listener, user, self.tls.is_some());
+        self.steps.vias.push(format!("{variable}={url}"));
+    }
+
+    /// A resource that the job's lock guards. A server keeps its first resource, also under another address, because a
+    /// session can write to all of it.
+    pub fn resource(&mut self, name: String, server: Option<String>) -> String {
+        if let Some(known) = self
+            .resources
+            .iter()
+            .find(|known| server.is_some() && known.server == server)
+        {
+            return known.name.clone();
+        }
+        self.resources.push(Resource {
+            name: name.clone(),
+            server,
+        });
+        name
+    }
+
+    /// Adds a file beside the configuration, and returns its path. Those of an earlier run stay as they are.
+    pub fn secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
+        if secret.trim_ascii() != secret {
+            return Err(io::Error::other(
+                "the gate's files can't hold a password with a space at one end; change it",
+            ));
+        }
+        let wanted = format!("{}.{name}", self.stem);
+        let mut path = self.unique(&wanted);
+        while Path::new(&path).symlink_metadata().is_ok() {
+            path = self.unique(&wanted);
+        }
+        self.secrets.push((path.clone(), secret.to_owned()));
+        Ok(path)
+    }
+
+    pub fn configuration(&self) -> String {
+        let guard = |(number, resource): (u32, &Resource)| {
+            Some(
+                yaml! { name: format!("store-{number}"), lock: self.lock_name.as_deref()?, resource: &*resource.name },
+            )
+        };
+        let store = yaml! { kind: "file", path: format!("{}.marks", self.stem) };
+        let whole = yaml! {
+            version: "1",
+            store: store.commented("the highest tokens: never delete or restore it"),
+            admin: self.admin.clone(),
+            locks: Vec::from_iter((1..).zip(&self.resources).filter_map(guard)),
+            listeners: self.listeners.clone(),
+        };
+        whole.lines().join("\n") + "\n"
+    }
+}
+
+pub(crate) fn whole_path(path: &Path) -> io::Result<String> {
+    let whole = std::path::absolute(path)?.into_os_string().into_string();
+    whole.map_err(|path| {
+        io::Error::other(format!(
+            "the path {} is not UTF-8; use another folder",
+            path.display()
+        ))
+    })
+}
+
+/// This host's address on the way to another. Nothing is sent.
+pub(crate) fn source_for(other: IpAddr) -> io::Result<IpAddr> {
+    let any: IpAddr = if other.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect((other, 9))?;
+    Ok(socket.local_addr()?.ip())
+}
+
+const ADMIN_PORT: u16 = 9901;

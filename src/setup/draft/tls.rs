@@ -1,0 +1,45 @@
+//! The certificate of the listeners, and the name by which the jobs can check it.
+
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::path::Path;
+
+use rustls::client::verify_server_name;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::server::ParsedCertificate;
+
+use super::{Yaml, whole_path, yaml};
+
+pub(crate) struct GateTls {
+    pub(super) keys: Yaml,
+    /// `None` if the certificate has the gate's address.
+    pub(super) name: Option<String>,
+}
+
+impl GateTls {
+    /// For a gate that the jobs reach at `ip`.
+    pub(crate) fn read(cert: &Path, key: &Path, ip: IpAddr) -> io::Result<GateTls> {
+        let keys = yaml! { cert_file: whole_path(cert)?, key_file: whole_path(key)? };
+        let certificate = CertificateDer::from_pem_file(cert).map_err(io::Error::other)?;
+        let parsed = ParsedCertificate::try_from(&certificate).map_err(io::Error::other)?;
+        if verify_server_name(&parsed, &ip.into()).is_ok() {
+            return Ok(GateTls { keys, name: None });
+        }
+        // A host often knows its own name only as a loopback address.
+        let leads_here = |name: &String| {
+            let mut addresses = (&**name, 0).to_socket_addrs().into_iter().flatten();
+            addresses.any(|address| address.ip() == ip || address.ip().is_loopback() && name != "localhost")
+        };
+        match crate::net::names(&certificate)
+            .dns_names
+            .into_iter()
+            .find(leads_here)
+        {
+            None => Err(io::Error::other(format!(
+                "the certificate needs the address {ip}, or a name that leads there"
+            ))),
+            name => Ok(GateTls { keys, name }),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! A value that is written as YAML. A text stays a text, whatever characters it has.
+
+#[derive(Clone)]
+pub(crate) enum Yaml {
+    Text(String),
+    List(Vec<Yaml>),
+    Map(Vec<(&'static str, Yaml)>),
+    /// It stands on one line, with a comment behind it.
+    Commented(Box<Yaml>, &'static str),
+    /// Its key is left out.
+    Absent,
+}
+
+/// A map: `yaml! { name: "job", token: yaml! { header: "Fencing-Token" } }`. A key with `None` is left out.
+macro_rules! yaml {
+    ($($key:ident: $value:expr),* $(,)?) => {
+        $crate::setup::draft::Yaml::Map(Vec::new())$(.with(stringify!($key), $value))*
+    };
+}
+pub(crate) use yaml;
+
+impl Yaml {
+    /// This map with one more key.
+    pub(crate) fn with(self, key: &'static str, value: impl Into<Yaml>) -> Yaml {
+        match value.into() {
+            Yaml::Absent => self,
+            value => self.and(Yaml::Map(vec![(key, value)])),
+        }
+    }
+
+    /// The keys of both maps.
+    pub(crate) fn and(self, other: Yaml) -> Yaml {
+        let (Yaml::Map(own), Yaml::Map(more)) = (self, other) else {
+            unreachable!("only maps have keys");
+        };
+        Yaml::Map([own, more].concat())
+    }
+
+    pub(crate) fn commented(self, comment: &'static str) -> Yaml {
+        Yaml::Commented(Box::new(self), comment)
+    }
+
+    /// A line for each entry, and further lines for the large ones.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let indented = |line: String| format!("  {line}");
+        let mut lines = Vec::new();
+        match self {
+            Yaml::Map(entries) => {
+                for (key, value) in entries {
+                    if value.suits_one_line() {
+                        lines.push(format!("{key}: {}", value.inline()));
+                    } else {
+                        lines.push(format!("{key}:"));
+                        lines.extend(value.lines().into_iter().map(indented));
+                    }
+                }
+            }
+            Yaml::List(entries) => {
+                for entry in entries {
+                    let mut own = if entry.suits_one_line() {
+                        vec![entry.inline()]
+                    } else {
+                        entry.lines()
+                    };
+                    lines.push(format!("- {}", own.remove(0)));
+                    lines.extend(own.into_iter().map(indented));
+                }
+            }
+            _ => lines.push(self.inline()),
+        }
+        lines
+    }
+
+    fn suits_one_line(&self) -> bool {
+        let may_be_inside = |value: &Yaml| !matches!(value, Yaml::Commented(..)) && value.suits_one_line();
+        match self {
+            Yaml::Map(entries) => {
+                entries.iter().all(|(_, value)| may_be_inside(value)) && self.inline().len() <= WIDTH
+            }
+            Yaml::List(entries) => entries.iter().all(|entry| matches!(entry, Yaml::Text(_))),
+            Yaml::Text(_) | Yaml::Commented(..) | Yaml::Absent => true,
+        }
+    }
+
+    fn inline(&self) -> String {
+        match self {
+            Yaml::Text(text) if is_word(text) => text.clone(),
+            Yaml::Text(text) => serde_json::Value::from(text.replace("${", "$${")).to_string(),
+            Yaml::List(entries) => format!(
+                "[{}]",
+                Vec::from_iter(entries.iter().map(Yaml::inline)).join(", ")
+            ),
+            Yaml::Map(entries) if entries.is_empty() => "{}".into(),
+            Yaml::Map(entries) => {
+                let entries = entries
+                    .iter()
+                    .map(|(key, value)| format!("{key}: {}", value.inline()));
+                format!("{{ {} }}", Vec::from_iter(entries).join(", "))
+            }
+            Yaml::Commented(value, comment) => format!("{}   # {comment}", value.inline()),
+            Yaml::Absent => "null".into(),
+        }
+    }
+}
+
+/// Whether the gate reads this text in the same way without quotes.
+fn is_word(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
+        && !text.eq_ignore_ascii_case("null")
+}
+
+impl From<&str> for Yaml {
+    fn from(text: &str) -> Yaml {
+        Yaml::Text(text.into())
+    }
+}
+
+impl From<String> for Yaml {
+    fn from(text: String) -> Yaml {
+        Yaml::Text(text)
+    }
+}
+
+impl<T: Into<Yaml>> From<Vec<T>> for Yaml {
+    /// The configuration has no empty lists.
+    fn from(entries: Vec<T>) -> Yaml {
+        match entries.is_empty() {
+            true => Yaml::Absent,
+            false => Yaml::List(entries.into_iter().map(Into::into).collect()),
+        }
+    }
+}
+
+impl<T: Into<Yaml>> From<Option<T>> for Yaml {
+    fn from(value: Option<T>) -> Yaml {
+        value.map_or(Yaml::Absent, Into::into)
+    }
+}
+
+const WIDTH: usize = 124;

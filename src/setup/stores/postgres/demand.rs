@@ -1,0 +1,98 @@
+//! Begins a login, and sees what the server demands. It sends no password, so no login fails.
+
+use std::io;
+
+use bytes::BytesMut;
+use postgres_protocol::message::frontend::startup_message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::hold::{GateUrl, OwnPort};
+use crate::net::dial;
+use crate::setup::stores::sql::Account;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Demand {
+    /// The login can still fail, for example because the database doesn't exist.
+    Nothing {
+        is_in: bool,
+    },
+    Md5,
+    Scram,
+    /// Several methods ask for a plain password, and they have options.
+    Other,
+    Refusal,
+}
+
+impl Demand {
+    /// The demand of all servers of the account. A failover can make any of them the primary.
+    pub(super) async fn at_each(account: &Account<'_>, database: &str) -> io::Result<Demand> {
+        let mut all = Vec::new();
+        for server in account.server.for_each_host() {
+            all.push(Demand::at(&server, &account.user, database).await?);
+        }
+        all.dedup();
+        let common = if all.len() == 1 { all[0] } else { Demand::Other };
+        Ok(all
+            .into_iter()
+            .find(|demand| demand.is_nothing())
+            .unwrap_or(common))
+    }
+
+    pub(super) async fn at(url: &GateUrl, user: &str, database: &str) -> io::Result<Demand> {
+        let port = OwnPort::without_token(url)?;
+        let socket = &mut dial(("127.0.0.1", port.number)).await?;
+        let mut startup = BytesMut::new();
+        startup_message([("user", user), ("database", database)], &mut startup)?;
+        socket.write_all(&startup).await?;
+        let mut is_trusted = false;
+        loop {
+            let (kind, body) = message(socket).await?;
+            match (kind, &body[..]) {
+                (b'R', [0, 0, 0, 0]) => is_trusted = true,
+                (b'R', [0, 0, 0, 5, ..]) => return Ok(Demand::Md5),
+                (b'R', [0, 0, 0, 10, ..]) => return Ok(Demand::Scram),
+                (b'R', _) => return Ok(Demand::Other),
+                (b'Z' | b'E', _) if is_trusted => return Ok(Demand::Nothing { is_in: kind == b'Z' }),
+                // The server's invalid_authorization_specification, or a gate's refusal.
+                (b'E', _) if matches!(&*field(&body, b'C'), "28000" | "ZF001") => return Ok(Demand::Refusal),
+                (b'E', _) => return Err(io::Error::other(field(&body, b'M'))),
+                _ => {}
+            }
+        }
+    }
+
+    /// The method in `pg_hba.conf`, if the demand shows one that checks a password.
+    pub(super) fn method(self) -> Option<&'static str> {
+        match self {
+            Demand::Md5 => Some("md5"),
+            Demand::Scram => Some("scram-sha-256"),
+            Demand::Nothing { .. } | Demand::Other | Demand::Refusal => None,
+        }
+    }
+
+    fn is_nothing(self) -> bool {
+        matches!(self, Demand::Nothing { .. })
+    }
+}
+
+async fn message(socket: &mut TcpStream) -> io::Result<(u8, Vec<u8>)> {
+    let kind = socket.read_u8().await?;
+    let len = socket
+        .read_u32()
+        .await?
+        .checked_sub(4)
+        .filter(|len| *len <= MESSAGE_BYTES_MAX);
+    let mut body = vec![0; len.ok_or(io::ErrorKind::InvalidData)? as usize];
+    socket.read_exact(&mut body).await?;
+    Ok((kind, body))
+}
+
+fn field(error: &[u8], kind: u8) -> String {
+    let found = error
+        .split(|byte| *byte == 0)
+        .find_map(|field| field.strip_prefix(&[kind]));
+    String::from_utf8_lossy(found.unwrap_or_default()).into_owned()
+}
+
+const MESSAGE_BYTES_MAX: u32 = 1 << 16;

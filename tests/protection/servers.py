@@ -1,0 +1,29 @@
+"""Starts real servers on the host of the stores."""
+
+from hosts import AS_SERVER, GATE, STORE, sh, start, until
+from setting import DATA
+
+MARIADB = f"MYSQL_PWD= mariadb --no-defaults -S {DATA}/store/socket -u root"
+PSQL = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d"
+ACCESS = DATA / "store/pg/pg_hba.conf"
+
+
+def start_postgres(database):
+    sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -E UTF8 -A trust -U admin pg")
+    ACCESS.write_text("local all all trust\nhost all all all md5\n")
+    sh(STORE, "openssl req -x509 -nodes -subj /CN=self-signed -keyout pg/server.key -out pg/server.crt")
+    start(STORE, f"{AS_SERVER} postgres -D pg --ssl=on -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
+    until(STORE, f"createdb -h {DATA} -U admin {database}")
+
+
+def start_minio(*buckets):
+    start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server minio")
+    until(GATE, "mc alias set store http://store:9000 admin administrator && mc mb -p" + "".join(f" store/{name}" for name in buckets))
+
+
+def start_mariadb():
+    here = DATA / "store"
+    options = f"--no-defaults --datadir={here}/db --tmpdir={here} --innodb-log-file-size=4M"
+    sh(STORE, f"{AS_SERVER} mariadb-install-db {options} --skip-test-db --auth-root-authentication-method=normal")
+    start(STORE, f"{AS_SERVER} mariadbd {options} --socket={here}/socket --skip-name-resolve")
+    until(STORE, f"{MARIADB} -e 'SELECT 1'")
