@@ -27,6 +27,7 @@ mod gates;
 mod http;
 mod http1;
 mod listing;
+mod logins;
 mod options;
 mod process;
 mod proxy;
@@ -49,6 +50,7 @@ fn main() {
     http::measure_cores(&mut table);
     rules::measure(&mut table);
     s3::measure(&mut table);
+    logins::measure(&mut table);
     store::measure(&mut table);
     listing::measure(&mut table);
     forgetting::measure(&mut table);

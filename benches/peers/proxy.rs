@@ -34,6 +34,17 @@ impl Proxy {
     }
 }
 
+/// The microseconds of processor time for a request to each proxy. `send` gives the proxy with this index a batch of
+/// so many requests.
+pub fn costs_in_turns(proxies: [&Proxy; 2], requests: usize, send: impl Fn(usize)) -> [f64; 2] {
+    const BATCHES: usize = 20;
+    (0..2).for_each(&send);
+    let before = proxies.map(|proxy| proxy.process.cpu());
+    // Short batches take turns, because the speed of a virtual machine changes within a second.
+    (0..2).cycle().take(2 * BATCHES).for_each(send);
+    [0, 1].map(|at| (proxies[at].process.cpu() - before[at]) * 1e6 / (BATCHES * requests) as f64)
+}
+
 /// Envoy needs this ending. The others ignore it.
 const CONFIG: &str = "config.yaml";
 

@@ -10,7 +10,7 @@ use crate::proxy::Setup;
 use crate::table::Table;
 
 /// The token comes from the user name, because redis-benchmark can't name its connections.
-const LISTENER: &str = r#"    protocol: redis
+pub const LISTENER: &str = r#"    protocol: redis
     rules:
       - { name: keys, match: { keys: "key:{id}" }, resource: "key/{id}", token: { connection: true, pattern: 'holder-(\d+)' }, missing: pass }
       - { name: bare, match: { keys: "bare:{id}" }, resource: "bare/{id}", token: { connection: true, pattern: 'holder-(\d+)' }, missing: pass }

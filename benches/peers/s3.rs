@@ -5,7 +5,7 @@ use std::iter::repeat_n;
 
 use crate::http1::{self, KIB, MIB};
 use crate::options::{Candidate, candidates, is_selected};
-use crate::proxy::{Proxy, Setup};
+use crate::proxy::{Proxy, Setup, costs_in_turns};
 use crate::table::{Table, in_turns};
 
 /// The target and the host of a request.
@@ -24,7 +24,7 @@ const CASES: [(&str, &[&str], usize, usize); 4] = [
     ("s3-put-1m", &[IN_PATH, LOCK, HOLDER], MIB, 64),
 ];
 
-const RULES: &str = "    rules:
+pub const RULES: &str = "    rules:
       - { name: t, match: { path: '/lake/{table}/{*key}' }, resource: 'table/{table}', token: { header: Fencing-Token } }
 ";
 
@@ -69,16 +69,9 @@ pub fn measure(table: &mut Table) {
 
 /// The microseconds of processor time for a request to each gate.
 fn costs(gates: &[Gate; 2], requests: usize) -> [f64; 2] {
-    const BATCHES: usize = 20;
-    for gate in gates {
-        gate.send(requests);
-    }
-    let before = gates.each_ref().map(|gate| gate.proxy.process.cpu());
-    // Short batches take turns, because the speed of a virtual machine changes within a second.
-    for gate in gates.iter().cycle().take(2 * BATCHES) {
-        gate.send(requests);
-    }
-    [0, 1].map(|at| (gates[at].proxy.process.cpu() - before[at]) * 1e6 / (BATCHES * requests) as f64)
+    costs_in_turns(gates.each_ref().map(|gate| &gate.proxy), requests, |at| {
+        gates[at].send(requests)
+    })
 }
 
 /// A gate, and the request that it gets.

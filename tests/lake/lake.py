@@ -34,7 +34,8 @@ class Lake:
         self.etcd = self.gate = None
         if way != "direct":
             self.etcd = servers.etcd(stack, folder)
-            self.gate = servers.gate(stack, folder, options.program, self.store, way == "keys")
+            clients = servers.clients(folder, s3.WRONG_KEYS) if way in ("checked", "caught") else {}
+            self.gate = servers.gate(stack, folder, options.program, self.store, way != "fenced", clients)
         command = self.holding(["raw"]) + jobs.script("neighbour.py")
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.neighbour = servers.start(stack, command, env=self.environment(folder), **pipes)
@@ -125,12 +126,15 @@ class Lake:
         return self.hold(*locks, *more) if self.gate else []
 
     def hold(self, *options):
+        way = f"--catch={self.store.removeprefix('http://')}" if self.way == "caught" else "--via=AWS_ENDPOINT_URL"
         # With the default ttl, a busy machine could cost a job its lock.
-        return [self.options.program, "hold", *options, "--ttl", "60s", "--via", f"AWS_ENDPOINT_URL={self.gate}", "--"]
+        return [self.options.program, "hold", *options, "--ttl", "60s", f"{way}={self.gate}", "--"]
 
     def environment(self, folder):
         if self.way == "keys":
             return jobs.environment(folder, self.gate, s3.WRONG_KEYS) | {"LAKE_GATE_HAS_KEYS": "1"}
+        if self.way in ("checked", "caught"):
+            return jobs.environment(folder, self.store, s3.WRONG_KEYS)
         return jobs.environment(folder, self.gate or self.store, s3.KEYS)
 
 

@@ -1,10 +1,12 @@
 """Real S3 tools do their ordinary work on a real MinIO. `.ci/lake` installs them and runs this script.
 
-Each step of a tool is one job, and runs in three ways:
+Each step of a tool is one job, and runs in five ways:
 
   direct   on the store
   fenced   under `hold` with a lock in etcd, through a gate with config/data-lake.yaml
   keys     the same, but only the gate has the store's keys
+  checked  the same, and the gate checks the job's own keys
+  caught   the same, but the job keeps the store's address, under `--catch`
 
 The step's result and the bucket's content must be the same in all ways. Meanwhile the holder of the table `raw` goes on
 writing. Before each write through the gate, a job with a stale token and the holder of another table try the same step.
@@ -29,7 +31,7 @@ from lake import Lake
 
 TOOLS = ["aws-cli", "boto3", "rclone", "restic", "mc", "s3fs", "pyarrow", "duckdb", "deltalake", "opentofu", "two-locks"]
 SHORT_TOOLS = ["aws-cli", "boto3", "rclone", "mc", "two-locks"]
-WAYS = ["direct", "fenced", "keys"]
+WAYS = ["direct", "fenced", "keys", "checked", "caught"]
 
 
 def main():
@@ -87,10 +89,10 @@ def read_options():
     options.program = os.path.abspath(os.environ["FENCEGATE_BIN"])
     options.tools = [name for name in known if name in options.names] or known
     # The other ways are compared with the direct one, so it always runs.
-    chosen = [way for way in WAYS if way in options.names] or WAYS
+    chosen = [way for way in WAYS if way in options.names] or WAYS[: 4 if options.short else None]
     options.ways = [way for way in WAYS if way in chosen or way == "direct"]
     # The short part must be quick, and runs beside many other tests.
-    options.intruded_ways = ["fenced"] if options.short else ["fenced", "keys"]
+    options.intruded_ways = ["fenced"] if options.short else ["fenced", "keys", "checked"]
     options.refusal_seconds = 60 if options.short else 10
     return options
 

@@ -71,6 +71,14 @@ def gate(stack, folder, program, store, has_keys, changes=None):
     return f"http://{address}"
 
 
+def clients(folder, keys):
+    """The change that makes the gate take only these keys."""
+    for name, key in zip(("job-access-key", "job-secret-key"), keys, strict=True):
+        (folder / name).write_text(key)
+    client = "{ name: job, s3: { access_key_file: job-access-key, secret_key_file: job-secret-key } }"
+    return {"    rules:\n": f"    clients: [{client}]\n    rules:\n"}
+
+
 def serve(stack, log, command, variables, address, health):
     with log.open("w") as output:
         server = start(stack, command, env=variables, cwd=log.parent, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
