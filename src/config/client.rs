@@ -41,6 +41,10 @@ pub(crate) struct Client {
     account: ArcSwapOption<Account>,
 }
 
+// The public `Reader` has clients, and callers may rely on its marker traits. An account is replaced in one step, so a
+// panic leaves none half changed.
+impl std::panic::RefUnwindSafe for Client {}
+
 /// Where a client's login is.
 pub(super) enum LoginFiles {
     Password {
