@@ -4,31 +4,32 @@
 //! directly in a folder are one module here, and each folder in it that has a line of its own is another.
 //!
 //! ```text
-//! 15 main.rs                   the program: it only calls cli/
+//! 16 main.rs                   the program: it only calls cli/
 //!    released/                 paths and functions that only older callers use
-//! 14 cli/                      the commands
-//! 13 server/                   start, reload and stop of the gates
+//! 15 cli/                      the commands
+//! 14 server/                   start, reload and stop of the gates
 //!    protocols/                the table of protocols, a line for each
-//! 12 server/admin/             the address for operators
+//! 13 server/admin/             the address for operators
 //!    protocols/http/           a gate for each protocol. These folders never import each other
 //!    protocols/redis/
 //!    protocols/tcp/
 //!    protocols/sql/postgres/
 //!    protocols/sql/mysql/
-//! 11 protocols/sql/            what PostgreSQL and MySQL share: the session after the login
-//! 10 gate/                     what all gates have in common, and how a new configuration replaces one
+//! 12 protocols/sql/            what PostgreSQL and MySQL share: the session after the login
+//! 11 gate/                     what all gates have in common, and how a new configuration replaces one
 //!    gate/admission/           how a verdict becomes a flight: the comparison, the wait, the texts of refusals
-//!  9 gate/upstream/            connections to the store. Sending needs a `&Flight`
-//!  8 marks/                    the marks of a running gate
+//! 10 gate/upstream/            connections to the store. Sending needs a `&Flight`
+//!  9 marks/                    the marks of a running gate
 //!    marks/watcher/            follows and asks the lock services of the configuration
-//!  7 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
-//!  6 marks/ledger/             where marks are durable: in a file, in etcd or in memory
-//!  5 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
+//!  8 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
+//!  7 marks/ledger/             where marks are durable: in a file, in etcd or in memory
+//!  6 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
 //!    setup/                    what `init`, `verify` and `bypass` do with each kind of store
-//!  4 hold/                     runs a job under a lock, and adds the lock's number to its writes
-//!  3 locks/                    lock services: take a lock, keep it, give it back, and read its number
+//!  5 hold/                     runs a job under a lock, and adds the lock's number to its writes
+//!  4 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
-//!  2 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL
+//!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL
+//!  2 endpoint/                 a URL's hosts, login, TLS and place. It is parsed once
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them
 //!    decide/crew/              pure: how several active gates share the fences
@@ -70,6 +71,7 @@ pub mod cli;
 mod clients;
 pub mod config;
 pub mod decide;
+mod endpoint;
 pub mod gate;
 pub mod hold;
 pub mod locks;

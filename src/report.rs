@@ -1,8 +1,11 @@
 //! A gate's answer to a question of `hold` or `verify`. `wire/report.rs` says how each protocol carries it.
 
+mod refusal;
+
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::refusal::Refusal;
 use crate::base::percent;
 use crate::wire::report::Fencing;
 

@@ -22,6 +22,14 @@ pub fn decoded(text: &str) -> Option<Vec<u8>> {
     (text.len() - bytes.len() == 2 * text.matches('%').count()).then_some(bytes)
 }
 
+/// A decoded path as a URL has it. It is empty for the root.
+pub(crate) fn encoded_path(path: &str) -> String {
+    let segments = path.split('/').filter(|segment| !segment.is_empty());
+    segments
+        .flat_map(|segment| ["/".into(), encoded(segment)])
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{decoded, encoded};

@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, lookup_host};
 use super::failed::{Failed, print};
 use super::text::plain;
 use crate::base::url::Parts;
-use crate::hold::Protocol;
+use crate::endpoint::Protocol;
 use crate::locks::{StoreUrl, random_id, variable};
 use crate::net::{ClientFiles, ClientTls, Stream, dial};
 use crate::setup::stores::{GATE_ERROR, in_time};

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use super::failed::{Failed, print};
 use super::text::plain;
 use crate::base::url::{Parts, is_secret};
-use crate::hold::{GateUrl, Protocol};
+use crate::endpoint::{Endpoint, Protocol};
 use crate::setup::draft::{Draft, GateTls};
 use crate::setup::init::add_all;
 use crate::setup::stores::{Store, refuse_late_login};
@@ -85,15 +85,16 @@ fn read(text: &str) -> Result<Store, String> {
             .ok_or("write it as redis+sentinel://HOST,HOST/MASTER_NAME")?;
         let scheme = if has_tls { "rediss" } else { "redis" };
         return Ok(Store {
-            url: GateUrl::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))?,
+            url: Endpoint::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))
+                .map_err(|error| error.to_string())?,
             service: Some(name),
         });
     }
     let url = match super::bypass::protocol(text)?.0 {
         Protocol::Tcp => return Err("tcp:// doesn't say what the store is; use postgres://, mysql://, redis:// or http://, or start from config/tcp.yaml".into()),
         // Any node of a cluster names the others.
-        Protocol::Redis => GateUrl::read(&super::bypass::each_server(text)[0])?,
-        _ => GateUrl::read(text)?,
+        Protocol::Redis => Endpoint::read(&super::bypass::each_server(text)[0]).map_err(|error| error.to_string())?,
+        _ => Endpoint::read(text).map_err(|error| error.to_string())?,
     };
     match url.address().starts_with(':') {
         true => Err("name the store's host and port, and no socket".into()),

@@ -21,7 +21,8 @@ use self::place::Place;
 use self::scratch::Scratch;
 use super::failed::Failed;
 use super::text::plain;
-use crate::hold::{Protocol, Token, Trial};
+use crate::endpoint::Protocol;
+use crate::hold::{Token, Trial};
 use crate::report::Resource;
 
 #[derive(clap::Args)]

@@ -9,9 +9,11 @@ use http_body_util::Full;
 use hyper::{Request, Response};
 
 use super::aws;
-use crate::base::percent::encoded;
+pub(crate) use crate::base::percent::encoded_path as target;
 use crate::clients::variable;
+use crate::endpoint::Endpoint;
 use crate::net::{Stream, ask};
+use crate::report::LoginKind;
 
 pub(crate) enum Login {
     Anonymous,
@@ -21,6 +23,21 @@ pub(crate) enum Login {
         password: String,
     },
     S3(aws::Keys),
+}
+
+impl Endpoint {
+    /// The job's login for an HTTP listener whose `clients` have these kinds.
+    pub(crate) fn http_login(&self, kinds: &[LoginKind]) -> Login {
+        let crate::endpoint::Login { user, password, .. } = self.login();
+        let found = kinds.iter().find_map(|kind| match (kind, user.as_deref()) {
+            (LoginKind::S3, None) => aws::Keys::find(None).map(Login::S3),
+            (LoginKind::Password, user @ Some(_)) | (LoginKind::Bearer, user @ None) => {
+                Login::with_password(user, password.clone())
+            }
+            _ => None,
+        });
+        found.unwrap_or(Login::Anonymous)
+    }
 }
 
 /// A request without its body and its login.
@@ -83,14 +100,6 @@ impl Login {
             .map_err(io::Error::other)?;
         ask(stream, request, ANSWER_BYTES_MAX).await
     }
-}
-
-/// The target for a decoded path. It is empty for the root.
-pub(crate) fn target(path: &str) -> String {
-    let segments = path.split('/').filter(|segment| !segment.is_empty());
-    segments
-        .flat_map(|segment| ["/".into(), encoded(segment)])
-        .collect()
 }
 
 pub(crate) fn is_of_s3(answer: &Response<Bytes>) -> bool {

@@ -11,6 +11,8 @@ use mysql_async::{ClientIdentity, Conn, Error, IoError, Opts, OptsBuilder, SslOp
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::task::JoinSet;
 
+use crate::endpoint::Endpoint;
+use crate::endpoint::tls::Mode;
 use crate::net::dial_with;
 
 /// The cause in an [`Error::Other`] if the account needs a plugin that the library was built without.
@@ -26,6 +28,16 @@ pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: O
         .with_root_certs(ca.into_iter().map(Into::into).collect())
         .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
         .with_danger_tls_hostname_override(name)
+}
+
+/// For a direct connection to the first host. It has TLS if the URL demands it, and then checks the certificate.
+pub(crate) fn options_for(url: &Endpoint) -> OptsBuilder {
+    let (host, port) = url.places[0].host_and_port();
+    let has_tls = url.places[0].tls_mode == Mode::Require;
+    OptsBuilder::default()
+        .ip_or_hostname(host)
+        .tcp_port(port)
+        .ssl_opts(has_tls.then(|| tls(url.named_authority(), url.pair(), None)))
 }
 
 /// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, the library tries one after

@@ -11,8 +11,8 @@ use super::url::{Target, TcpUrl, Url, at_home, scheme_of, target, wrong_scheme};
 use super::url_options::{UrlTls, refusal, without_login};
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
-use crate::clients::options::{Options, Setting, plain};
-use crate::clients::tls::Mode;
+use crate::endpoint::options::{Options, Setting, plain};
+use crate::endpoint::tls::Mode;
 use crate::locks::sentinel_service;
 use crate::scalars;
 

@@ -12,7 +12,7 @@ use super::url::{Target, Url};
 use super::url_options::{FILES, UrlTls};
 use super::values::{File, Text};
 use crate::base::clock::wall_ms;
-use crate::clients::tls::Mode;
+use crate::endpoint::tls::Mode;
 use crate::net::{ClientFiles, ClientTls, ServerFiles, ServerTls, Unfit, Watched};
 use crate::section;
 

@@ -8,7 +8,7 @@ use super::reader::{Item, Reader};
 use super::shape::Form;
 use crate::base::home;
 use crate::base::url::{Host, Parts, has_secret_inside};
-use crate::hold::{Protocol, SCHEMES};
+use crate::endpoint::{Protocol, SCHEMES};
 use crate::scalars;
 
 /// Where a backend is.

@@ -3,8 +3,8 @@
 
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
-use crate::clients::options::{Options, Setting, flag, plain};
-use crate::clients::tls::Mode;
+use crate::endpoint::options::{Options, Setting, flag, plain};
+use crate::endpoint::tls::Mode;
 
 /// What a URL says about TLS.
 #[derive(Debug, Default)]

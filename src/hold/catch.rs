@@ -22,14 +22,14 @@ use self::calls::Calls;
 use self::sockets::Sockets;
 use self::supervisor::Supervisor;
 use self::table::Table;
-use super::gate::{GateUrl, Protocol};
 use super::via::CaughtPorts;
 use crate::base::addresses::Addresses;
+use crate::endpoint::{Endpoint, Protocol};
 
 /// `ADDRESS[,ADDRESS…]=URL`
 pub(super) struct Catch {
     pub(super) addresses: Vec<Addresses>,
-    pub(super) gate: GateUrl,
+    pub(super) gate: Endpoint,
 }
 
 /// Starts the command under the filter. A process gets the filter of the thread that starts it, so one thread of
@@ -54,7 +54,8 @@ impl Catch {
             .split(',')
             .map(Addresses::read);
         let addresses: Vec<Addresses> = addresses.collect::<Option<_>>().ok_or(FORM)?;
-        let gate = GateUrl::read(url.trim()).map_err(|error| format!("--catch {}: {error}", addresses[0]))?;
+        let gate =
+            Endpoint::read(url.trim()).map_err(|error| format!("--catch {}: {error}", addresses[0]))?;
         let catch = Catch { addresses, gate };
         let wrong = match catch.gate.protocol {
             Protocol::Tcp if catch.gate.resource().is_empty() => {

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use hyper::Response;
 use tokio::time::{sleep, timeout};
 
-use super::gate::{GateUrl, Protocol};
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
@@ -17,6 +16,7 @@ use super::via::{Question, claim_over_tcp};
 use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
 use crate::clients::http::{Head, PASSWORD};
+use crate::endpoint::{Endpoint, Protocol};
 use crate::wire::destination::Answer;
 use crate::wire::report::LOGIN_FIELD;
 
@@ -24,7 +24,7 @@ use crate::wire::report::LOGIN_FIELD;
 pub(super) struct Claim {
     /// The URL as messages show it: without its login and its query, which may be secret.
     shown: String,
-    pub(super) gate: GateUrl,
+    pub(super) gate: Endpoint,
 }
 
 enum Outcome {
@@ -40,7 +40,7 @@ enum Outcome {
 
 impl Claim {
     pub(super) fn read(url: &str) -> Result<Claim, String> {
-        let gate = GateUrl::read(url).map_err(|error| format!("--claim: {error}"))?;
+        let gate = Endpoint::read(url).map_err(|error| format!("--claim: {error}"))?;
         if gate.protocol != Protocol::Http && (gate.protocol != Protocol::Tcp || gate.resource().is_empty()) {
             return Err(
                 "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE".into(),

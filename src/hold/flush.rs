@@ -2,10 +2,10 @@
 
 use tokio::time::timeout;
 
-use super::gate::{GateUrl, Protocol};
 use super::say::say;
 use super::via::Question;
-use super::{Plan, SILENT_MAX};
+use super::{Plan, SILENT_MAX, leads_to};
+use crate::endpoint::{Endpoint, Protocol};
 use crate::locks::{RedisDatabase, redis_database};
 
 pub(super) async fn warn(plan: &Plan<'_>) {
@@ -21,7 +21,7 @@ pub(super) async fn warn(plan: &Plan<'_>) {
     }
 }
 
-async fn leads_to_a_lock(gate: &GateUrl, locks: &[RedisDatabase]) -> bool {
+async fn leads_to_a_lock(gate: &Endpoint, locks: &[RedisDatabase]) -> bool {
     let number = gate.login().place.parse().unwrap_or(0);
     let hosts = Vec::from_iter(
         locks
@@ -33,7 +33,7 @@ async fn leads_to_a_lock(gate: &GateUrl, locks: &[RedisDatabase]) -> bool {
         && let Ok(report) = Question::about("key").ask(gate).await
     {
         for host in hosts {
-            if gate.leads_to(&report, host).await {
+            if leads_to(gate, &report, host).await {
                 return true;
             }
         }

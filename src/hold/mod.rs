@@ -11,7 +11,6 @@ mod choice;
 mod claim;
 mod flush;
 mod following;
-mod gate;
 mod job;
 mod keeping;
 mod kill_on_exit;
@@ -24,8 +23,8 @@ mod signals;
 mod strict;
 mod taking;
 mod term;
-mod tls_options;
 mod trial;
+mod upstream;
 mod via;
 
 use std::collections::HashSet;
@@ -39,7 +38,6 @@ use self::catch::{Catch, Catcher};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
-pub(crate) use self::gate::{GateUrl, Protocol, SCHEMES};
 use self::keeping::{Loss, Renewals};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
@@ -47,10 +45,12 @@ use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
 pub(crate) use self::trial::{Token, Trial};
+pub(crate) use self::upstream::leads_to;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};
 use crate::base::clock::boot_now;
 use crate::decide::rules::is_field_name;
+use crate::endpoint::Endpoint;
 use crate::locks::Lease;
 use crate::net::task;
 
@@ -267,6 +267,11 @@ impl Plan<'_> {
         }
         let catches = options.catch.iter().map(|catch| Catch::read(catch));
         let catches = catches.collect::<Result<Vec<_>, _>>()?;
+        let gates = vias.iter().map(|via| &via.gate);
+        let gates = gates.chain(catches.iter().map(|catch| &catch.gate));
+        for warning in gates.flat_map(|gate| &gate.warnings) {
+            say!("warning: {warning}");
+        }
         proxies::warn(&catches);
         Ok(Plan {
             options,
@@ -280,7 +285,7 @@ impl Plan<'_> {
     }
 
     /// The job's ways to gates, with their names in messages.
-    fn gates(&self) -> impl Iterator<Item = (String, &GateUrl)> {
+    fn gates(&self) -> impl Iterator<Item = (String, &Endpoint)> {
         let vias = self
             .vias
             .iter()

@@ -3,9 +3,9 @@
 
 use futures_util::future::join_all;
 
-use super::gate::{GateUrl, Protocol};
 use super::via::{NoReport, Question, printable};
 use super::{LOST, Plan, Stop};
+use crate::endpoint::{Endpoint, Protocol};
 
 /// Fails if the job is known to be unprotected.
 pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
@@ -43,7 +43,7 @@ pub(super) fn unprotected(why: &str) -> Stop {
 }
 
 /// Why a host of this URL can't protect the job. An error says that none of them is available.
-async fn gap(gate: &GateUrl) -> Result<Option<String>, String> {
+async fn gap(gate: &Endpoint) -> Result<Option<String>, String> {
     let login = gate.login();
     // A path or a key is known only when the job writes it.
     let (name, is_exact) = match gate.protocol {

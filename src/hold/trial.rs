@@ -6,13 +6,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
-use super::gate::GateUrl;
 use super::presented::{Held, Presented};
 use super::signals::Signals;
 use super::term::Term;
 use super::via::{OwnPort, claim_over_tcp};
 use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
 use crate::base::percent::decoded;
+use crate::endpoint::Endpoint;
 use crate::wire::destination::Answer;
 
 /// The checked arguments.
@@ -61,7 +61,7 @@ impl Trial<'_> {
     }
 
     /// The gates of `--via` and `--catch`. The latter come with the name that the job has for the store.
-    pub(crate) fn gates(&self) -> impl Iterator<Item = (&GateUrl, Option<String>)> {
+    pub(crate) fn gates(&self) -> impl Iterator<Item = (&Endpoint, Option<String>)> {
         let vias = self.plan.vias.iter().map(|via| (&via.gate, None));
         vias.chain(
             self.plan
@@ -71,7 +71,7 @@ impl Trial<'_> {
         )
     }
 
-    pub(crate) fn claims(&self) -> impl Iterator<Item = &GateUrl> {
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &Endpoint> {
         self.plan.claims.iter().map(|claim| &claim.gate)
     }
 
@@ -129,11 +129,11 @@ impl Token {
     }
 
     /// A port that adds this token, as that of `--via` does.
-    pub(crate) fn port(&self, gate: &GateUrl) -> io::Result<OwnPort> {
+    pub(crate) fn port(&self, gate: &Endpoint) -> io::Result<OwnPort> {
         OwnPort::open(gate, &self.term, &self.header)
     }
 
-    pub(crate) async fn claim_over_tcp(&self, gate: &GateUrl) -> io::Result<Answer> {
+    pub(crate) async fn claim_over_tcp(&self, gate: &Endpoint) -> io::Result<Answer> {
         claim_over_tcp(gate, self.term.presented().expect("the lock was taken")).await
     }
 }

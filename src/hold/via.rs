@@ -40,24 +40,24 @@ use tokio::time::{sleep, timeout};
 
 pub(super) use self::caught::CaughtPorts;
 use self::nodes::NodePorts;
-use self::opening::Endpoint;
+use self::opening::Link;
 use self::peer::{Denied, Guard};
 use self::protection::Protection;
 pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::refusals::Refusals;
 pub(super) use self::refusals::printable;
 pub(super) use self::tcp_node::claim as claim_over_tcp;
-use super::gate::{GATES, GateUrl, Protocol};
 use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
+use crate::endpoint::{Endpoint, GATES, Protocol};
 use crate::wire::destination::Destination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
 pub(super) struct Via {
     pub(super) variable: String,
-    pub(super) gate: GateUrl,
+    pub(super) gate: Endpoint,
 }
 
 /// The open ports.
@@ -78,7 +78,7 @@ struct Port {
     number: u16,
     /// The variable of `--via`, or the label of `--catch`.
     variable: String,
-    gate: GateUrl,
+    gate: Endpoint,
     term: Arc<Term>,
     /// The header field for the token, in HTTP.
     header: String,
@@ -136,7 +136,7 @@ impl Via {
             true => "",
             false => ". A job that takes its address in another form can keep it, with --catch HOST:PORT=URL",
         };
-        let gate = GateUrl::read(url).map_err(|error| format!("--via {name}: {error}{cure}"))?;
+        let gate = Endpoint::read(url).map_err(|error| format!("--via {name}: {error}{cure}"))?;
         if gate.protocol == Protocol::Tcp && gate.resource().is_empty() {
             return Err(format!(
                 "--via {name} lacks the resource, as tcp://gate:7000/orders"
@@ -153,7 +153,7 @@ impl Ports {
     /// `catches` has the label and the gate of each `--catch`.
     pub(super) fn open(
         vias: &[Via],
-        catches: Vec<(String, GateUrl)>,
+        catches: Vec<(String, Endpoint)>,
         term: &Arc<Term>,
         header: &str,
     ) -> io::Result<Ports> {
@@ -171,7 +171,7 @@ impl Ports {
             let gates = via.gate.for_each_port().into_iter();
             gates.map(|gate| (&via.variable, gate))
         });
-        let new = |number: u16, variable: &str, label: &str, gate: GateUrl| {
+        let new = |number: u16, variable: &str, label: &str, gate: Endpoint| {
             Arc::new(Port {
                 number,
                 variable: variable.to_owned(),
@@ -322,7 +322,7 @@ impl Port {
 
     /// Serves a connection until either side ends it.
     async fn serve(&self, client: TcpStream, peer: SocketAddr) {
-        let mut client = Endpoint::of_client(client);
+        let mut client = Link::of_client(client);
         let is_own = self.own_clients.lock().contains_key(&peer);
         if !is_own && let Err(denied) = self.guard.admit(peer, self.number) {
             return self.deny(client, &denied).await;
@@ -354,7 +354,7 @@ impl Port {
     }
 
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
-    async fn deny(&self, mut client: Endpoint, denied: &Denied) {
+    async fn deny(&self, mut client: Link, denied: &Denied) {
         let is_closed = *denied == Denied::Closed;
         // A client that has sent nothing only looked whether the port is open.
         if is_closed && client.peek(1).await.is_err() {

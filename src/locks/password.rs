@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::sql::options::Variables;
+pub(crate) use crate::endpoint::named_file;
 
 /// The account of this process. cron and systemd may not set `USER` or `HOME`.
 pub(super) struct Account {
@@ -56,15 +57,6 @@ pub(super) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String>
 pub(super) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
     let home = variables("HOME").or_else(|| Some(Account::own()?.home));
     PathBuf::from(home.unwrap_or_default()).join(name)
-}
-
-/// The file that an option of a URL names. No shell replaces a `~/` in there.
-pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
-    let path = path.into();
-    match crate::base::home::expand(&path, std::env::var_os("HOME").as_deref()) {
-        Some(Ok(at_home)) if !path.exists() => at_home,
-        Some(_) | None => path,
-    }
 }
 
 /// The password in a `.pgpass` for `wanted`: host, port, database and user. The lines are

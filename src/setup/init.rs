@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use super::draft::Draft;
 use super::stores::{self, Store, in_time};
-use crate::hold::{GateUrl, Protocol};
+use crate::endpoint::{Endpoint, Protocol};
 
 /// Why a store gets no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Store>) -> Result<(),
 }
 
 /// What must hold for each kind of store. Returns the addresses of the URL's first host.
-async fn check(draft: &Draft, url: &GateUrl) -> io::Result<Vec<SocketAddr>> {
+async fn check(draft: &Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     if url.has_certificate() {
         return Err(io::Error::other(
             "the job logs in with a certificate, and the gate would show it for clients that have none; write a listener that \

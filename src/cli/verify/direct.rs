@@ -6,7 +6,7 @@ use crate::base::percent::encoded;
 use crate::base::url::Parts;
 use crate::cli::bypass::{self, Verdict};
 use crate::clients::http::target;
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 
 pub(super) async fn check(place: &Place, anonymous: bool) -> Outcome {
     let Some(store) = &place.store else {
@@ -54,7 +54,7 @@ pub(super) async fn check(place: &Place, anonymous: bool) -> Outcome {
 }
 
 /// `USER:PASSWORD@`. What the store's URL lacks comes from the gate's.
-fn login(store: &GateUrl, gate: &GateUrl) -> String {
+fn login(store: &Endpoint, gate: &Endpoint) -> String {
     let (own, of_job) = (store.login(), gate.login());
     let (user, password) = match store.has_login() && own.user != of_job.user {
         true => (own.user, own.password),

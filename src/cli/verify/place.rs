@@ -1,7 +1,8 @@
 //! Finds the places that the arguments name, each with its gates and its store, and asks the gates about them.
 
 use crate::clients::{aws, http};
-use crate::hold::{GateUrl, NoReport, Protocol, Question, Trial};
+use crate::endpoint::{Endpoint, Protocol};
+use crate::hold::{NoReport, Question, Trial};
 use crate::locks::random_id;
 use crate::report::{Report, Resource};
 use crate::setup::stores::{refuse_late_login, sql};
@@ -21,7 +22,7 @@ pub(super) struct Place {
 #[derive(Clone)]
 pub(super) struct Gate {
     /// It has one host.
-    pub url: GateUrl,
+    pub url: Endpoint,
     /// The `Host` of the job's requests, if that is not the gate's name.
     pub host: Option<String>,
     /// What it would do with a write of the scratch object, and with its removal.
@@ -32,9 +33,9 @@ pub(super) struct Gate {
 #[derive(Clone)]
 pub(super) struct Store {
     /// With the first host.
-    pub url: GateUrl,
+    pub url: Endpoint,
     /// With each host.
-    pub servers: Vec<GateUrl>,
+    pub servers: Vec<Endpoint>,
     pub text: String,
 }
 
@@ -112,7 +113,7 @@ pub(super) async fn find(trial: &Trial<'_>, stores: &[String], prefix: &str) -> 
 }
 
 impl Place {
-    async fn ask(url: &GateUrl, host: &Option<String>, path: &str, name: &str) -> Place {
+    async fn ask(url: &Endpoint, host: &Option<String>, path: &str, name: &str) -> Place {
         let mut place = Place {
             path: path.to_owned(),
             name: name.to_owned(),
@@ -181,10 +182,10 @@ impl Place {
     }
 
     /// Whether a gate has this server as its upstream.
-    pub async fn leads_to(&self, server: &GateUrl) -> bool {
+    pub async fn leads_to(&self, server: &Endpoint) -> bool {
         for gate in &self.gates {
             if let Some(report) = gate.report()
-                && gate.url.leads_to(report, &server.address()).await
+                && crate::hold::leads_to(&gate.url, report, &server.address()).await
             {
                 return true;
             }
@@ -281,8 +282,10 @@ impl Store {
         crate::cli::bypass::protocol(text)?;
         let servers = crate::cli::bypass::each_server(text)
             .into_iter()
-            .map(|server| GateUrl::read(&server));
-        let servers = servers.collect::<Result<Vec<_>, _>>()?;
+            .map(|server| Endpoint::read(&server));
+        let servers = servers
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| error.to_string())?;
         Ok(Store {
             url: servers[0].clone(),
             servers,

@@ -6,7 +6,8 @@ use std::io;
 use super::findings::Outcome;
 use super::scratch::{Scratch, is_refusal};
 use crate::clients::http::target;
-use crate::hold::{Protocol, Token};
+use crate::endpoint::Protocol;
+use crate::hold::Token;
 
 pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Result<Outcome> {
     if let Some(outcome) = lacks_s3(scratch).await {

@@ -4,7 +4,8 @@ use std::io;
 
 use super::findings::Outcome;
 use super::place::{Gate, Place};
-use crate::hold::{GateUrl, Protocol, Question};
+use crate::endpoint::{Endpoint, Protocol};
+use crate::hold::Question;
 use crate::setup::stores::{Reception, Stranger};
 
 /// Only a stranger who gets in where the store refuses is a failure, and only under `--strict`.
@@ -58,7 +59,7 @@ async fn at_gate(place: &Place, gate: &Gate) -> io::Result<Outcome> {
 
 async fn at_database(
     place: &Place,
-    gate: &GateUrl,
+    gate: &Endpoint,
     stranger: Stranger<'_>,
     users: &[&str],
 ) -> io::Result<Outcome> {

@@ -12,7 +12,8 @@ use super::findings::Outcome;
 use super::scratch::{Scratch, host};
 use crate::base::Buf;
 use crate::clients::http::{Head, Login};
-use crate::hold::{Protocol, Token};
+use crate::endpoint::Protocol;
+use crate::hold::Token;
 use crate::setup::stores::in_time;
 use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
 

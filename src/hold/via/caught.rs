@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use super::handshake::{Handshake, IGNORED_TTL};
 use super::{Caught, Port, Purpose, tcp_node};
-use crate::hold::gate::Protocol;
+use crate::endpoint::Protocol;
 
 /// Opens ports from another thread than that of the runtime.
 pub(in crate::hold) struct CaughtPorts {

@@ -19,7 +19,7 @@ use self::names::Names;
 pub(super) use self::signed::Signed;
 use super::Port;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Endpoint, connect};
+use super::opening::{Link, connect};
 use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
 use crate::hold::presented::Presented;
@@ -44,7 +44,7 @@ struct Note {
     own_answer: Option<Vec<u8>>,
 }
 
-pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+pub(super) async fn serve(mut client: Link, port: &Port) {
     match client.peek(4).await {
         Ok(b"PRI ") => return h2::serve(client, port.number).await,
         Ok(_) => {}
@@ -63,7 +63,7 @@ pub(super) async fn serve(mut client: Endpoint, port: &Port) {
 }
 
 /// The first request of a client that has left, if that is a write.
-pub(super) async fn unread_write(client: &mut Endpoint) -> Option<String> {
+pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
     let bytes = client.remains().await;
     let (what, is_write) = Head::read(&bytes[..find_head_end(bytes, 0)?]).describe();
     is_write.then_some(what)

@@ -17,13 +17,13 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection};
 use tokio::task::spawn_blocking;
 
-use super::opening::Endpoint;
+use super::opening::Link;
 use super::{Port, peer};
 use crate::net::{Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
 
 /// Makes the handshake if the client asks for it and has lib/pq. Other clients come back unchanged.
-pub(super) async fn offer_tls(mut client: Endpoint, port: &Port) -> io::Result<Endpoint> {
+pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link> {
     static CONFIG: LazyLock<Option<Arc<ServerConfig>>> = LazyLock::new(server_config);
     // A caught client believes that its TLS reaches the store.
     // The length is compared first, because a shorter packet would never give 8 bytes.
@@ -42,7 +42,7 @@ pub(super) async fn offer_tls(mut client: Endpoint, port: &Port) -> io::Result<E
     let session = Session::open(socket, tls.into()).await;
     let session =
         session.inspect_err(|_| port.warn_of_tls("a client wants a certificate that it can check"))?;
-    Ok(Endpoint::new(Stream::tls(session)))
+    Ok(Link::new(Stream::tls(session)))
 }
 
 fn has_lib_pq(program: &File) -> io::Result<bool> {

@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use super::Port;
 use super::login::changes;
 use super::one_way::{Broken, OneWay};
-use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
+use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::refusals::{Request, database_refusal, is_for_token, statement};
 use super::relay::{Dialect, Session, relay};
 use crate::base::percent;
-use crate::clients::tls::Mode;
-use crate::hold::gate::Place;
+use crate::endpoint::Place;
+use crate::endpoint::tls::Mode;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
@@ -43,7 +43,7 @@ struct Answers {
     continues: bool,
 }
 
-pub(super) async fn serve(mut client: Endpoint, port: &Port) {
+pub(super) async fn serve(mut client: Link, port: &Port) {
     let mut handshake = Handshake::default();
     match handshake.open(&mut client, port).await {
         Ok(gate) => relay(&handshake, Session::new(port), client, gate).await,
@@ -148,7 +148,7 @@ fn request(command: &[u8]) -> Option<Request<()>> {
 
 impl Handshake {
     /// Connects to the gate, and relays the login up to the gate's OK or error.
-    async fn open(&mut self, client: &mut Endpoint, port: &Port) -> Result<Endpoint, NotOpened> {
+    async fn open(&mut self, client: &mut Link, port: &Port) -> Result<Link, NotOpened> {
         let (mut gate, place) = connect(&port.gate.places).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
             return Ok(gate);
@@ -164,7 +164,7 @@ impl Handshake {
         add_token(&mut login, port);
         if self.has_tls {
             gate.send(&packet(1, &login.tls_request())).await?;
-            gate = Endpoint::new(place.start_tls(gate.stream).await?);
+            gate = Link::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
         let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable);
@@ -208,7 +208,7 @@ impl Handshake {
         Some(login.to_payload(self.has_tls))
     }
 
-    async fn greet(&mut self, client: &mut Endpoint, greeting: &Greeting) -> Result<LoginPacket, NotOpened> {
+    async fn greet(&mut self, client: &mut Link, greeting: &Greeting) -> Result<LoginPacket, NotOpened> {
         self.send_client(client, &greeting.to_payload(false)).await?;
         let payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
@@ -221,7 +221,7 @@ impl Handshake {
     /// its password.
     async fn relay_password_check(
         &mut self,
-        (client, gate): (&mut Endpoint, &mut Endpoint),
+        (client, gate): (&mut Link, &mut Link),
         port: &Port,
         mut switch: Option<Vec<u8>>,
     ) -> Result<(), NotOpened> {
@@ -260,19 +260,19 @@ impl Handshake {
         }
     }
 
-    async fn read_client(&mut self, client: &mut Endpoint) -> Result<Vec<u8>, NotOpened> {
+    async fn read_client(&mut self, client: &mut Link) -> Result<Vec<u8>, NotOpened> {
         self.sequence = self.sequence.wrapping_add(1);
         read(client).await.map_err(client_left)
     }
 
-    async fn send_client(&mut self, client: &mut Endpoint, payload: &[u8]) -> Result<(), NotOpened> {
+    async fn send_client(&mut self, client: &mut Link, payload: &[u8]) -> Result<(), NotOpened> {
         let bytes = packet(self.sequence, payload);
         self.sequence = self.sequence.wrapping_add(1);
         client.send(&bytes).await.map_err(client_left)
     }
 
     /// Sends the client's last packet. Its number is higher by one if the gate has also got a request for TLS.
-    async fn send_gate(&self, gate: &mut Endpoint, payload: &[u8]) -> io::Result<()> {
+    async fn send_gate(&self, gate: &mut Link, payload: &[u8]) -> io::Result<()> {
         let sequence = match gate.stream.secured() {
             Some(_) => self.sequence,
             None => self.sequence.wrapping_sub(1),
@@ -282,18 +282,18 @@ impl Handshake {
 }
 
 /// Connects to the first gate that greets. The last one may also send an error.
-async fn connect(places: &[Place]) -> io::Result<(Endpoint, &Place)> {
+async fn connect(places: &[Place]) -> io::Result<(Link, &Place)> {
     let (last, others) = places.split_last().expect("a URL has a host");
     for place in others {
         let greeted = async {
-            let mut gate = Endpoint::new(place.connect().await.ok()?);
+            let mut gate = Link::new(place.connect().await.ok()?);
             (gate.peek(HEADER + 1).await.ok()?[HEADER] != ERR).then_some(gate)
         };
         if let Ok(Some(gate)) = timeout(HOST_MAX, greeted).await {
             return Ok((gate, place));
         }
     }
-    Ok((Endpoint::new(last.connect().await?), last))
+    Ok((Link::new(last.connect().await?), last))
 }
 
 fn add_token(login: &mut LoginPacket, port: &Port) {
@@ -332,7 +332,7 @@ fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
 }
 
 /// The payload of the next packet.
-async fn read(from: &mut Endpoint) -> io::Result<Vec<u8>> {
+async fn read(from: &mut Link) -> io::Result<Vec<u8>> {
     let (len, _) = header(from.peek(HEADER).await?).expect("the header has come whole");
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }

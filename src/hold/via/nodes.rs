@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{Port, Purpose, accept, handshake, http, listen};
-use crate::hold::gate::GateUrl;
+use crate::endpoint::Endpoint;
 
 /// The ports that were opened while the command runs.
 pub(super) struct NodePorts {
@@ -77,7 +77,10 @@ impl Port {
         if numbers.len() >= PORTS_MAX {
             return Err(format!("hold opens at most {PORTS_MAX} ports"));
         }
-        let gate = self.gate.beside(&key.1, port)?;
+        let gate = self
+            .gate
+            .beside(&key.1, port)
+            .map_err(|error| error.to_string())?;
         let opened = self.open_copy(gate, Purpose::FromReply);
         let number = opened.map_err(|error| error.to_string())?.number;
         numbers.insert(key, number);
@@ -85,7 +88,7 @@ impl Port {
     }
 
     /// Opens a port that shares its refusals with this one.
-    pub(super) fn open_copy(&self, gate: GateUrl, purpose: Purpose) -> io::Result<Arc<Port>> {
+    pub(super) fn open_copy(&self, gate: Endpoint, purpose: Purpose) -> io::Result<Arc<Port>> {
         let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();
         let accepting = accepting

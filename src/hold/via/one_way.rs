@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
-use super::opening::Endpoint;
+use super::opening::Link;
 use crate::hold::say::say;
 use crate::hold::term::Term;
 use crate::net::{Duplex, Stream};
@@ -42,7 +42,7 @@ pub(super) enum Broken {
 
 impl OneWay {
     /// The directions of the requests and of the answers.
-    pub(super) fn pair(client: Endpoint, gate: Endpoint) -> (OneWay, OneWay) {
+    pub(super) fn pair(client: Link, gate: Link) -> (OneWay, OneWay) {
         let (from_client, to_client) = split(client.into_duplex());
         let (from_gate, to_gate) = split(gate.into_duplex());
         let (client, gate) = (Arc::default(), Arc::default());

@@ -11,7 +11,7 @@ use crate::net::{Alarm, Duplex, Stream, linger};
 use crate::wire::Malformed;
 
 /// The connection to the client or to the gate.
-pub(super) struct Endpoint {
+pub(super) struct Link {
     pub(super) stream: Stream,
     inbox: Buf,
 }
@@ -31,18 +31,18 @@ pub(super) enum NotOpened {
     Unsettled(#[from] Silence),
 }
 
-impl Endpoint {
-    pub(super) fn new(stream: Stream) -> Endpoint {
+impl Link {
+    pub(super) fn new(stream: Stream) -> Link {
         let inbox = Buf::default();
-        Endpoint { stream, inbox }
+        Link { stream, inbox }
     }
 
-    pub(super) fn of_client(socket: tokio::net::TcpStream) -> Endpoint {
+    pub(super) fn of_client(socket: tokio::net::TcpStream) -> Link {
         // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
         let _best_effort = socket.set_nodelay(true);
         let mut stream = Stream::tcp(socket);
         stream.reset_on_drop();
-        Endpoint::new(stream)
+        Link::new(stream)
     }
 
     /// The next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
@@ -53,7 +53,7 @@ impl Endpoint {
         self.stream.fill(&mut self.inbox, len).await
     }
 
-    /// As [`Endpoint::peek`], but the bytes leave the inbox.
+    /// As [`Link::peek`], but the bytes leave the inbox.
     pub(super) async fn take(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let bytes = self.peek(len).await?.to_vec();
         self.inbox.consume(len);
@@ -109,8 +109,8 @@ pub(super) fn client_left(_: io::Error) -> NotOpened {
 }
 
 /// Connects to the gate of a URL that can have only one.
-pub(super) async fn connect(port: &Port) -> Result<Endpoint, NotOpened> {
-    Ok(Endpoint::new(port.gate.places[0].connect().await?))
+pub(super) async fn connect(port: &Port) -> Result<Link, NotOpened> {
+    Ok(Link::new(port.gate.places[0].connect().await?))
 }
 
 /// Closes a connection so that the client gets everything that was sent to it.

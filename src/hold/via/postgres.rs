@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::one_way::{Broken, OneWay};
-use super::opening::{Endpoint, HOST_MAX, NotOpened, client_left};
+use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::refusals::{Request, database_refusal, statement};
 use super::relay::{Dialect, Session, relay};
 use super::{Port, lib_pq, login};
-use crate::clients::tls::Mode;
-use crate::hold::gate::Place;
+use crate::endpoint::Place;
+use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
 use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
 use crate::wire::report::{FENCING_PARAMETER, Fencing};
@@ -29,7 +29,7 @@ struct Postgres {
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
 type Own = Option<oneshot::Sender<bool>>;
 
-pub(super) async fn serve(client: Endpoint, port: &Port) {
+pub(super) async fn serve(client: Link, port: &Port) {
     let Ok(mut client) = lib_pq::offer_tls(client, port).await else {
         return;
     };
@@ -179,7 +179,7 @@ fn refusal(fields: &[u8]) -> Option<String> {
 }
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request. Also says whether a token went with it.
-async fn open(client: &mut Endpoint, port: &Port) -> Result<(Endpoint, bool), NotOpened> {
+async fn open(client: &mut Link, port: &Port) -> Result<(Link, bool), NotOpened> {
     let (last, others) = port.gate.places.split_last().expect("a URL has a host");
     loop {
         let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
@@ -222,7 +222,7 @@ async fn open(client: &mut Endpoint, port: &Port) -> Result<(Endpoint, bool), No
 }
 
 /// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.
-async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io::Result<Endpoint> {
+async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io::Result<Link> {
     for place in others {
         let served = async {
             let mut gate = connect(place, startup).await.ok()?;
@@ -238,8 +238,8 @@ async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io
     connect(last, startup).await
 }
 
-async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Endpoint> {
-    let mut gate = Endpoint::new(place.connect().await?);
+async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Link> {
+    let mut gate = Link::new(place.connect().await?);
     if place.tls_mode != Mode::Disable {
         gate.send(&SSL_REQUEST).await?;
         let answer = gate.peek(1).await?[0];
@@ -249,7 +249,7 @@ async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Endpoint> {
         }
         gate.take(1).await?;
         if answer == b'S' {
-            gate = Endpoint::new(place.start_tls(gate.stream).await?);
+            gate = Link::new(place.start_tls(gate.stream).await?);
         }
     }
     gate.send(first_packet).await?;
@@ -258,7 +258,7 @@ async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Endpoint> {
 
 /// Forwards the gate's messages up to its first request for a password. A client without TLS would give up if
 /// that request offered channel binding.
-async fn hide_channel_binding(client: &mut Endpoint, gate: &mut Endpoint) -> Result<(), NotOpened> {
+async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> Result<(), NotOpened> {
     // A message about the protocol's version or a notice may come first.
     while let Ok(Some((kind @ (b'v' | b'N' | b'R'), len))) = header(gate.peek(HEADER).await?) {
         let mut bytes = gate.take(len).await?;

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use super::protection::NO_GATE;
 use super::{Ports, tcp_node};
 use crate::clients::{http, mysql, postgres, redis, variable};
+use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
-use crate::hold::gate::{GateUrl, Protocol};
 use crate::hold::term::Term;
 use crate::net::{Stream, dial};
 use crate::report::{LoginKind, Report};
@@ -48,7 +48,7 @@ pub(crate) struct OwnPort {
 }
 
 impl OwnPort {
-    pub(in crate::hold) fn open(gate: &GateUrl, term: &Arc<Term>, header: &str) -> io::Result<OwnPort> {
+    pub(in crate::hold) fn open(gate: &Endpoint, term: &Arc<Term>, header: &str) -> io::Result<OwnPort> {
         let via = super::Via {
             variable: String::new(),
             gate: gate.clone(),
@@ -61,7 +61,7 @@ impl OwnPort {
         })
     }
 
-    pub(crate) fn without_token(gate: &GateUrl) -> io::Result<OwnPort> {
+    pub(crate) fn without_token(gate: &Endpoint) -> io::Result<OwnPort> {
         let term = Term::awaited("fencegate".as_ref());
         // No request waits for the answer of an election.
         term.not_yet(u64::MAX - 1);
@@ -83,12 +83,12 @@ impl<'q> Question<'q> {
     }
 
     /// The URL has one host.
-    pub(crate) async fn ask(self, gate: &GateUrl) -> Result<Report, NoReport> {
+    pub(crate) async fn ask(self, gate: &Endpoint) -> Result<Report, NoReport> {
         self.ask_with(gate, &[]).await
     }
 
     /// The same with the job's login, if the gate checks logins. Only then does it say how large its marks are.
-    pub(crate) async fn ask_as_job(self, gate: &GateUrl) -> Result<Report, NoReport> {
+    pub(crate) async fn ask_as_job(self, gate: &Endpoint) -> Result<Report, NoReport> {
         let report = self.ask(gate).await?;
         match report.logins.is_empty() {
             true => Ok(report),
@@ -96,7 +96,7 @@ impl<'q> Question<'q> {
         }
     }
 
-    async fn ask_with(self, gate: &GateUrl, logins: &[LoginKind]) -> Result<Report, NoReport> {
+    async fn ask_with(self, gate: &Endpoint, logins: &[LoginKind]) -> Result<Report, NoReport> {
         let asking = async {
             match gate.protocol {
                 Protocol::Http => self.over_http(gate, logins).await,
@@ -124,7 +124,7 @@ impl<'q> Question<'q> {
         })
     }
 
-    async fn over_http(self, gate: &GateUrl, logins: &[LoginKind]) -> io::Result<String> {
+    async fn over_http(self, gate: &Endpoint, logins: &[LoginKind]) -> io::Result<String> {
         let place = &gate.places[0];
         let head = http::Head {
             method: "HEAD",
@@ -148,7 +148,7 @@ impl<'q> Question<'q> {
         )
     }
 
-    async fn over_redis(self, gate: &GateUrl, logins: &[LoginKind]) -> io::Result<String> {
+    async fn over_redis(self, gate: &Endpoint, logins: &[LoginKind]) -> io::Result<String> {
         let mut connection = redis::Connection::new(gate.places[0].connect().await?, 1 << 20);
         let login = gate.login();
         if !logins.is_empty()
@@ -174,7 +174,7 @@ impl<'q> Question<'q> {
         })
     }
 
-    async fn over_postgres(self, gate: &GateUrl) -> io::Result<String> {
+    async fn over_postgres(self, gate: &Endpoint) -> io::Result<String> {
         let (port, login) = (OwnPort::without_token(gate)?, gate.login());
         let mut config = tokio_postgres::Config::new();
         config
@@ -185,7 +185,7 @@ impl<'q> Question<'q> {
         Ok(refused.as_ref().map(postgres::text_of).unwrap_or_default())
     }
 
-    async fn over_mysql(self, gate: &GateUrl) -> io::Result<String> {
+    async fn over_mysql(self, gate: &Endpoint) -> io::Result<String> {
         let (port, user) = (OwnPort::without_token(gate)?, gate.login().user);
         let options = OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")

@@ -11,14 +11,14 @@ mod replies;
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Endpoint, connect};
+use super::opening::{Link, connect};
 use super::relay::{Dialect, Session, relay};
 use super::{Port, Purpose, TLS_HANDSHAKE};
 use crate::wire::resp::{Read, Requests};
 
 struct Redis;
 
-pub(super) async fn serve(client: Endpoint, port: &Port) {
+pub(super) async fn serve(client: Link, port: &Port) {
     let opened = async {
         let mut gate = connect(port).await?;
         if port.purpose == Purpose::FromReply {
@@ -37,7 +37,7 @@ pub(super) async fn serve(client: Endpoint, port: &Port) {
 }
 
 /// The first write among the commands of a client that has left.
-pub(super) async fn unread_write(client: &mut Endpoint) -> Option<String> {
+pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
     let (mut bytes, mut requests) = (client.remains().await, Requests::default());
     while !bytes.is_empty() {
         let Ok(Read::Command(len) | Read::Nothing(len)) = requests.read(bytes) else {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::Port;
 use super::one_way::{Broken, Health, OneWay};
-use super::opening::{Endpoint, close};
+use super::opening::{Link, close};
 use super::refusals::Request;
 
 /// How one protocol is forwarded. Each function returns when its sender has ended its side.
@@ -49,12 +49,7 @@ pub(super) struct Session<'p, N> {
 }
 
 /// Forwards until either side ends the connection.
-pub(super) async fn relay<D: Dialect>(
-    dialect: &D,
-    session: Session<'_, D::Note>,
-    client: Endpoint,
-    gate: Endpoint,
-) {
+pub(super) async fn relay<D: Dialect>(dialect: &D, session: Session<'_, D::Note>, client: Link, gate: Link) {
     let (mut requests, mut answers) = OneWay::pair(client, gate);
     let (client, gate) = (requests.sender(), answers.sender());
     // Only the other two branches change what this one looks at, so it needs no waker.

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::Port;
 use super::one_way::{Broken, OneWay};
-use super::opening::{Endpoint, NotOpened, connect};
+use super::opening::{Link, NotOpened, connect};
 use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
 use super::tcp_node::question;
@@ -16,7 +16,7 @@ use crate::report::Report;
 struct Tcp<'p>(Option<&'p Presented>);
 
 /// Until it is known whether a gate fences the sessions, a second connection asks.
-pub(super) async fn serve(client: Endpoint, port: &Port) {
+pub(super) async fn serve(client: Link, port: &Port) {
     let session = Session::new(port);
     session.become_opaque();
     session.expect(Some(Request::new(self::session(port), true, ())));

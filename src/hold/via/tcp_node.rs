@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use super::handshake::Handshake;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::Endpoint;
+use super::opening::Link;
 use super::refusals::{Blame, is_for_token};
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
 use crate::base::{Buf, Reason};
-use crate::hold::gate::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::hold::presented::Presented;
 use crate::wire::destination::{Answer, Destination};
 use crate::wire::report::Fencing;
@@ -28,7 +28,7 @@ struct Node {
 }
 
 /// The gate's side of a session that has begun, and the token that it has.
-type Begun<'p> = (Endpoint, Option<&'p Presented>);
+type Begun<'p> = (Link, Option<&'p Presented>);
 
 /// The job's `connect` fails if the session can't begin. If the gate lets it wait, it succeeds.
 pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caught: Caught) {
@@ -37,7 +37,7 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
     if matches!(early, Ok(None)) {
         return;
     }
-    let Ok(client) = handshake.complete(port.number).await.map(Endpoint::of_client) else {
+    let Ok(client) = handshake.complete(port.number).await.map(Link::of_client) else {
         return;
     };
     let begun = match early {
@@ -54,7 +54,7 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
 }
 
 /// For a client that has connected to the local port itself.
-pub(super) async fn serve(client: Endpoint, port: &Port, caught: Caught) {
+pub(super) async fn serve(client: Link, port: &Port, caught: Caught) {
     if let Some(begun) = begin(port, caught).await {
         forward(client, begun, port, caught).await;
     }
@@ -106,7 +106,7 @@ fn session_to(caught: Caught) -> String {
     format!("the session to {}", caught.destination.address)
 }
 
-async fn forward(client: Endpoint, (gate, presented): Begun<'_>, port: &Port, caught: Caught) {
+async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught: Caught) {
     let node = Node {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
@@ -127,7 +127,7 @@ async fn forward(client: Endpoint, (gate, presented): Begun<'_>, port: &Port, ca
     }
 }
 
-async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io::Result<(Endpoint, Answer)> {
+async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io::Result<(Link, Answer)> {
     let Some(address) = caught.fallback else {
         return ask(port, presented, caught.destination).await;
     };
@@ -151,7 +151,7 @@ async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io:
     }
 }
 
-async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io::Result<(Endpoint, Answer)> {
+async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io::Result<(Link, Answer)> {
     let mut greeting = pin!(greet(&port.gate, presented, to));
     if let Ok(greeted) = timeout(SILENT_MAX, &mut greeting).await {
         return greeted;
@@ -162,12 +162,12 @@ async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io:
 }
 
 /// The gate answers when the older sessions have settled.
-pub(in crate::hold) async fn claim(url: &GateUrl, presented: &Presented) -> io::Result<Answer> {
+pub(in crate::hold) async fn claim(url: &Endpoint, presented: &Presented) -> io::Result<Answer> {
     Ok(greet(url, Some(presented), Destination::CLAIM).await?.1)
 }
 
 /// The first line of the answer to a question. It is empty if the connection ends without one.
-pub(super) async fn question(url: &GateUrl) -> io::Result<String> {
+pub(super) async fn question(url: &Endpoint) -> io::Result<String> {
     let (mut stream, mut inbox) = (url.places[0].connect().await?, Buf::default());
     stream
         .write_all(format!("FENCE {} - {}\n", url.resource(), Destination::QUESTION).as_bytes())
@@ -182,12 +182,8 @@ pub(super) async fn question(url: &GateUrl) -> io::Result<String> {
 }
 
 /// Sends the first line, and reads the answer.
-async fn greet(
-    url: &GateUrl,
-    presented: Option<&Presented>,
-    to: Destination,
-) -> io::Result<(Endpoint, Answer)> {
-    let mut gate = Endpoint::new(url.places[0].connect().await?);
+async fn greet(url: &Endpoint, presented: Option<&Presented>, to: Destination) -> io::Result<(Link, Answer)> {
+    let mut gate = Link::new(url.places[0].connect().await?);
     let token = presented.map(|own| format!("{} {} ", own.token(), own.labels()));
     let line = format!("FENCE {} {}{to}\n", url.resource(), token.unwrap_or_default());
     gate.send(line.as_bytes()).await?;
@@ -197,7 +193,7 @@ async fn greet(
     Ok((gate, answer.ok_or_else(|| io::Error::other(wrong))?))
 }
 
-async fn read_answer(gate: &mut Endpoint) -> Option<Answer> {
+async fn read_answer(gate: &mut Link) -> Option<Answer> {
     for len in 1..=Answer::BYTES_MAX {
         let line = gate.peek(len).await.ok()?;
         if line.ends_with(b"\n")

@@ -7,7 +7,7 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 use super::errors;
 use super::settings::{Place, Settings};
 use crate::clients::mysql;
-use crate::clients::tls::{Mode, Tls};
+use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::sql::keepalive;

@@ -20,7 +20,7 @@ use super::sql::{Members, SqlLock};
 use super::url::{Form, Url};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
-use crate::clients::tls::Mode;
+use crate::endpoint::tls::Mode;
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["mysql", "mariadb", "mysql2"],

@@ -13,7 +13,7 @@ use tokio_postgres::{CancelToken, Config};
 use super::errors;
 use super::settings::{Place, Settings};
 use crate::clients::postgres::{self, Connection};
-use crate::clients::tls::{Mode, Tls};
+use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::sql::keepalive;
 use crate::locks::sql::login::{self, LoginError};
@@ -170,7 +170,7 @@ fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
         pair: tls.pair.clone(),
         alpn: Some("postgresql"),
     };
-    as_libpq::config(&files, checked)
+    as_libpq::config(&files, checked).map_err(|error| error.to_string())
 }
 
 const AS_LIBPQ: &str =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::url::{Host, Parts, is_secret};
-use crate::clients::options::{Options, flag};
+use crate::endpoint::options::{Options, flag};
 use crate::locks::url::{Form, Url, name_and_port};
 use crate::locks::warnings::warn;
 use crate::locks::{named_file, variable};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::clients::tls::Mode;
+use crate::endpoint::tls::Mode;
 use crate::locks::Trouble;
 
 /// Why a login has failed.

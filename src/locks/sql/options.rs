@@ -1,7 +1,7 @@
 //! The options in the URL of a database, and what the variables of its clients may add to them.
 
 use crate::base::url::is_secret;
-use crate::clients::options::{Options, plain};
+use crate::endpoint::options::{Options, plain};
 use crate::locks::url::Url;
 
 /// Looks up a variable of the environment.

@@ -1,5 +1,6 @@
 //! TLS with the modes of libpq, and with the names of its options in the errors.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -8,26 +9,30 @@ use rustls::ClientConfig;
 pub(crate) use super::check::Checked;
 use super::{Check, ClientFiles, Contents, Like, PROVIDER, Unfit, client_config};
 
+/// A file that an option names can't be used.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) struct UnfitOption(Unfit);
+
 /// Reads the files.
-pub(crate) fn config(files: &ClientFiles, checked: Checked) -> Result<Arc<ClientConfig>, String> {
+pub(crate) fn config(files: &ClientFiles, checked: Checked) -> Result<Arc<ClientConfig>, UnfitOption> {
     let contents = files.read();
     let check = Check::new(&contents, Like::Database, checked);
     let made = check.and_then(|check| client_config(&contents, check, files.alpn));
     made.map(|(config, _expiry)| Arc::new(config))
-        .map_err(|unfit| text_of(&unfit))
+        .map_err(UnfitOption)
 }
 
 /// Whether the client's certificate and its key can be used.
-pub(crate) fn check_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(), String> {
+pub(crate) fn check_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(), UnfitOption> {
     let files = Contents::read(&[("cert_file", certificate.clone()), ("key_file", key.clone())]);
-    files.pair(&PROVIDER).map(drop).map_err(|unfit| text_of(&unfit))
+    files.pair(&PROVIDER).map(drop).map_err(UnfitOption)
 }
 
-fn text_of(unfit: &Unfit) -> String {
-    let text = unfit.for_options("sslrootcert", "sslcert");
-    if unfit.key == "ca_file" {
-        format!("sslrootcert: {text}")
-    } else {
-        text
+impl fmt::Display for UnfitOption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.key == "ca_file" {
+            f.write_str("sslrootcert: ")?;
+        }
+        f.write_str(&self.0.for_options("sslrootcert", "sslcert"))
     }
 }

@@ -16,7 +16,7 @@ use self::steps::Steps;
 pub(crate) use self::steps::{LockStep, shell};
 pub(crate) use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
     /// The configuration's path without its extension. The names of the other files begin with it.
@@ -151,7 +151,7 @@ impl Draft {
     }
 
     /// Adds a `--via` that replaces this URL of the job.
-    pub fn via(&mut self, variable: &str, url: &GateUrl, listener: &str, user: &str) {
+    pub fn via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) {
         let variable = self.unique(variable);
         let url = url.for_listener(listener, user, self.tls.is_some());
         self.steps.vias.push(format!("{variable}={url}"));

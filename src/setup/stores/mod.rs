@@ -16,11 +16,12 @@ use tokio::time::timeout;
 
 use super::draft::{Draft, Yaml, source_for, whole_path, yaml};
 use crate::base::url::Parts;
-use crate::hold::{GateUrl, NoReport, Protocol, Question};
+use crate::endpoint::{Endpoint, Protocol};
+use crate::hold::{NoReport, Question};
 
 /// A store, as the job names it.
 pub(crate) struct Store {
-    pub url: GateUrl,
+    pub url: Endpoint,
     /// The name by which Sentinels know it. The URL is then that of the first of them.
     pub service: Option<String>,
 }
@@ -45,7 +46,7 @@ pub(crate) enum Reception {
 
 /// Adds the stores of one server to the draft.
 pub(super) async fn add(draft: &mut Draft, stores: &[Store]) -> io::Result<()> {
-    let urls: Vec<&GateUrl> = stores.iter().map(|store| &store.url).collect();
+    let urls: Vec<&Endpoint> = stores.iter().map(|store| &store.url).collect();
     match urls[0].protocol {
         Protocol::Redis => redis::add(draft, &urls, stores[0].service.as_deref()).await,
         Protocol::Postgres => postgres::add(draft, &urls).await,
@@ -60,7 +61,7 @@ pub(super) async fn add(draft: &mut Draft, stores: &[Store]) -> io::Result<()> {
 
 impl Stranger<'_> {
     /// Tries a gate or a store.
-    pub(crate) async fn visit(self, url: &GateUrl) -> io::Result<Reception> {
+    pub(crate) async fn visit(self, url: &Endpoint) -> io::Result<Reception> {
         let url = &url.without_certificate().map_err(io::Error::other)?;
         let visiting = async {
             match url.protocol {
@@ -76,7 +77,7 @@ impl Stranger<'_> {
 }
 
 /// Makes sure that the URL names a store, and a place that a rule can spell.
-async fn check_store(url: &GateUrl, name: &str) -> io::Result<()> {
+async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
     if url
         .login()
         .place
@@ -94,14 +95,14 @@ async fn check_store(url: &GateUrl, name: &str) -> io::Result<()> {
 }
 
 /// The key `upstream.tls`. It also names an authority from the environment, which the gate may lack.
-fn upstream_tls(draft: &mut Draft, url: &GateUrl) -> io::Result<Option<Yaml>> {
+fn upstream_tls(draft: &mut Draft, url: &Endpoint) -> io::Result<Option<Yaml>> {
     draft.steps.has_tls |= url.checks_certificate();
     let file = url.authority().map(|file| whole_path(&file)).transpose()?;
     Ok(file.map(|file| yaml! { ca_file: file }))
 }
 
 /// This host's address on the way to a store.
-async fn source_for_store(url: &GateUrl) -> io::Result<IpAddr> {
+async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     source_for(
         lookup_host(url.address())
             .await?

@@ -70,7 +70,7 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
 
 /// Makes sure that an address from a reply is a gate's. A gate before version 0.4 gives those of the servers, and a
 /// server would ignore the token.
-pub(super) async fn check_gate(gate: &mut opening::Endpoint) -> Result<(), NotOpened> {
+pub(super) async fn check_gate(gate: &mut opening::Link) -> Result<(), NotOpened> {
     gate.send(GATE_PROBE).await?;
     let reading = async {
         let mut len = 1;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::SERVICE;
-use crate::clients::options::{Options, flag};
-use crate::clients::tls::{Mode, Tls};
+use crate::endpoint::options::{Options, flag};
+use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, Known, Variables, not_obeyed};

@@ -1,7 +1,7 @@
 //! Tests of which server and checks a URL stands for.
 
 use super::{Place, SERVICE, Settings};
-use crate::clients::tls::Mode;
+use crate::endpoint::tls::Mode;
 use crate::locks::url::Url;
 
 fn read(text: &str, name: Option<&str>) -> Result<Settings, String> {

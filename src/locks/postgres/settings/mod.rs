@@ -12,8 +12,8 @@ use tokio_postgres::config::ChannelBinding;
 use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
 use super::SERVICE;
 use crate::base::url::Host;
-use crate::clients::options::{Options, plain};
-use crate::clients::tls::Tls;
+use crate::endpoint::options::{Options, plain};
+use crate::endpoint::tls::Tls;
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, Variables, not_obeyed};
@@ -139,7 +139,7 @@ impl<'a> Sources<'a> {
     fn refuse_what_is_impossible(&self) -> Result<(), String> {
         DEMANDS
             .iter()
-            .try_for_each(|(name, right, why)| self.options.demand(name, right, why))
+            .try_for_each(|(name, right, why)| self.options.demand(name, right, why.to_string()))
     }
 
     fn user(&self) -> Result<String, String> {

@@ -1,7 +1,7 @@
 //! Tests of which server, database and checks a URL stands for.
 
 use super::{SERVICE, Settings, without_search_path};
-use crate::clients::tls::Mode;
+use crate::endpoint::tls::Mode;
 use crate::locks::url::Url;
 
 /// The settings and the warnings, with variables such as `PGPORT=1 PGUSER=me`.

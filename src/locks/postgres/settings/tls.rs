@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use tokio_postgres::config::ChannelBinding;
 
 use super::Sources;
-use crate::clients::options::{flag, plain};
-use crate::clients::tls::{Mode, Tls};
+use crate::endpoint::options::{flag, plain};
+use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::password;
 use crate::net::as_libpq;
 
@@ -73,7 +73,11 @@ impl Sources<'_> {
         let pair = file("sslkey", "postgresql.key")
             .map(|key| (certificate, key))
             .ok_or(no_key.to_owned());
-        match pair.and_then(|pair| as_libpq::check_pair(&pair).map(|()| pair)) {
+        match pair.and_then(|pair| {
+            as_libpq::check_pair(&pair)
+                .map(|()| pair)
+                .map_err(|error| error.to_string())
+        }) {
             Ok(pair) => Ok(Some(pair)),
             Err(why) if self.is_in_url("sslcert") => Err(why),
             Err(why) => {

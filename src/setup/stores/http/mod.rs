@@ -11,12 +11,13 @@ use hyper::Response;
 
 use super::{Reception, Stranger, check_store, firewall, source_for_store, upstream_tls};
 use crate::clients::http::{Head, Login, field, is_of_s3, target};
-use crate::hold::{DEFAULT_HEADER, GateUrl};
+use crate::endpoint::Endpoint;
+use crate::hold::DEFAULT_HEADER;
 use crate::setup::draft::{Draft, Yaml, yaml};
 
 /// A folder or a bucket.
 pub(super) struct Place<'u> {
-    pub url: &'u GateUrl,
+    pub url: &'u Endpoint,
     /// Decoded, and without slashes at its ends.
     pub path: String,
     /// The answer to a read without a login.
@@ -25,7 +26,7 @@ pub(super) struct Place<'u> {
 }
 
 /// Sorts the URLs into those of S3, and the others.
-pub(super) async fn look<'u>(urls: &[&'u GateUrl]) -> io::Result<(Vec<Place<'u>>, Vec<Place<'u>>)> {
+pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Place<'u>>, Vec<Place<'u>>)> {
     let mut places = Vec::new();
     for url in urls {
         let given = url.login();
@@ -111,7 +112,7 @@ pub(super) fn fence(draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
     yaml! { resource: draft.resource(format!("{listener}/{pattern}"), None), token: yaml! { header: DEFAULT_HEADER } }
 }
 
-pub(super) async fn receive(stranger: Stranger<'_>, url: &GateUrl) -> io::Result<Reception> {
+pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
     let head = Head {
         method: "GET",
         host: stranger.host.unwrap_or(url.host()),

@@ -7,7 +7,8 @@ use mysql_async::OptsBuilder;
 use super::sql::{Account, LOGIN_DENIED};
 use super::{Reception, Stranger, source_for_store, takes_any_password};
 use crate::clients::mysql::log_in;
-use crate::hold::{GateUrl, OwnPort};
+use crate::endpoint::Endpoint;
+use crate::hold::OwnPort;
 use crate::report::Report;
 use crate::setup::draft::{Draft, yaml};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
@@ -24,7 +25,7 @@ struct Facts {
 }
 
 /// The URLs have the same server.
-pub(super) async fn add(draft: &mut Draft, urls: &[&GateUrl]) -> io::Result<()> {
+pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     let accounts = Account::all_of(draft, urls, &["information_schema"]).await?;
     let mut facts = Vec::new();
     for account in &accounts {
@@ -132,7 +133,7 @@ async fn offer_lock(draft: &mut Draft, account: &Account<'_>, hosts: &str) {
 }
 
 /// With the question about proof, a gate lets the server check a login that has no token.
-pub(super) async fn receive(stranger: Stranger<'_>, url: &GateUrl) -> io::Result<Reception> {
+pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
     let port = OwnPort::without_token(url)?;
     let options = OptsBuilder::default()
         .ip_or_hostname("127.0.0.1")

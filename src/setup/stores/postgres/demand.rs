@@ -7,7 +7,8 @@ use postgres_protocol::message::frontend::startup_message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::hold::{GateUrl, OwnPort};
+use crate::endpoint::Endpoint;
+use crate::hold::OwnPort;
 use crate::net::dial;
 use crate::setup::stores::sql::Account;
 
@@ -39,7 +40,7 @@ impl Demand {
             .unwrap_or(common))
     }
 
-    pub(super) async fn at(url: &GateUrl, user: &str, database: &str) -> io::Result<Demand> {
+    pub(super) async fn at(url: &Endpoint, user: &str, database: &str) -> io::Result<Demand> {
         let port = OwnPort::without_token(url)?;
         let socket = &mut dial(("127.0.0.1", port.number)).await?;
         let mut startup = BytesMut::new();

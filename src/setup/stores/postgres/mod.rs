@@ -10,7 +10,7 @@ use serde::Deserialize;
 use self::demand::Demand;
 use super::sql::Account;
 use super::{Reception, Stranger, grouped, source_for_store, takes_any_password};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::setup::draft::{Draft, Yaml, yaml};
 
 /// The answer to [`QUESTION`].
@@ -35,7 +35,7 @@ enum Reach {
 }
 
 /// The URLs have the same server.
-pub(super) async fn add(draft: &mut Draft, urls: &[&GateUrl]) -> io::Result<()> {
+pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     let accounts = Account::all_of(draft, urls, &MAINTENANCE).await?;
     let first = &accounts[0];
     let facts = Facts::of(first).await?;
@@ -221,7 +221,7 @@ fn maintenance(account: &Account<'_>) -> impl Iterator<Item = &'static str> {
         .filter(|database| !account.databases.iter().any(|own| own == database))
 }
 
-pub(super) async fn receive(stranger: Stranger<'_>, url: &GateUrl) -> io::Result<Reception> {
+pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
     Ok(match Demand::at(url, stranger.user, stranger.name).await? {
         Demand::Nothing { is_in: true } => Reception::Admitted,
         _ => Reception::Refused,

@@ -4,7 +4,7 @@ use std::io;
 
 use crate::clients::redis::{Connection, PASSWORD};
 use crate::clients::variable;
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::net::Stream;
 use crate::wire::resp::Value;
 
@@ -16,7 +16,7 @@ pub(crate) struct Redis {
 
 impl Redis {
     /// A server that needs no login is used without one, as Sentinels often are.
-    pub async fn open(stream: Stream, url: &GateUrl) -> io::Result<Redis> {
+    pub async fn open(stream: Stream, url: &Endpoint) -> io::Result<Redis> {
         let login = url.login();
         let mut redis = Redis {
             connection: Connection::new(stream, 1 << 20),

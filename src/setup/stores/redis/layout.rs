@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::client::Redis;
 use super::scheme;
 use crate::clients::redis::replies::{Instance, address, info_fields};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::setup::draft::shell;
 use crate::setup::stores::firewall;
 use crate::wire::resp::Value;
@@ -30,7 +30,7 @@ struct Sentinels {
 
 impl Layout {
     /// `service` is the name that a URL of Sentinels has.
-    pub async fn find(url: &GateUrl, service: Option<String>) -> io::Result<Layout> {
+    pub async fn find(url: &Endpoint, service: Option<String>) -> io::Result<Layout> {
         let mut redis = open(url, &url.address()).await?;
         let info = redis
             .ask(&["INFO"])
@@ -79,7 +79,7 @@ impl Layout {
         })
     }
 
-    async fn of_sentinel(url: &GateUrl, first: String, service: Option<String>) -> io::Result<Layout> {
+    async fn of_sentinel(url: &Endpoint, first: String, service: Option<String>) -> io::Result<Layout> {
         let mut sentinel = open(url, &first).await?;
         let all = sentinel.ask(&["SENTINEL", "MASTERS"]).await?;
         let name = |primary: &Value| {
@@ -130,7 +130,7 @@ impl Layout {
     }
 
     /// The `upstream.url` of each listener.
-    pub fn upstreams(&self, url: &GateUrl) -> Vec<String> {
+    pub fn upstreams(&self, url: &Endpoint) -> Vec<String> {
         let scheme = scheme(url);
         let origin = url.for_upstream("");
         let query = origin.find('?').map_or("", |at| &origin[at..]);
@@ -167,7 +167,7 @@ impl Layout {
     }
 
     /// The lock-down for a job with a password. `file` has the gate's.
-    pub fn lock_down(&self, url: &GateUrl, user: &str, file: &str) -> String {
+    pub fn lock_down(&self, url: &Endpoint, user: &str, file: &str) -> String {
         let file = shell(file);
         let authority = url
             .authority()
@@ -237,7 +237,7 @@ async fn greeting_sentinel(redis: &mut Redis) -> Option<(String, String)> {
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 
-pub(super) async fn open(url: &GateUrl, address: &str) -> io::Result<Redis> {
+pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<Redis> {
     let host = crate::base::url::Host::read(address).ok_or(io::ErrorKind::InvalidData)?;
     let other = url
         .beside(&host.name, host.port.unwrap_or_default())

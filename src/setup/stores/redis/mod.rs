@@ -12,19 +12,19 @@ pub(crate) use self::client::Redis;
 use self::layout::{Layout, RIGHTS, open};
 use super::{Reception, Stranger, check_store, grouped, source_for_store, takes_any_password, upstream_tls};
 use crate::clients::redis::{Connection, PASSWORD};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::locks::random_id;
 use crate::setup::draft::{Draft, Yaml, yaml};
 
 /// The URLs have the same server. A listener logs in as one user, so each user gets its own.
-pub(super) async fn add(draft: &mut Draft, urls: &[&GateUrl], service: Option<&str>) -> io::Result<()> {
+pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint], service: Option<&str>) -> io::Result<()> {
     for urls in grouped(urls.iter().copied(), |url| user_of(url)) {
         add_user(draft, &urls, service).await?;
     }
     Ok(())
 }
 
-async fn add_user(draft: &mut Draft, urls: &[&GateUrl], service: Option<&str>) -> io::Result<()> {
+async fn add_user(draft: &mut Draft, urls: &[&Endpoint], service: Option<&str>) -> io::Result<()> {
     let url = urls[0];
     check_store(url, "key").await?;
     let layout = Layout::find(url, service.map(str::to_owned)).await?;
@@ -85,7 +85,7 @@ impl Logins {
     fn with_password(
         draft: &mut Draft,
         name: &str,
-        url: &GateUrl,
+        url: &Endpoint,
         layout: &Layout,
         password: &str,
     ) -> io::Result<Logins> {
@@ -111,7 +111,7 @@ impl Logins {
     async fn without_password(
         draft: &mut Draft,
         name: &str,
-        url: &GateUrl,
+        url: &Endpoint,
         layout: &Layout,
     ) -> io::Result<Logins> {
         draft.note_no_login(&url.address(), "the job has no password");
@@ -136,7 +136,7 @@ impl Logins {
 }
 
 /// The job's password, if the server needs one.
-async fn checked_password(url: &GateUrl, layout: &Layout) -> io::Result<Option<String>> {
+async fn checked_password(url: &Endpoint, layout: &Layout) -> io::Result<Option<String>> {
     let mut server = open(url, &layout.servers[0]).await?;
     let user = user_of(url);
     let takes_any = server.ask(&["AUTH", &user, &random_id()]).await.is_ok();
@@ -154,7 +154,7 @@ async fn checked_password(url: &GateUrl, layout: &Layout) -> io::Result<Option<S
     Ok(server.password)
 }
 
-pub(super) async fn receive(stranger: Stranger<'_>, url: &GateUrl) -> io::Result<Reception> {
+pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
     let mut connection = Connection::new(url.connect().await?, 1 << 20);
     let reply = connection
         .ask(&[b"GET", stranger.name.as_bytes()])
@@ -170,11 +170,11 @@ pub(super) async fn receive(stranger: Stranger<'_>, url: &GateUrl) -> io::Result
     }
 }
 
-fn user_of(url: &GateUrl) -> String {
+fn user_of(url: &Endpoint) -> String {
     url.login().user.unwrap_or("default".into())
 }
 
-fn scheme(url: &GateUrl) -> &'static str {
+fn scheme(url: &Endpoint) -> &'static str {
     if matches!(url.family(), "rediss" | "valkeys") {
         "rediss"
     } else {

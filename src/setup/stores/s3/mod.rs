@@ -11,7 +11,7 @@ use super::{firewall, source_for_store, takes_any_password, upstream_tls};
 use crate::base::url::Host;
 use crate::clients::aws::Keys;
 use crate::clients::http::{Login, s3_code};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::setup::draft::{Draft, Yaml, yaml};
 
 /// The paths of two files with keys.
@@ -78,7 +78,7 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Place<'_>]) -> io::Result<
 
 /// Under `--catch`, the job keeps the store's own name. That is safe only if the gate signs, because it then moves a
 /// bucket from the host into the path. The store itself may not look for one in the host.
-fn domains(draft: &Draft, store: Option<&GateUrl>) -> Vec<String> {
+fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store
         .and_then(|url| Host::read(url.host()))
         .map(|host| host.name.to_ascii_lowercase());

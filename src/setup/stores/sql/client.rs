@@ -8,7 +8,8 @@ use tokio_postgres::SimpleQueryMessage;
 
 use crate::base::percent::encoded;
 use crate::clients::{mysql, postgres};
-use crate::hold::{GateUrl, OwnPort, Protocol};
+use crate::endpoint::{Endpoint, Protocol};
+use crate::hold::OwnPort;
 use crate::locks::StoreUrl;
 use crate::wire::report::{QUESTION_ATTRIBUTE, QUESTION_OPTION};
 
@@ -18,7 +19,7 @@ pub(crate) enum Sql {
 }
 
 /// The user and the password for a database: from the URL, or from where the database's own client finds them.
-pub(crate) fn account(url: &GateUrl, database: &str) -> io::Result<(String, Option<String>)> {
+pub(crate) fn account(url: &Endpoint, database: &str) -> io::Result<(String, Option<String>)> {
     let (login, is_postgres) = (url.login(), url.protocol == Protocol::Postgres);
     let user = login.user.map(|user| encoded(&user) + "@").unwrap_or_default();
     let text = format!(
@@ -51,7 +52,7 @@ impl Sql {
     /// and `NotFound` if the database is.
     pub async fn open(
         port: &OwnPort,
-        url: &GateUrl,
+        url: &Endpoint,
         database: &str,
         question: Option<&str>,
     ) -> io::Result<Sql> {
@@ -84,7 +85,7 @@ impl Sql {
 
     /// Runs one statement at the store itself. A local port won't do for MySQL: over TLS, only a gate takes a
     /// password that the client has encrypted for a connection without TLS.
-    pub async fn ask_store(url: &GateUrl, database: &str, statement: &str) -> io::Result<Vec<String>> {
+    pub async fn ask_store(url: &Endpoint, database: &str, statement: &str) -> io::Result<Vec<String>> {
         if url.protocol == Protocol::Postgres {
             let port = OwnPort::without_token(url)?;
             return Sql::open(&port, url, database, None)
@@ -92,7 +93,7 @@ impl Sql {
                 .column(statement)
                 .await;
         }
-        let session = Sql::open_mysql(url.mysql_options(), account(url, database)?, database).await?;
+        let session = Sql::open_mysql(mysql::options_for(url), account(url, database)?, database).await?;
         session.column(statement).await
     }
 

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 
 pub(crate) use self::client::{COMMAND_DENIED, LOGIN_DENIED, Sql, account};
 use super::{check_store, grouped, upstream_tls};
-use crate::hold::GateUrl;
+use crate::endpoint::Endpoint;
 use crate::setup::draft::{Draft, LockStep, Yaml, yaml};
 
 /// One account of the job at a server.
@@ -17,11 +17,11 @@ pub(super) struct Account<'u> {
     pub user: String,
     /// The gate's host needn't know it.
     pub password: Option<String>,
-    urls: Vec<&'u GateUrl>,
+    urls: Vec<&'u Endpoint>,
     /// That of each URL.
     pub databases: Vec<String>,
     /// The gate's way to the server, with this login.
-    pub server: GateUrl,
+    pub server: Endpoint,
     /// A database in which the login has worked.
     entrance: Option<String>,
 }
@@ -30,7 +30,7 @@ impl<'u> Account<'u> {
     /// Tries the logins of these URLs. `fallbacks` are for a job that has yet to create its database.
     pub async fn all_of(
         draft: &mut Draft,
-        urls: &[&'u GateUrl],
+        urls: &[&'u Endpoint],
         fallbacks: &[&str],
     ) -> io::Result<Vec<Account<'u>>> {
         let logins = urls
@@ -95,7 +95,7 @@ impl<'u> Account<'u> {
         })
     }
 
-    async fn try_way(&mut self, way: Result<GateUrl, String>) -> io::Result<()> {
+    async fn try_way(&mut self, way: Result<Endpoint, crate::endpoint::UrlError>) -> io::Result<()> {
         self.server = way
             .map_err(io::Error::other)?
             .with_login(&self.user, self.password.as_deref());

@@ -4,11 +4,10 @@
 use std::env;
 use std::net::IpAddr;
 
-use super::options::Options;
-use super::{Protocol, Scheme};
+use super::query::Query;
+use super::tls_options::unescaped;
+use super::{Protocol, Scheme, UrlError, UrlWarning};
 use crate::base::url::{Host, Parts};
-use crate::hold::say::say;
-use crate::hold::tls_options::unescaped;
 
 /// Where a gate is.
 #[derive(Clone)]
@@ -25,9 +24,9 @@ pub(super) enum Address {
 pub(super) fn take(
     parts: &Parts<'_>,
     scheme: &Scheme,
-    options: &mut Options,
-) -> Result<Vec<Address>, String> {
-    let hosts = parts.each_host().ok_or(WRONG_HOST)?;
+    options: &mut Query,
+) -> Result<Vec<Address>, UrlError> {
+    let hosts = parts.each_host().ok_or(UrlError::WrongHost)?;
     let addresses = match scheme.protocol {
         Protocol::Postgres => of_postgres(hosts, scheme, options)?,
         Protocol::Mysql => of_mysql(hosts, options)?,
@@ -39,23 +38,20 @@ pub(super) fn take(
         Address::Unix(path) => !path.is_empty(),
     };
     if addresses.is_empty() || !addresses.iter().all(is_whole) {
-        return Err(WRONG_HOST.into());
+        return Err(UrlError::WrongHost);
     }
     let is_socket = |address: &Address| matches!(address, Address::Unix(_));
     if addresses.iter().any(is_socket) {
-        say!(
-            "warning: fencegate doesn't listen on Unix sockets. Unless the socket in --via is forwarded to the gate, \
-             the command's writes are not protected"
-        );
+        options.warnings.push(UrlWarning::Socket);
     }
     Ok(addresses)
 }
 
-fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
+fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
     refuse(options, "service socketfactory")?;
     let ips = list(options.take("hostaddr").pop());
-    let ips: Vec<IpAddr> = (ips.iter().map(|ip| ip.parse()).collect::<Result<_, _>>())
-        .map_err(|_| "hostaddr must be a list of IP addresses")?;
+    let ips: Vec<IpAddr> =
+        (ips.iter().map(|ip| ip.parse()).collect::<Result<_, _>>()).map_err(|_| UrlError::WrongHostaddr)?;
     let mut named = options.take("host pghost");
     // SQLAlchemy repeats the option for several hosts. For libpq, the last one counts.
     if scheme.driver.is_empty() {
@@ -63,14 +59,14 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Resu
     }
     let mut hosts = with_names(hosts, &list(named))?;
     if hosts.is_empty() {
-        hosts.resize(ips.len(), Host::read("").ok_or(WRONG_HOST)?);
+        hosts.resize(ips.len(), Host::read("").ok_or(UrlError::WrongHost)?);
     }
     if !ips.is_empty() && ips.len() != hosts.len() {
-        return Err("hostaddr must have one address for each host".into());
+        return Err(UrlError::HostaddrCount);
     }
     set_ports(&mut hosts, &list(options.take("port pgport").pop()))?;
     if scheme.driver != "jdbc" {
-        check_variables(&hosts)?;
+        check_variables(&hosts, options)?;
     }
     if let Some(path) = options.take("unixsock").pop() {
         return Ok(vec![Address::Unix(path)]);
@@ -93,27 +89,21 @@ fn postgres_address(mut host: Host, ip: Option<IpAddr>) -> Address {
 }
 
 /// libpq reads these variables, and `hold` doesn't.
-fn check_variables(hosts: &[Host]) -> Result<(), String> {
+fn check_variables(hosts: &[Host], options: &mut Query) -> Result<(), UrlError> {
     let is_other = |name, harmless| env::var(name).is_ok_and(|value| !value.is_empty() && value != harmless);
     if is_other("PGHOSTADDR", "127.0.0.1") {
-        return Err(
-            "PGHOSTADDR would lead the command past the local port; unset it, and write \
-                    ?hostaddr=ADDRESS in the URL"
-                .into(),
-        );
+        return Err(UrlError::HostaddrVariable);
     }
     if is_other("PGPORT", "5432") && hosts.iter().any(|host| host.port.is_none()) {
-        say!("warning: --via doesn't read PGPORT, and uses port 5432; write the gate's port in the URL");
+        options.warnings.push(UrlWarning::PortVariable);
     }
     Ok(())
 }
 
-fn of_mysql(hosts: Vec<Host>, options: &mut Options) -> Result<Vec<Address>, String> {
+fn of_mysql(hosts: Vec<Host>, options: &mut Query) -> Result<Vec<Address>, UrlError> {
     refuse(options, "socketfactory pipe namedpipe dnssrv")?;
     if options.has("readdefaultfile readdefaultgroup optionfiles") {
-        say!(
-            "warning: --via names a file with options; a socket in that file would lead the command past the gate"
-        );
+        options.warnings.push(UrlWarning::OptionFile);
     }
     let mut hosts = with_names(hosts, &list(options.take("host").pop()))?;
     set_ports(&mut hosts, &list(options.take("port").pop()))?;
@@ -128,19 +118,19 @@ fn of_mysql(hosts: Vec<Host>, options: &mut Options) -> Result<Vec<Address>, Str
     Ok(hosts.into_iter().map(address).collect())
 }
 
-fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<Vec<Address>, String> {
+fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
     refuse(
         options,
         "host port path addr sentinels mastername sentinelmasterid",
     )?;
     if !scheme.is_for_socket() {
         return match options.path.contains('@') {
-            true => Err("the path must be the number of a database".into()),
+            true => Err(UrlError::NoDatabaseNumber),
             false => only_one(hosts),
         };
     }
     if !hosts.is_empty() {
-        return Err("the URL of a socket has no host, as unix:///run/gate.sock".into());
+        return Err(UrlError::HostOfSocket);
     }
     let database = options.take("db virtualhost").pop();
     let database = database.map(|number| format!("/{number}")).unwrap_or_default();
@@ -148,30 +138,27 @@ fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Options) -> Result<
     Ok(vec![Address::Unix(unescaped(&path))])
 }
 
-fn only_one(hosts: Vec<Host>) -> Result<Vec<Address>, String> {
+fn only_one(hosts: Vec<Host>) -> Result<Vec<Address>, UrlError> {
     match <[Host; 1]>::try_from(hosts) {
         Ok([host]) => Ok(vec![Address::Tcp { host, ip: None }]),
-        Err(_) => Err("the URL must have one host, that of the gate".into()),
+        Err(_) => Err(UrlError::NotOneHost),
     }
 }
 
-fn refuse(options: &Options, names: &str) -> Result<(), String> {
+fn refuse(options: &Query, names: &'static str) -> Result<(), UrlError> {
     match names.split(' ').find(|name| options.has(name)) {
-        Some(name) => Err(format!(
-            "the option {name} could lead the command past the local port; remove it, and write the gate's host and \
-             port in the URL"
-        )),
+        Some(name) => Err(UrlError::AddressOption(name)),
         None => Ok(()),
     }
 }
 
 /// The hosts with other names. As in libpq, the ports stay.
-fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, String> {
+fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, UrlError> {
     if names.is_empty() {
         return Ok(hosts);
     }
     let read = |(at, name): (usize, &String)| {
-        let mut host = Host::read(name).ok_or(WRONG_HOST)?;
+        let mut host = Host::read(name).ok_or(UrlError::WrongHost)?;
         host.port = host
             .port
             .or(hosts.get(at).or(hosts.first()).and_then(|host| host.port));
@@ -180,14 +167,14 @@ fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, String> {
     names.iter().enumerate().map(read).collect()
 }
 
-fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), String> {
+fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), UrlError> {
     if ports.len() > 1 && ports.len() != hosts.len() {
-        return Err("the option port must have one port, or one for each host".into());
+        return Err(UrlError::PortCount);
     }
     for (host, port) in hosts.iter_mut().zip(ports.iter().cycle()) {
         host.port = match &**port {
             "" => None,
-            port => Some(port.parse().map_err(|_| WRONG_HOST)?),
+            port => Some(port.parse().map_err(|_| UrlError::WrongHost)?),
         };
     }
     Ok(())
@@ -198,5 +185,3 @@ fn list(values: impl IntoIterator<Item = String>) -> Vec<String> {
     let elements = |value: String| value.split(',').map(str::to_owned).collect::<Vec<_>>();
     values.into_iter().flat_map(elements).collect()
 }
-
-const WRONG_HOST: &str = "the gate's host or port is missing or wrong; write them as in http://gate:8080";

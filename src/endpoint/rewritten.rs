@@ -1,13 +1,13 @@
 //! URLs that are made from the job's own: for the gate's configuration, for printed commands, and for trials.
 
-use super::{GateUrl, Protocol, place};
-use crate::base::percent::encoded;
+use super::tls::Mode;
+use super::tls_options::{TlsOptions, setting};
+use super::variable;
+use super::{Endpoint, Protocol, UrlError, place};
+use crate::base::percent::{encoded, encoded_path};
 use crate::base::url::is_secret;
-use crate::clients::tls::Mode;
-use crate::clients::variable;
-use crate::hold::tls_options::{TlsOptions, setting};
 
-impl GateUrl {
+impl Endpoint {
     /// For a command on the job's host. It checks the certificate no less than this URL. The user may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
         let options = &self.places[0].tls_options;
@@ -22,7 +22,7 @@ impl GateUrl {
         }
     }
 
-    /// For `upstream.url`. The [`GateUrl::authority`] is left out, because its path may be relative.
+    /// For `upstream.url`. The [`Endpoint::authority`] is left out, because its path may be relative.
     pub(crate) fn for_upstream(&self, path: &str) -> String {
         match self.checks_certificate() && self.is_database() {
             true => self.rewritten("", path, "sslmode sslrootcert", Some(self.full_check())),
@@ -56,21 +56,21 @@ impl GateUrl {
     }
 
     /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
-    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<GateUrl, String>; 2]> {
-        let with = |mode| GateUrl::read(&self.rewritten("", "", "sslmode sslcertreqs", Some(mode)));
+    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<Endpoint, UrlError>; 2]> {
+        let with = |mode| Endpoint::read(&self.rewritten("", "", "sslmode sslcertreqs", Some(mode)));
         (self.places[0].tls_mode == Mode::Prefer).then(|| ["sslmode=require", "sslmode=disable"].map(with))
     }
 
-    pub(crate) fn without_certificate(&self) -> Result<GateUrl, String> {
+    pub(crate) fn without_certificate(&self) -> Result<Endpoint, UrlError> {
         let places = self.places.iter().map(place::Place::without_certificate);
-        Ok(GateUrl {
+        Ok(Endpoint {
             places: places.collect::<Result<_, _>>()?,
             ..self.clone()
         })
     }
 
-    pub(crate) fn without_path(&self) -> GateUrl {
-        GateUrl {
+    pub(crate) fn without_path(&self) -> Endpoint {
+        Endpoint {
             rest: String::new(),
             ..self.clone()
         }
@@ -84,7 +84,7 @@ impl GateUrl {
             .split('&')
             .filter(|option| !option.is_empty() && !setting(option).is_named(dropped));
         let options = Vec::from_iter(added.into_iter().chain(kept));
-        with_query(hosts.to_owned() + &crate::clients::http::target(path), &options)
+        with_query(hosts.to_owned() + &encoded_path(path), &options)
     }
 
     fn is_database(&self) -> bool {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-use crate::hold::tls_options::TlsOptions;
+use super::UrlError;
+use super::tls_options::TlsOptions;
 use crate::net::as_libpq::{self, Checked};
 use crate::net::{ClientFiles, ClientTls, Session, Stream};
 
@@ -16,7 +17,7 @@ pub(super) enum Connector {
 }
 
 impl Connector {
-    pub(super) fn load(options: &TlsOptions, alpn: &'static str, name: &str) -> Result<Connector, String> {
+    pub(super) fn load(options: &TlsOptions, alpn: &'static str, name: &str) -> Result<Connector, UrlError> {
         let usual = || std::env::var_os("SSL_CERT_FILE").map(Into::into);
         let files = ClientFiles {
             ca: options.ca.clone().or_else(usual),
@@ -25,10 +26,10 @@ impl Connector {
         };
         if !options.checks_certificate {
             let config = as_libpq::config(&files, Checked::Nothing)?;
-            let name = ServerName::try_from(name.to_owned()).map_err(|error| error.to_string())?;
+            let name = ServerName::try_from(name.to_owned()).map_err(|_| UrlError::ServerName)?;
             return Ok(Connector::Trusting(config, name));
         }
-        let tls = ClientTls::load(files, name).map_err(|error| error.to_string())?;
+        let tls = ClientTls::load(files, name).map_err(UrlError::TlsFile)?;
         Ok(Connector::Checking(tls))
     }
 

@@ -8,33 +8,33 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use super::connector::Connector;
 use super::hosts::Address;
-use super::tls::Connector;
-use super::{Protocol, Scheme};
+use super::tls::Mode;
+use super::tls_options::TlsOptions;
+use super::{Protocol, Scheme, UrlError};
 use crate::base::percent::encoded;
 use crate::base::url::Host;
-use crate::clients::tls::Mode;
-use crate::hold::tls_options::TlsOptions;
 use crate::net::{Stream, dial};
 
 #[derive(Clone)]
-pub(in crate::hold) struct Place {
+pub(crate) struct Place {
     /// The scheme without a driver's name.
-    pub(in crate::hold) scheme: String,
+    pub(crate) scheme: String,
     /// `HOST`, `HOST:PORT`, or the path of a socket.
-    pub(in crate::hold) host: String,
-    pub(in crate::hold) tls_mode: Mode,
+    pub(crate) host: String,
+    pub(crate) tls_mode: Mode,
     protocol: Protocol,
     address: Address,
     port: u16,
     /// A gate that doesn't offer TLS needs no files. So the error waits, unless TLS is required.
-    tls: Option<Result<Arc<Connector>, String>>,
+    tls: Option<Result<Arc<Connector>, UrlError>>,
     /// For an inner `hold`, and for other listeners of the gate.
     pub(super) tls_options: TlsOptions,
 }
 
 impl Place {
-    pub(super) fn new(address: Address, scheme: &Scheme, options: &TlsOptions) -> Result<Place, String> {
+    pub(super) fn new(address: Address, scheme: &Scheme, options: &TlsOptions) -> Result<Place, UrlError> {
         let (host, port, tls) = match &address {
             Address::Unix(path) => (path.clone(), None, None),
             Address::Tcp { host, .. } => {
@@ -64,7 +64,7 @@ impl Place {
     }
 
     /// The host to which a connection is made, in lower case, and the port.
-    pub(in crate::hold) fn host_and_port(&self) -> (String, u16) {
+    pub(crate) fn host_and_port(&self) -> (String, u16) {
         let host = match &self.address {
             Address::Tcp { ip: Some(ip), .. } => ip.to_string(),
             Address::Tcp { host, .. } => host.name.to_ascii_lowercase(),
@@ -75,15 +75,16 @@ impl Place {
 
     /// Another Redis listener of this gate, with the same options for TLS. If the gate has a name here and the other
     /// listener has only an IP address, its certificate must have this name.
-    pub(super) fn beside(&self, name: &str, port: u16) -> Result<Place, String> {
+    pub(super) fn beside(&self, name: &str, port: u16) -> Result<Place, UrlError> {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("its host is not known; give the listener the key advertise".into());
+            return Err(UrlError::NotAdvertised);
         }
         let host = Host {
             name: name.to_owned(),
             port: Some(port),
         };
-        let (shown, ip) = (host.address(port), name.parse::<IpAddr>().ok());
+        let shown = host.address(port);
+        let ip = name.parse::<IpAddr>().ok();
         let (address, tls) = match &self.address {
             Address::Tcp { host: own, .. }
                 if own.name == name || ip.is_some() && own.name.parse::<IpAddr>().is_err() =>
@@ -105,7 +106,7 @@ impl Place {
         })
     }
 
-    pub(super) fn without_certificate(&self) -> Result<Place, String> {
+    pub(super) fn without_certificate(&self) -> Result<Place, UrlError> {
         let mut place = self.clone();
         if let (Some(_), Address::Tcp { host, .. }) = (place.tls_options.pair.take(), &self.address) {
             let connector = Connector::load(&place.tls_options, alpn(self.protocol), &host.name)?;
@@ -120,7 +121,7 @@ impl Place {
 
     /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
     /// that has come in part. The connection to a database begins without TLS.
-    pub(in crate::hold) async fn connect(&self) -> io::Result<Stream> {
+    pub(crate) async fn connect(&self) -> io::Result<Stream> {
         let socket = match &self.address {
             Address::Unix(path) => return Ok(Stream::unix(UnixStream::connect(path).await?)),
             Address::Tcp { ip: Some(ip), .. } => timeout(CONNECT_MAX, dial((*ip, self.port))).await??,
@@ -139,7 +140,7 @@ impl Place {
     ///
     /// # Errors
     /// The URL requires TLS, and the gate doesn't offer it.
-    pub(in crate::hold) fn uses_tls(&self, is_offered: bool) -> io::Result<bool> {
+    pub(crate) fn uses_tls(&self, is_offered: bool) -> io::Result<bool> {
         match self.tls_mode {
             Mode::Require if !is_offered => Err(io::Error::other(
                 "the URL asks for TLS, and the gate does not offer it",
@@ -149,7 +150,7 @@ impl Place {
     }
 
     /// Does the TLS handshake, unless the URL turns TLS off.
-    pub(in crate::hold) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
+    pub(crate) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
         match &self.tls {
             Some(Ok(tls)) => timeout(CONNECT_MAX, tls.upgrade(stream)).await?,
             Some(Err(error)) => Err(io::Error::other(error.clone())),

@@ -3,15 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::{GateUrl, Protocol};
+use super::tls::Mode;
+use super::tls_options::setting;
+use super::variable;
+use super::{Endpoint, Protocol};
 use crate::base::percent::{decoded, encoded};
 use crate::base::url::{Host, Parts};
-use crate::clients::tls::Mode;
-use crate::clients::{aws, http};
-use crate::hold::tls_options::setting;
-use crate::locks::variable;
 use crate::net::Stream;
-use crate::report::LoginKind;
 
 /// The parts are decoded. It has no `Debug`, because that would show the password.
 pub(crate) struct Login {
@@ -23,7 +21,7 @@ pub(crate) struct Login {
     pub(crate) options: String,
 }
 
-impl GateUrl {
+impl Endpoint {
     /// `HOST:PORT` of the first host.
     pub(crate) fn address(&self) -> String {
         let (name, port) = self.places[0].host_and_port();
@@ -48,23 +46,17 @@ impl GateUrl {
         self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
     }
 
-    /// For a direct connection to the first host. It has TLS if the URL demands it, and then checks the certificate.
-    pub(crate) fn mysql_options(&self) -> mysql_async::OptsBuilder {
-        let ((host, port), options) = (self.places[0].host_and_port(), self.places[0].tls_options.clone());
-        let ca = options.ca.or(variable("SSL_CERT_FILE").map(Into::into));
-        let tls = (options.mode == Mode::Require).then(|| crate::clients::mysql::tls(ca, options.pair, None));
-        mysql_async::OptsBuilder::default()
-            .ip_or_hostname(host)
-            .tcp_port(port)
-            .ssl_opts(tls)
+    /// The client's certificate and its key.
+    pub(crate) fn pair(&self) -> Option<(PathBuf, PathBuf)> {
+        self.places[0].tls_options.pair.clone()
     }
 
     pub(crate) fn has_login(&self) -> bool {
         !self.login.is_empty()
     }
 
-    pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> GateUrl {
-        GateUrl {
+    pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> Endpoint {
+        Endpoint {
             login: format!("{}:{}@", encoded(user), encoded(password.unwrap_or_default())),
             ..self.clone()
         }
@@ -76,9 +68,12 @@ impl GateUrl {
 
     /// The file with the authorities for the server's certificate, if that is checked.
     pub(crate) fn authority(&self) -> Option<PathBuf> {
+        self.named_authority().filter(|_| self.checks_certificate())
+    }
+
+    pub(crate) fn named_authority(&self) -> Option<PathBuf> {
         let own = self.places[0].tls_options.ca.clone();
         own.or(variable("SSL_CERT_FILE").map(Into::into))
-            .filter(|_| self.checks_certificate())
     }
 
     /// An option that asks for a check which our connections don't make.
@@ -98,27 +93,15 @@ impl GateUrl {
         let binds = self.protocol == Protocol::Postgres && binding.as_deref() == Some("require");
         options
             .unused
-            .as_deref()
+            .first()
+            .map(String::as_str)
             .or(demand)
             .or(binds.then_some("channel_binding=require"))
     }
 
-    pub(crate) fn has_tls_of(&self, other: &GateUrl) -> bool {
-        let tls = |url: &GateUrl| (url.places[0].tls_mode, url.checks_certificate(), url.authority());
+    pub(crate) fn has_tls_of(&self, other: &Endpoint) -> bool {
+        let tls = |url: &Endpoint| (url.places[0].tls_mode, url.checks_certificate(), url.authority());
         tls(self) == tls(other)
-    }
-
-    /// The job's login for an HTTP listener whose `clients` have these kinds.
-    pub(crate) fn http_login(&self, kinds: &[LoginKind]) -> http::Login {
-        let Login { user, password, .. } = self.login();
-        let found = kinds.iter().find_map(|kind| match (kind, user.as_deref()) {
-            (LoginKind::S3, None) => aws::Keys::find(None).map(http::Login::S3),
-            (LoginKind::Password, user @ Some(_)) | (LoginKind::Bearer, user @ None) => {
-                http::Login::with_password(user, password.clone())
-            }
-            _ => None,
-        });
-        found.unwrap_or(http::Login::Anonymous)
     }
 
     pub(crate) fn login(&self) -> Login {

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::say::say;
+use super::UrlError;
+use super::options::{Options, Setting, first, flag};
+use super::tls::Mode;
 use crate::base::percent::{decoded, encoded};
-use crate::clients::options::{Options, Setting, first, flag};
-use crate::clients::tls::Mode;
 
 /// What a URL says about TLS.
 #[derive(Clone)]
@@ -17,8 +17,8 @@ pub(super) struct TlsOptions {
     pub(super) checks_certificate: bool,
     /// The first option that demands a check of the certificate. The job's own client may make none without it.
     pub(super) demands_check: Option<String>,
-    /// The first option about trust that `hold` doesn't use.
-    pub(super) unused: Option<String>,
+    /// The options about trust that `hold` doesn't use.
+    pub(super) unused: Vec<String>,
     pub(super) ca: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(super) pair: Option<(PathBuf, PathBuf)>,
@@ -34,7 +34,7 @@ impl TlsOptions {
             mode,
             checks_certificate: true,
             demands_check: None,
-            unused: None,
+            unused: Vec::new(),
             ca: None,
             pair: None,
             switch_off: None,
@@ -58,7 +58,7 @@ impl TlsOptions {
         given: &Options,
         is_postgres: bool,
         driver: &str,
-    ) -> Result<TlsOptions, String> {
+    ) -> Result<TlsOptions, UrlError> {
         let inherited = from_environment(is_postgres && driver != "jdbc");
         let has_own_mode = given.find("sslmode ssl").is_some();
         let counts = |one: &&Setting| !has_own_mode || one.name != "sslmode";
@@ -93,7 +93,7 @@ impl TlsOptions {
         let mut file = |names: &str| {
             let path = given.get(names).filter(|path| *path != "system")?;
             self.query.push(format!("{}={}", first(names), encoded(path)));
-            Some(crate::locks::named_file(path))
+            Some(super::named_file(path))
         };
         self.ca = file("sslrootcert sslca sslcacerts sslcafile serversslcert");
         let cert = file("sslcert sslcertfile");
@@ -112,11 +112,8 @@ impl TlsOptions {
             .find(|one| demands_check(one))
             .filter(|_| !given.0.iter().any(waives_check));
         self.demands_check = demand.map(|one| one.written_name.clone());
-        for unused in given.0.iter().filter(|setting| setting.is_named(UNUSED)) {
-            let name = &unused.written_name;
-            self.unused.get_or_insert(name.clone());
-            say!("warning: hold makes the TLS connection to the gate, and doesn't use the option {name}");
-        }
+        let unused = given.0.iter().filter(|setting| setting.is_named(UNUSED));
+        self.unused = unused.map(|setting| setting.written_name.clone()).collect();
         self
     }
 }
@@ -173,7 +170,7 @@ pub(super) fn unescaped(text: &str) -> String {
 }
 
 /// The mode that the options ask for, if they do.
-fn mode(given: &Options) -> Result<Option<Mode>, String> {
+fn mode(given: &Options) -> Result<Option<Mode>, UrlError> {
     let is_on = |names| given.find(names).is_some_and(Setting::is_on);
     let Some(setting) = given.find("sslmode").or_else(|| given.find("ssl usessl tls")) else {
         let is_required = is_on("requiressl sslverifycert sslverifyidentity")
@@ -191,11 +188,7 @@ fn mode(given: &Options) -> Result<Option<Mode>, String> {
         "" | "trust" | "no-verify" | "skip-verify" => Mode::Require,
         _ if flag(&value).is_some() || checks_as_node(setting).is_some() => Mode::Require,
         _ if value.starts_with("require") || value.starts_with("verify") => Mode::Require,
-        _ => {
-            return Err(
-                "the mode of TLS is not known; there are disable, prefer, require and verify-full".into(),
-            );
-        }
+        _ => return Err(UrlError::UnknownTlsMode),
     }))
 }
 

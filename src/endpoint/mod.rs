@@ -1,31 +1,39 @@
-//! The URL of a gate, as an application has it, and the same URL for a local port.
+//! The URL of a gate or a store, as an application has it: its hosts, its login, TLS and the place. It is parsed once.
 //!
-//! `options.rs` reads the query, `hosts.rs` finds the gate's addresses, and `place.rs` connects to one of them.
+//! `query.rs` reads the query, `hosts.rs` finds the addresses, and `place.rs` connects to one of them.
 
+mod connector;
+mod error;
 mod hosts;
-mod options;
+pub(crate) mod options;
 mod parts;
 mod place;
+mod query;
 mod rewritten;
-mod tls;
-mod upstream;
+pub(crate) mod tls;
+mod tls_options;
 
 use std::fmt::Display;
+use std::path::PathBuf;
 
-use self::options::Options;
-pub(super) use self::place::Place;
-use super::tls_options::{TlsOptions, checks_as_node};
+use self::error::ENCODE;
+pub(crate) use self::error::{UrlError, UrlWarning};
+pub(crate) use self::parts::Login;
+pub(crate) use self::place::Place;
+use self::query::Query;
+use self::tls::Mode;
+use self::tls_options::{TlsOptions, checks_as_node};
 use crate::base::url::Parts;
-use crate::clients::tls::Mode;
 
 /// A URL that leads to a gate. It has no `Debug`, because that would show the password.
 #[derive(Clone)]
-pub(crate) struct GateUrl {
+pub(crate) struct Endpoint {
     pub(crate) protocol: Protocol,
     /// The gates, in the order in which they are tried. There is at least one.
-    pub(super) places: Vec<Place>,
+    pub(crate) places: Vec<Place>,
     /// The path and all that follows it, without the options that only `hold` uses.
-    pub(super) rest: String,
+    pub(crate) rest: String,
+    pub(crate) warnings: Vec<UrlWarning>,
     /// The scheme for the local port.
     scheme: String,
     /// `USER:PASSWORD@`, or nothing.
@@ -62,28 +70,24 @@ struct Scheme {
     usual_port: Option<u16>,
 }
 
-impl GateUrl {
+impl Endpoint {
     /// Reads a URL. If it leads to a local port of an outer `hold`, the result leads to the gate behind that
     /// port. Otherwise the outer `hold` would replace the token.
-    ///
-    /// # Errors
-    /// What is wrong. The text repeats no part of the URL, because a password could stand in any part of a
-    /// wrong one.
-    pub(crate) fn read(text: &str) -> Result<GateUrl, String> {
-        GateUrl::read_behind(text, &std::env::var(GATES).unwrap_or_default())
+    pub(crate) fn read(text: &str) -> Result<Endpoint, UrlError> {
+        Endpoint::read_behind(text, &std::env::var(GATES).unwrap_or_default())
     }
 
-    fn read_behind(text: &str, gates: &str) -> Result<GateUrl, String> {
-        let mut url = GateUrl::parse(text)?;
+    fn read_behind(text: &str, gates: &str) -> Result<Endpoint, UrlError> {
+        let mut url = Endpoint::parse(text)?;
         for place in std::mem::take(&mut url.places) {
             let mut entries = gates.split_whitespace().filter_map(|entry| entry.split_once('='));
             let Some((_, origin)) = entries.find(|(port, _)| place.is_local_port(port)) else {
                 url.places.push(place);
                 continue;
             };
-            let behind = GateUrl::parse(origin)?;
+            let behind = Endpoint::parse(origin)?;
             if behind.protocol != url.protocol {
-                return Err("the URL leads to a port of an outer hold that has another protocol".into());
+                return Err(UrlError::OuterProtocol);
             }
             if url.login.is_empty() {
                 url.login = behind.login;
@@ -93,32 +97,36 @@ impl GateUrl {
         Ok(url)
     }
 
-    fn parse(text: &str) -> Result<GateUrl, String> {
-        let parts = Parts::split(text).ok_or("this is not the URL of a gate, as http://gate:8080")?;
-        GateUrl::of(&parts).map_err(|error| match parts.has_late_login() {
-            true => format!("{error}. {ENCODE}"),
+    fn parse(text: &str) -> Result<Endpoint, UrlError> {
+        let parts = Parts::split(text).ok_or(UrlError::NoUrl)?;
+        Endpoint::of(&parts).map_err(|error| match parts.has_late_login() {
+            true => UrlError::AfterLateLogin(Box::new(error)),
             false => error,
         })
     }
 
-    fn of(parts: &Parts<'_>) -> Result<GateUrl, String> {
+    fn of(parts: &Parts<'_>) -> Result<Endpoint, UrlError> {
         let scheme = Scheme::read(parts)?;
         let may_show_password = parts.has_late_login();
-        let mut options = Options::read(parts, scheme.protocol);
+        let mut options = Query::read(parts, scheme.protocol);
         let hosts = hosts::take(parts, &scheme, &mut options)?;
         let tls = take_tls(&scheme, &mut options)?;
+        options
+            .warnings
+            .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));
         let places = hosts.into_iter().map(|host| Place::new(host, &scheme, &tls));
         let places = places
             .collect::<Result<_, _>>()
             .map_err(|error| match may_show_password {
-                true => "the host or a file for TLS is wrong".into(),
+                true => UrlError::Hidden,
                 false => error,
             })?;
-        Ok(GateUrl {
+        Ok(Endpoint {
             protocol: scheme.protocol,
             places,
             client_picks_host: options.has("targetsessionattrs targetservertype"),
             rest: options.rest(),
+            warnings: options.warnings,
             scheme: scheme.local(parts.scheme),
             login: parts.login.to_owned(),
             may_show_password,
@@ -126,15 +134,15 @@ impl GateUrl {
     }
 
     /// The URL for each local port that this one needs.
-    pub(super) fn for_each_port(&self) -> Vec<GateUrl> {
+    pub(crate) fn for_each_port(&self) -> Vec<Endpoint> {
         match self.client_picks_host {
             true => self.for_each_host(),
             false => vec![self.clone()],
         }
     }
 
-    pub(crate) fn for_each_host(&self) -> Vec<GateUrl> {
-        let for_one = |place: &Place| GateUrl {
+    pub(crate) fn for_each_host(&self) -> Vec<Endpoint> {
+        let for_one = |place: &Place| Endpoint {
             places: vec![place.clone()],
             ..self.clone()
         };
@@ -142,21 +150,21 @@ impl GateUrl {
     }
 
     /// The same URL for another Redis listener of this gate.
-    pub(crate) fn beside(&self, host: &str, port: u16) -> Result<GateUrl, String> {
-        Ok(GateUrl {
+    pub(crate) fn beside(&self, host: &str, port: u16) -> Result<Endpoint, UrlError> {
+        Ok(Endpoint {
             places: vec![self.places[0].beside(host, port)?],
             ..self.clone()
         })
     }
 
     /// The same URL for these local ports, which have no TLS.
-    pub(super) fn local(&self, ports: &[u16]) -> String {
+    pub(crate) fn local(&self, ports: &[u16]) -> String {
         let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         format!("{}://{}{}{}", self.scheme, self.login, hosts.join(","), self.rest)
     }
 
     /// The URL for an inner `hold`: without a path and without spaces.
-    pub(super) fn origin(&self) -> String {
+    pub(crate) fn origin(&self) -> String {
         let login = self.login.split_inclusive(char::is_whitespace);
         let login = login.map(|piece| {
             let (word, space) = piece.split_at(piece.trim_end().len());
@@ -178,7 +186,7 @@ impl GateUrl {
     }
 
     /// The message for a gate that can't be reached.
-    pub(super) fn unreachable(&self, error: impl Display) -> String {
+    pub(crate) fn unreachable(&self, error: impl Display) -> String {
         if self.may_show_password {
             return format!("the gate can't be reached: {error}. {ENCODE}");
         }
@@ -188,8 +196,9 @@ impl GateUrl {
 }
 
 impl Scheme {
-    fn read(parts: &Parts<'_>) -> Result<Scheme, String> {
-        let (family, written) = (parts.family(), parts.scheme.to_ascii_lowercase());
+    fn read(parts: &Parts<'_>) -> Result<Scheme, UrlError> {
+        let family = parts.family();
+        let written = parts.scheme.to_ascii_lowercase();
         let driver = match written.split_once('+') {
             Some((_, driver)) => driver,
             None if written.starts_with("jdbc:") => "jdbc",
@@ -201,11 +210,7 @@ impl Scheme {
             Protocol::Redis => matches!(driver, "" | "unix" | "socket"),
             Protocol::Http | Protocol::Tcp => driver.is_empty(),
         });
-        let (_, protocol, has_tls, usual_port) = known.ok_or(
-            "this scheme is not known; there are http://, https://, redis://, rediss://, postgres://, mysql:// and \
-             tcp://HOST:PORT/RESOURCE. Clients for Sentinel or for SRV records would go past the gate. For a cluster, give the \
-             redis:// URL of one listener",
-        )?;
+        let (_, protocol, has_tls, usual_port) = known.ok_or(UrlError::UnknownScheme)?;
         Ok(Scheme {
             protocol,
             family,
@@ -233,7 +238,7 @@ impl Scheme {
 }
 
 /// Takes the options for TLS out of the query, and turns TLS off in it.
-fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String> {
+fn take_tls(scheme: &Scheme, options: &mut Query) -> Result<TlsOptions, UrlError> {
     match scheme.protocol {
         Protocol::Redis if scheme.has_tls => {
             Ok(TlsOptions::of_redis(&options.take_all(TlsOptions::is_for_tls)))
@@ -259,6 +264,20 @@ fn take_tls(scheme: &Scheme, options: &mut Options) -> Result<TlsOptions, String
     }
 }
 
+/// The value of a variable that is set to some text.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The file that an option of a URL names. No shell replaces a `~/` in there.
+pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
+    let path = path.into();
+    match crate::base::home::expand(&path, std::env::var_os("HOME").as_deref()) {
+        Some(Ok(at_home)) if !path.exists() => at_home,
+        Some(_) | None => path,
+    }
+}
+
 /// Each scheme, whether it has TLS, and its usual port.
 pub(crate) const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
     ("http", Protocol::Http, false, Some(80)),
@@ -278,16 +297,14 @@ pub(crate) const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
 ];
 /// The variable that tells an inner `hold` which gate is behind each local port: `PORT=ORIGIN`, separated by
 /// spaces. Older versions read it too.
-pub(super) const GATES: &str = "FENCEGATE_HOLD_GATES";
-const ENCODE: &str = "If the password has a /, ? or #, write it as %2F, %3F or %23";
-
+pub(crate) const GATES: &str = "FENCEGATE_HOLD_GATES";
 #[cfg(test)]
 mod tests {
-    use super::GateUrl;
+    use super::Endpoint;
 
     /// The job's URL, and the one for an inner `hold`.
     fn both(text: &str, gates: &str) -> String {
-        let url = GateUrl::read_behind(text, gates).unwrap();
+        let url = Endpoint::read_behind(text, gates).unwrap();
         format!("{} {}", url.local(&[9]), url.origin())
     }
 
@@ -316,7 +333,7 @@ mod tests {
             "http://:80",
             "http://h:xx",
         ] {
-            assert!(GateUrl::read(wrong).is_err(), "{wrong}");
+            assert!(Endpoint::read(wrong).is_err(), "{wrong}");
         }
     }
 

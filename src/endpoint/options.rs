@@ -18,6 +18,23 @@ pub(crate) struct Setting {
     pub(crate) value: String,
 }
 
+/// Each variant has the option's name.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum OptionError {
+    #[error("the URL has the option {0} twice; leave one out")]
+    Twice(String),
+    #[error("the option {0} must be true or false")]
+    NoFlag(String),
+    #[error("the option {0} must be a whole number")]
+    NoNumber(String),
+}
+
+impl From<OptionError> for String {
+    fn from(error: OptionError) -> String {
+        error.to_string()
+    }
+}
+
 impl Setting {
     pub(crate) fn new(name: &str, value: &str) -> Setting {
         Setting {
@@ -72,12 +89,12 @@ impl Options {
     }
 
     /// The same for an option that can have only one value.
-    pub(crate) fn take_one(&mut self, names: &str) -> Result<Option<String>, String> {
-        let (mut values, name) = (self.take(names), first(names));
+    pub(crate) fn take_one(&mut self, names: &str) -> Result<Option<String>, OptionError> {
+        let mut values = self.take(names);
         values.dedup();
         match values.len() {
             0 | 1 => Ok(values.pop()),
-            _ => Err(format!("the URL has the option {name} twice; leave one out")),
+            _ => Err(OptionError::Twice(first(names).into())),
         }
     }
 
@@ -88,16 +105,16 @@ impl Options {
         }
     }
 
-    pub(crate) fn flag(&self, names: &str) -> Result<Option<bool>, String> {
-        let wrong = || format!("the option {} must be true or false", first(names));
+    pub(crate) fn flag(&self, names: &str) -> Result<Option<bool>, OptionError> {
+        let wrong = || OptionError::NoFlag(first(names).into());
         self.get(names)
             .map(|value| flag(value).ok_or_else(wrong))
             .transpose()
     }
 
     /// A time limit that is written in this unit. `None` for 0, which means that there is no limit.
-    pub(crate) fn limit(&self, names: &str, unit: Duration) -> Result<Option<Duration>, String> {
-        let wrong = |_| format!("the option {} must be a whole number", first(names));
+    pub(crate) fn limit(&self, names: &str, unit: Duration) -> Result<Option<Duration>, OptionError> {
+        let wrong = |_| OptionError::NoNumber(first(names).into());
         let count = self
             .get(names)
             .map(str::parse::<i32>)
@@ -109,9 +126,9 @@ impl Options {
 
     /// # Errors
     /// The option has a value that is not among the plain words in `right`.
-    pub(crate) fn demand(&self, name: &str, right: &str, why: &str) -> Result<(), String> {
+    pub(crate) fn demand<E>(&self, name: &str, right: &str, error: E) -> Result<(), E> {
         match self.get(name).map(plain) {
-            Some(value) if !right.split(' ').any(|word| word == value) => Err(why.to_owned()),
+            Some(value) if !right.split(' ').any(|word| word == value) => Err(error),
             _ => Ok(()),
         }
     }

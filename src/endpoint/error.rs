@@ -1,0 +1,75 @@
+//! What is wrong with a URL, or doubtful. No text repeats a part of the URL, because a password could stand in any
+//! part of a wrong one.
+
+use crate::net::Unfit;
+use crate::net::as_libpq::UnfitOption;
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("this is not the URL of a gate, as http://gate:8080")]
+    NoUrl,
+    #[error(
+        "this scheme is not known; there are http://, https://, redis://, rediss://, postgres://, mysql:// and \
+         tcp://HOST:PORT/RESOURCE. Clients for Sentinel or for SRV records would go past the gate. For a cluster, give the \
+         redis:// URL of one listener"
+    )]
+    UnknownScheme,
+    #[error("the gate's host or port is missing or wrong; write them as in http://gate:8080")]
+    WrongHost,
+    #[error("the URL must have one host, that of the gate")]
+    NotOneHost,
+    #[error("the URL of a socket has no host, as unix:///run/gate.sock")]
+    HostOfSocket,
+    #[error("hostaddr must be a list of IP addresses")]
+    WrongHostaddr,
+    #[error("hostaddr must have one address for each host")]
+    HostaddrCount,
+    #[error("the option port must have one port, or one for each host")]
+    PortCount,
+    #[error("the path must be the number of a database")]
+    NoDatabaseNumber,
+    #[error(
+        "PGHOSTADDR would lead the command past the local port; unset it, and write ?hostaddr=ADDRESS in the URL"
+    )]
+    HostaddrVariable,
+    #[error(
+        "the option {0} could lead the command past the local port; remove it, and write the gate's host and port in the URL"
+    )]
+    AddressOption(&'static str),
+    #[error("the URL leads to a port of an outer hold that has another protocol")]
+    OuterProtocol,
+    #[error("its host is not known; give the listener the key advertise")]
+    NotAdvertised,
+    #[error("the mode of TLS is not known; there are disable, prefer, require and verify-full")]
+    UnknownTlsMode,
+    #[error("invalid dns name")]
+    ServerName,
+    #[error("{0}")]
+    TlsFile(Unfit),
+    #[error(transparent)]
+    TlsOption(#[from] UnfitOption),
+    /// The cause could show a piece of the password.
+    #[error("the host or a file for TLS is wrong")]
+    Hidden,
+    /// The URL has an `@` after its host.
+    #[error("{0}. {ENCODE}")]
+    AfterLateLogin(Box<UrlError>),
+}
+
+/// A part of a gate's URL that `hold` accepts, but can't follow.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum UrlWarning {
+    #[error(
+        "fencegate doesn't listen on Unix sockets. Unless the socket in --via is forwarded to the gate, the command's \
+         writes are not protected"
+    )]
+    Socket,
+    #[error("--via doesn't read PGPORT, and uses port 5432; write the gate's port in the URL")]
+    PortVariable,
+    #[error("--via names a file with options; a socket in that file would lead the command past the gate")]
+    OptionFile,
+    #[error("hold makes the TLS connection to the gate, and doesn't use the option {0}")]
+    UnusedOption(String),
+}
+
+pub(super) const ENCODE: &str = "If the password has a /, ? or #, write it as %2F, %3F or %23";
