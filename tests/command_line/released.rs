@@ -48,6 +48,35 @@ fn flags_exit_codes_keys_json_and_metrics_of_each_release_still_hold() {
 }
 
 #[test]
+fn each_command_reads_urls_as_the_release_did() {
+    let mut reading = Command::new(python());
+    let reading = reading
+        .arg("-B")
+        .arg(folder().join("urls/read.py"))
+        .arg(program());
+    let reading = reading.output().unwrap();
+    if reading.status.code() == Some(77) {
+        return crate::harness::skip("`unshare -rn` doesn't work here");
+    }
+    assert!(
+        reading.status.success(),
+        "{}",
+        String::from_utf8_lossy(&reading.stderr)
+    );
+    let present = String::from_utf8(reading.stdout).unwrap();
+    let released = fs::read_to_string(folder().join("0.7.0/urls.txt")).unwrap();
+    let listed = fs::read_to_string(folder().join("urls/differences.txt")).unwrap();
+    assert_eq!(present.lines().count(), released.lines().count());
+    let changed = &BTreeSet::from_iter(present.lines()) - &released.lines().collect();
+    let listed = BTreeSet::from_iter(listed.lines().filter(|line| line.contains(" => ")));
+    let unexpected = Vec::from_iter(changed.symmetric_difference(&listed));
+    assert!(
+        unexpected.is_empty(),
+        "see tests/released/urls/differences.txt: {unexpected:#?}"
+    );
+}
+
+#[test]
 fn the_comparison_allows_additions_and_nothing_else() {
     let compare =
         |present, differences| complaints(&lost_facts("1", "a: number\nb = 1", present), differences);
