@@ -9,11 +9,9 @@ use ipnet::IpNet;
 
 use super::failed::{Failed, print};
 use super::text::plain;
-use crate::base::url::{Parts, is_secret};
-use crate::endpoint::{Endpoint, Protocol};
+use crate::endpoint::Endpoint;
 use crate::setup::draft::{Draft, GateTls};
-use crate::setup::init::add_all;
-use crate::setup::stores::{Store, refuse_late_login};
+use crate::setup::init::{add_all, read};
 
 #[derive(clap::Args)]
 pub(super) struct Arguments {
@@ -49,12 +47,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     }
     let mut stores = Vec::new();
     for (number, text) in (1..).zip(&arguments.stores) {
-        stores.push(read(text.trim()).map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+        let store = read(text.trim(), &stores);
+        stores.push(store.map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
     }
-    refuse_overlaps(&stores)?;
+    let has_password = stores.iter().any(Endpoint::has_written_password);
     let added = super::runtime()?.block_on(add_all(&mut draft, stores));
     added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
-    if arguments.stores.iter().any(|url| has_password(url.trim())) {
+    if has_password {
         draft.steps.note(
             "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
              find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.",
@@ -67,60 +66,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     }
     saved?;
     print(&Vec::from_iter(draft.next_steps(output).lines().map(plain)).join("\n"))
-}
-
-fn has_password(url: &str) -> bool {
-    Parts::split(url).is_some_and(|parts| {
-        !parts.user_and_password().1.is_empty() || parts.options().any(|(name, _)| is_secret(name))
-    })
-}
-
-fn read(text: &str) -> Result<Store, String> {
-    let parts = Parts::split(text)
-        .ok_or("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")?;
-    refuse_late_login(text)?;
-    if parts.scheme.contains("sentinel") {
-        let bare = Parts { login: "", ..parts };
-        let (has_tls, hosts, name) = crate::locks::sentinel_service(bare)
-            .ok_or("write it as redis+sentinel://HOST,HOST/MASTER_NAME")?;
-        let scheme = if has_tls { "rediss" } else { "redis" };
-        return Ok(Store {
-            url: Endpoint::read(&format!("{scheme}://{}{}", parts.login, hosts[0]))
-                .map_err(|error| error.to_string())?,
-            service: Some(name),
-        });
-    }
-    let url = match super::bypass::protocol(text)?.0 {
-        Protocol::Tcp => return Err("tcp:// doesn't say what the store is; use postgres://, mysql://, redis:// or http://, or start from config/tcp.yaml".into()),
-        // Any node of a cluster names the others.
-        Protocol::Redis => Endpoint::read(&super::bypass::each_server(text)[0]).map_err(|error| error.to_string())?,
-        _ => Endpoint::read(text).map_err(|error| error.to_string())?,
-    };
-    match url.address().starts_with(':') {
-        true => Err("name the store's host and port, and no socket".into()),
-        false => Ok(Store { url, service: None }),
-    }
-}
-
-/// The same files would get two fences, and neither would know the other's tokens.
-fn refuse_overlaps(stores: &[Store]) -> Result<(), Failed> {
-    let data = |Store { url, .. }: &Store| Path::new(&url.address()).join(url.login().place);
-    for (at, store) in stores
-        .iter()
-        .enumerate()
-        .filter(|(_, store)| store.url.protocol == Protocol::Http)
-    {
-        let one = data(store);
-        let overlaps = |other: PathBuf| one.starts_with(&other) || other.starts_with(&one);
-        if let Some(earlier) = stores[..at].iter().map(data).position(overlaps) {
-            return Err(Failed::wrong(format!(
-                "one fence covers the stores {} and {}; name only one, the larger",
-                earlier + 1,
-                at + 1
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Writes the files, and checks them.

@@ -1,29 +1,15 @@
-//! `fencegate verify`: shows on the user's own store that a late write is refused, and checks what the gate assumes.
-//!
-//! It first asks each gate what a write would raise (`place.rs`), and says so. Only then does it take the lock twice,
-//! and writes a scratch object (`scratch.rs`) with both tokens (`checks.rs`, `uploads.rs`, `spellings.rs`). Last, it
-//! tries the gate without a login (`strangers.rs`), and the store directly (`direct.rs`).
-
-mod checks;
-mod direct;
-mod findings;
-mod place;
-mod scratch;
-mod spellings;
-mod strangers;
-mod uploads;
+//! `fencegate verify`: says what the checks in `setup/` will raise, asks for confirmation, and prints their results.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use self::findings::{Check, Findings};
-use self::place::Place;
-use self::scratch::Scratch;
-use super::failed::Failed;
-use super::text::plain;
-use crate::endpoint::Protocol;
-use crate::hold::{Token, Trial};
-use crate::report::Resource;
+use serde_json::{Value, json};
+
+use super::failed::{Failed, print};
+use super::text::{counted, plain};
+use crate::hold::Trial;
+use crate::setup::outcome::{Outcome, Severity};
+use crate::setup::verify::{Check, Conclusion, Findings, Risk, Stopped, Verification, find};
 
 #[derive(clap::Args)]
 #[command(
@@ -53,147 +39,140 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
     let options = arguments.hold.with_command(vec!["fencegate-verify".into()]);
     let trial = Trial::new(&options).map_err(Failed::wrong)?;
-    super::runtime()?.block_on(async {
-        let places = place::find(&trial, &arguments.store, &arguments.prefix)
-            .await
-            .map_err(Failed::wrong)?;
-        let mut all: Vec<Findings> = places
-            .iter()
-            .map(|place| Findings::new(place, checks::gate(place, &trial.lock_names)))
-            .collect();
-        let fenced: Vec<&Place> = all
-            .iter()
-            .filter(|one| one.is_ok(Check::Gate))
-            .map(|one| one.place)
-            .collect();
-        let mut stop = None;
-        announce_direct(&places);
-        if trial.has_tokens && !fenced.is_empty() {
-            let is_harmless = announce(&fenced, &trial.lock_names);
-            stop = match is_harmless || arguments.yes || is_confirmed() {
-                true => with_tokens(&trial, &mut all, arguments.yes).await.err(),
-                false => Some((
-                    super::WRONG,
-                    "nothing was written or raised; add --yes to confirm".into(),
-                )),
-            };
-        } else {
-            eprintln!("verify sends no token, and raises nothing.");
-        }
-        for findings in all.iter_mut().filter(|_| stop.is_none()) {
-            if findings.is_ok(Check::Gate) {
-                findings.note(
-                    Check::Stranger,
-                    strangers::check(findings.place, options.strict).await,
-                );
-            }
-            checks::without_token(findings, trial.has_tokens, arguments.anonymous).await;
-        }
-        let is_verified = findings::print(&all, stop.as_ref().map(|(_, why)| &**why), arguments.json)?;
-        Ok(ExitCode::from(
-            stop.map_or(u8::from(!is_verified), |(code, _)| code),
-        ))
-    })
+    let runtime = super::runtime()?;
+    let places = runtime.block_on(find(&trial, &arguments.store, &arguments.prefix));
+    let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
+    for store in places.iter().filter_map(|place| place.store.as_ref()) {
+        let address = plain(&store.first().address());
+        eprintln!("verify tries a harmless write directly at {address}, as `fencegate bypass` does.");
+    }
+    let mut run = Verification::new(&trial, &places);
+    let stopped = runtime.block_on(with_tokens(&mut run, arguments.yes)).err();
+    if stopped.is_none() {
+        runtime.block_on(run.without_token(options.strict, arguments.anonymous));
+    }
+    let conclusion = Conclusion::of(&run.findings, stopped.is_some());
+    let is_success = conclusion.is_success();
+    let why = stopped.as_ref().map(Stopped::to_string);
+    warn(&run);
+    if arguments.json {
+        let places = Vec::from_iter(run.findings.iter().map(as_json));
+        print(&json!({ "ok": is_success, "places": places, "stopped": why }).to_string())?;
+    } else {
+        print(&(run.findings.iter().map(as_text).collect::<String>() + &last_line(conclusion)))?;
+    }
+    if let Some(why) = why {
+        eprintln!("{}", plain(&why));
+    }
+    Ok(ExitCode::from(match stopped {
+        Some(Stopped::Lock(interruption)) => interruption.exit_code,
+        Some(Stopped::Unconfirmed | Stopped::LargeStep { .. }) => super::WRONG,
+        None => u8::from(!is_success),
+    }))
+}
+
+async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Stopped> {
+    if run.places_to_write().is_empty() {
+        eprintln!("verify sends no token, and raises nothing.");
+        return Ok(());
+    }
+    match announce(run) || has_yes || is_confirmed() {
+        true => run.with_tokens(has_yes).await,
+        false => Err(Stopped::Unconfirmed),
+    }
 }
 
 /// Says what will be written and raised. True if that can shut out no true holder.
-fn announce(places: &[&Place], locks: &[String]) -> bool {
+fn announce(run: &Verification<'_>) -> bool {
     let mut is_harmless = true;
     eprintln!(
         "verify takes the lock twice, and uses both tokens. Like each new holder, it waits for older writes."
     );
-    for place in places {
-        match place.protocol() {
-            Protocol::Tcp => eprintln!("At {}, it sends no payload.", plain(&place.shown())),
-            _ => eprintln!(
-                "At {}, it writes and removes {}.",
-                plain(&place.shown()),
-                plain(&place.scratch())
-            ),
+    for place in run.places_to_write() {
+        let shown = plain(&place.shown());
+        match &place.object {
+            Some(object) => eprintln!("At {shown}, it writes and removes {}.", plain(object)),
+            None => eprintln!("At {shown}, it sends no payload."),
         }
         for resource in place.resources() {
-            let risk = match &resource.lock {
-                _ if resource.passes_without_token => {
+            let risk = run.risk(resource);
+            is_harmless &= risk.is_none();
+            let warning = match risk {
+                Some(Risk::WritesWithoutToken) => {
                     " Writes without a token pass there: a raise cuts them, and may shut them out for good."
                 }
-                Some(lock) if locks.contains(lock) => "",
-                _ => {
+                Some(Risk::UnknownLock) => {
                     " The gate doesn't know that this lock guards it: if another one does, its holders may be shut out for good."
                 }
+                None => "",
             };
-            is_harmless &= risk.is_empty();
-            eprintln!("  It raises the mark of {}.{risk}", plain(&resource.name));
+            eprintln!("  It raises the mark of {}.{warning}", plain(&resource.name));
         }
     }
     is_harmless
 }
 
-fn announce_direct(places: &[Place]) {
-    for store in places.iter().filter_map(|place| place.store.as_ref()) {
-        eprintln!(
-            "verify tries a harmless write directly at {}, as `fencegate bypass` does.",
-            plain(&store.url.address())
-        );
-    }
-}
-
 fn is_confirmed() -> bool {
-    let (input, mut answer) = (std::io::stdin(), String::new());
-    if input.is_terminal() {
+    let mut answer = String::new();
+    if std::io::stdin().is_terminal() {
         eprint!("Is this the job's own lock, and may these marks rise? Type yes: ");
-        let _counts_as_no = input.read_line(&mut answer);
+        let _counts_as_no = std::io::stdin().read_line(&mut answer);
     }
     answer.trim() == "yes"
 }
 
-/// Runs the checks that need tokens. The scratch object is removed even after a signal.
-async fn with_tokens(
-    trial: &Trial<'_>,
-    all: &mut [Findings<'_>],
-    allows_large_step: bool,
-) -> Result<(), (u8, String)> {
-    let mut refusal = None;
-    let checking = trial.with_two_tokens(async |tokens, mut interrupted| {
-        let mut resources = all
-            .iter()
-            .filter(|_| !allows_large_step)
-            .flat_map(|one| one.place.resources());
-        refusal = resources.find_map(|resource| large_step(resource, &tokens[1]));
-        if refusal.is_some() {
-            return;
-        }
-        for findings in all.iter_mut().filter(|one| one.is_ok(Check::Gate)) {
-            let scratch = &mut Scratch::new(findings.place);
-            let checking = async {
-                checks::with_tokens(scratch, &tokens, findings).await;
-                scratch.remove(&tokens[1]).await;
-            };
-            let is_interrupted = tokio::select! {
-                () = &mut interrupted => true,
-                () = checking => false,
-            };
-            if is_interrupted {
-                scratch.remove(&tokens[1]).await;
-            }
-            findings
-                .left
-                .extend(scratch.may_exist.then(|| findings.place.scratch()));
-            if is_interrupted {
-                return;
-            }
-        }
+fn warn(run: &Verification<'_>) {
+    let left = run.findings.iter().filter_map(|one| {
+        let object = one.left.as_ref()?;
+        Some(format!(
+            "{object} may be left at {}; remove it by hand",
+            one.place.shown()
+        ))
     });
-    checking.await?;
-    refusal.map_or(Ok(()), |why| Err((super::WRONG, why)))
+    for warning in run.warnings.iter().cloned().chain(left) {
+        eprintln!("warning: {}", plain(&warning));
+    }
 }
 
-/// A lock of the same name in another service has numbers of another size.
-fn large_step(resource: &Resource, token: &Token) -> Option<String> {
-    let number = token.number_of(resource.lock.as_deref())?;
-    (number.checked_ilog10()? > resource.magnitude? + 6).then(|| {
-        format!(
-            "nothing was written or raised: the token {number} is over a million times the mark of {}. If --lock is the job's own service, add --yes",
-            resource.name
-        )
+/// The name, the result and the detail of each check.
+fn rows<'f>(findings: &'f Findings<'_>) -> [[&'f str; 3]; 8] {
+    Check::ALL.map(|check| match findings.outcomes.get(&check) {
+        Some(Outcome::Shown(seen)) => [check.name(), "ok", seen],
+        Some(Outcome::Refuted(Severity::Warning, cure)) => [check.name(), "warning", cure],
+        Some(Outcome::Refuted(Severity::Failure, cure)) => [check.name(), "fails", cure],
+        Some(Outcome::Unknown(why)) => [check.name(), "not checked", why],
+        None => [check.name(), "not checked", "verify has stopped before"],
     })
+}
+
+/// It is empty if `verify` has stopped before it had anything to say about the place.
+fn as_text(findings: &Findings<'_>) -> String {
+    if findings.outcomes.len() == 1 && findings.is_shown(Check::Gate) {
+        return String::new();
+    }
+    let lines =
+        rows(findings).map(|[name, result, detail]| format!("  {result:<13}{name:<14}{}\n", plain(detail)));
+    format!("{}\n{}", plain(&findings.place.shown()), lines.concat())
+}
+
+fn as_json(findings: &Findings<'_>) -> Value {
+    let Findings { place, left, .. } = findings;
+    let checks = rows(findings)
+        .map(|[check, result, detail]| json!({ "check": check, "result": result, "detail": detail }));
+    let resources = Vec::from_iter(place.resources().iter().map(|resource| &resource.name));
+    json!({ "place": place.shown(), "resources": resources, "checks": checks, "left": left.as_slice() })
+}
+
+fn last_line(conclusion: Conclusion) -> String {
+    match conclusion {
+        Conclusion::Closed => {
+            "verified: a late write is refused, and so is a direct one with this login".into()
+        }
+        Conclusion::Fenced => {
+            "verified: the gate refuses a late write. Whether a job can write past the gate is unknown".into()
+        }
+        Conclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
+        Conclusion::Stopped => "not verified: the checks have not ended".into(),
+        Conclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),
+    }
 }

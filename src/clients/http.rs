@@ -9,11 +9,10 @@ use http_body_util::Full;
 use hyper::{Request, Response};
 
 use super::aws;
-pub(crate) use crate::base::percent::encoded_path as target;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
 use crate::net::{Stream, ask};
-use crate::report::LoginKind;
+use crate::report::{LoginKind, Refusal};
 
 pub(crate) enum Login {
     Anonymous,
@@ -50,8 +49,10 @@ pub(crate) struct Head<'h> {
 }
 
 impl Login {
-    /// The job's credentials for the store that has sent this refusal. The user and the password are those of the URL.
-    pub fn after(refusal: &Response<Bytes>, user: Option<&str>, password: Option<String>) -> Option<Login> {
+    /// The job's credentials for the store that has sent this refusal.
+    pub fn after(refusal: &Response<Bytes>, url: &Endpoint) -> Option<Login> {
+        let crate::endpoint::Login { user, password, .. } = url.login();
+        let user = user.as_deref();
         if s3_code(refusal).is_none() {
             return Login::with_password(user, password);
         }
@@ -113,8 +114,24 @@ pub(crate) fn is_of_s3(answer: &Response<Bytes>) -> bool {
 
 /// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
 pub(crate) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
-    let (_, rest) = std::str::from_utf8(answer.body()).ok()?.split_once("<Code>")?;
-    Some(rest.split_once("</Code>")?.0).filter(|code| code.len() <= 64)
+    element(answer, "Code").filter(|code| code.len() <= 64)
+}
+
+/// `None` if the answer is the store's own. The detail is in a field, in JSON, or in an error of S3.
+pub(crate) fn refusal_in(answer: &Response<Bytes>) -> Option<Refusal> {
+    let reason = field(answer, "fencegate-reason")?;
+    let problem: serde_json::Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+    let detail = field(answer, "fencegate-detail")
+        .or(problem["detail"].as_str())
+        .or(element(answer, "Message"));
+    Some(Refusal::new(reason, detail.unwrap_or_default()))
+}
+
+/// The text of an element in an error of S3.
+fn element<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    let body = std::str::from_utf8(answer.body()).ok()?;
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
 pub(crate) fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {

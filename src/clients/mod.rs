@@ -1,10 +1,19 @@
 //! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
 
 pub(crate) mod aws;
+mod error;
 pub(crate) mod etcd;
 pub(crate) mod http;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
 
+pub(crate) use self::error::{ClientError, Rejection, in_time, within};
+use crate::endpoint::Endpoint;
 pub(crate) use crate::endpoint::variable;
+use crate::net::Stream;
+
+/// A connection to the first host. That to a database begins without TLS.
+pub(crate) async fn connect(url: &Endpoint) -> Result<Stream, ClientError> {
+    url.places[0].connect().await.map_err(ClientError::at_connect)
+}

@@ -37,7 +37,15 @@ pub(crate) fn options_for(url: &Endpoint) -> OptsBuilder {
     OptsBuilder::default()
         .ip_or_hostname(host)
         .tcp_port(port)
+        .prefer_socket(false)
         .ssl_opts(has_tls.then(|| tls(url.named_authority(), url.pair(), None)))
+}
+
+pub(crate) fn at_local_port(port: u16) -> OptsBuilder {
+    OptsBuilder::default()
+        .ip_or_hostname("127.0.0.1")
+        .tcp_port(port)
+        .prefer_socket(false)
 }
 
 /// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, the library tries one after
@@ -83,3 +91,7 @@ async fn over_tcp(options: Opts, address: impl ToSocketAddrs) -> Result<Conn, Er
 pub(crate) fn is_of_tls(error: &Error) -> bool {
     matches!(error, Error::Io(IoError::Io(error)) if error.kind() == ErrorKind::InvalidData)
 }
+
+pub(crate) const LOGIN_DENIED: u16 = 1045;
+pub(crate) const COMMAND_DENIED: u16 = 1142;
+pub(super) const UNKNOWN_DATABASE: u16 = 1049;

@@ -1,13 +1,16 @@
 //! A connection to one server of PostgreSQL: the request for TLS, the login, and the texts of errors. The caller
-//! opens the stream and does the handshake, because a gate and a lock check certificates differently.
+//! opens the stream and chooses the handshake, because a gate and a lock check certificates differently.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use ring::digest;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
 use tokio_postgres::config::{SslMode, SslNegotiation};
@@ -16,7 +19,9 @@ use tokio_postgres::{CancelToken, Client, Config, Error};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::base::Buf;
-use crate::net::{Duplex, Stream};
+use crate::endpoint::tls::{Mode, Tls};
+use crate::net::as_libpq::{self, Checked, UnfitOption};
+use crate::net::{ClientFiles, Duplex, Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
 
 /// A session after its login. It ends when it is dropped.
@@ -46,6 +51,34 @@ pub(crate) async fn offers_tls(stream: &mut Stream) -> io::Result<Option<bool>> 
         b"N" => Some(false),
         _ => None,
     })
+}
+
+/// The handshake with the checks of libpq. `name` is what the certificate must have.
+pub(crate) async fn secure(stream: Stream, tls: &Tls, name: &str) -> io::Result<Stream> {
+    let socket = stream.into_tcp().ok_or(ErrorKind::Unsupported)?;
+    let name = match ServerName::try_from(name.to_owned()) {
+        Ok(name) => name,
+        Err(_) if tls.mode < Mode::VerifyFull => socket.peer_addr()?.ip().into(),
+        Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error)),
+    };
+    let config = tls_config(tls).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+    let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
+    Ok(Stream::tls(Session::open(socket, connection.into()).await?))
+}
+
+/// Reads the files. A login does that each time, so that it gets renewed certificates.
+pub(crate) fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
+    let checked = match tls.mode {
+        Mode::VerifyFull => Checked::OriginAndName,
+        Mode::VerifyCa => Checked::Origin,
+        Mode::Disable | Mode::Allow | Mode::Prefer | Mode::Require => Checked::Nothing,
+    };
+    let files = ClientFiles {
+        ca: tls.authorities.clone(),
+        pair: tls.pair.clone(),
+        alpn: Some("postgresql"),
+    };
+    as_libpq::config(&files, checked)
 }
 
 /// Logs in on a stream whose TLS has begun already, if it has any.

@@ -8,7 +8,7 @@ use super::reader::{Item, Reader};
 use super::shape::Form;
 use crate::base::home;
 use crate::base::url::{Host, Parts, has_secret_inside};
-use crate::endpoint::{Protocol, SCHEMES};
+use crate::endpoint::SCHEMES;
 use crate::scalars;
 
 /// Where a backend is.
@@ -122,14 +122,7 @@ pub(super) fn scheme_of(parts: &Parts<'_>) -> Option<(&'static str, bool, u16)> 
     let (_, protocol, has_tls, port) = SCHEMES
         .into_iter()
         .find(|(name, ..)| *name == family && *name != "unix")?;
-    let word = match protocol {
-        Protocol::Http => "http",
-        Protocol::Redis => "redis",
-        Protocol::Postgres => "postgres",
-        Protocol::Mysql => "mysql",
-        Protocol::Tcp => "tcp",
-    };
-    Some((word, has_tls, port.unwrap_or(0)))
+    Some((protocol.name(), has_tls, port.unwrap_or(0)))
 }
 
 /// The problem of a URL whose scheme is not for the protocol `own`.

@@ -48,6 +48,29 @@ pub(crate) enum UrlError {
     TlsFile(Unfit),
     #[error(transparent)]
     TlsOption(#[from] UnfitOption),
+    #[error("the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://")]
+    NoStore,
+    #[error(
+        "the URL must name one server, as SCHEME://USER@HOST:PORT/PATH; in a password or a name, write %2F for /, %40 for @ \
+         and %25 for %"
+    )]
+    WrongServer,
+    /// After a password with a plain `/`, messages would show the rest of the password as the URL's path.
+    #[error("the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @")]
+    LateLogin,
+    #[error("Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT")]
+    Sentinels,
+    #[error("write it as redis+sentinel://HOST,HOST/MASTER_NAME")]
+    NoMaster,
+    #[error("name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders")]
+    BucketWithoutServer,
+    /// With the scheme.
+    #[error("the URL lacks the database, as {0}://me@db/app")]
+    NoDatabase(String),
+    #[error("the URL lacks the user, as {0}://me@db/app")]
+    NoUser(String),
+    #[error("a file for TLS can't be read: {0}")]
+    UnreadableFile(std::io::ErrorKind),
     /// The cause could show a piece of the password.
     #[error("the host or a file for TLS is wrong")]
     Hidden,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::query::Query;
 use super::tls_options::unescaped;
-use super::{Protocol, Scheme, UrlError, UrlWarning};
+use super::{Protocol, Reading, Scheme, UrlError, UrlWarning};
 use crate::base::url::{Host, Parts};
 
 /// Where a gate is.
@@ -65,7 +65,7 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result
         return Err(UrlError::HostaddrCount);
     }
     set_ports(&mut hosts, &list(options.take("port pgport").pop()))?;
-    if scheme.driver != "jdbc" {
+    if scheme.reading == Reading::Application && scheme.driver != "jdbc" {
         check_variables(&hosts, options)?;
     }
     if let Some(path) = options.take("unixsock").pop() {

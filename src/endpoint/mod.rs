@@ -2,14 +2,17 @@
 //!
 //! `query.rs` reads the query, `hosts.rs` finds the addresses, and `place.rs` connects to one of them.
 
+mod changed;
 mod connector;
 mod error;
 mod hosts;
+mod login;
 pub(crate) mod options;
 mod parts;
 mod place;
 mod query;
 mod rewritten;
+mod store;
 pub(crate) mod tls;
 mod tls_options;
 
@@ -18,18 +21,19 @@ use std::path::PathBuf;
 
 use self::error::ENCODE;
 pub(crate) use self::error::{UrlError, UrlWarning};
-pub(crate) use self::parts::Login;
+pub(crate) use self::login::Login;
 pub(crate) use self::place::Place;
 use self::query::Query;
+pub(crate) use self::store::Reading;
 use self::tls::Mode;
 use self::tls_options::{TlsOptions, checks_as_node};
 use crate::base::url::Parts;
 
-/// A URL that leads to a gate. It has no `Debug`, because that would show the password.
+/// It has no `Debug`, because that would show the password.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) protocol: Protocol,
-    /// The gates, in the order in which they are tried. There is at least one.
+    /// The hosts, in the order in which they are tried. There is at least one.
     pub(crate) places: Vec<Place>,
     /// The path and all that follows it, without the options that only `hold` uses.
     pub(crate) rest: String,
@@ -37,7 +41,12 @@ pub(crate) struct Endpoint {
     /// The scheme for the local port.
     scheme: String,
     /// `USER:PASSWORD@`, or nothing.
-    login: String,
+    written_login: String,
+    login: Login,
+    /// The options in `rest`.
+    options: options::Options,
+    /// The name by which Sentinels know the store, if the host is one of them.
+    pub(crate) master_name: Option<String>,
     /// The client looks at the server behind each host, and chooses one. So each host needs a local port.
     client_picks_host: bool,
     /// The host and the path may be pieces of a password with a plain `/`.
@@ -68,17 +77,35 @@ struct Scheme {
     driver: String,
     has_tls: bool,
     usual_port: Option<u16>,
+    reading: Reading,
+}
+
+impl Protocol {
+    /// The value of a listener's key `protocol`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Protocol::Http => "http",
+            Protocol::Redis => "redis",
+            Protocol::Postgres => "postgres",
+            Protocol::Mysql => "mysql",
+            Protocol::Tcp => "tcp",
+        }
+    }
 }
 
 impl Endpoint {
     /// Reads a URL. If it leads to a local port of an outer `hold`, the result leads to the gate behind that
     /// port. Otherwise the outer `hold` would replace the token.
     pub(crate) fn read(text: &str) -> Result<Endpoint, UrlError> {
-        Endpoint::read_behind(text, &std::env::var(GATES).unwrap_or_default())
+        Endpoint::parse(text)?.behind_outer_hold()
     }
 
-    fn read_behind(text: &str, gates: &str) -> Result<Endpoint, UrlError> {
-        let mut url = Endpoint::parse(text)?;
+    fn behind_outer_hold(self) -> Result<Endpoint, UrlError> {
+        self.behind(&variable(GATES).unwrap_or_default())
+    }
+
+    fn behind(self, gates: &str) -> Result<Endpoint, UrlError> {
+        let mut url = self;
         for place in std::mem::take(&mut url.places) {
             let mut entries = gates.split_whitespace().filter_map(|entry| entry.split_once('='));
             let Some((_, origin)) = entries.find(|(port, _)| place.is_local_port(port)) else {
@@ -89,8 +116,9 @@ impl Endpoint {
             if behind.protocol != url.protocol {
                 return Err(UrlError::OuterProtocol);
             }
-            if url.login.is_empty() {
-                url.login = behind.login;
+            if url.written_login.is_empty() {
+                url.written_login = behind.written_login;
+                url.login = Login::read(url.protocol, &url.written_login, &url.rest);
             }
             url.places.extend(behind.places);
         }
@@ -99,18 +127,24 @@ impl Endpoint {
 
     fn parse(text: &str) -> Result<Endpoint, UrlError> {
         let parts = Parts::split(text).ok_or(UrlError::NoUrl)?;
-        Endpoint::of(&parts).map_err(|error| match parts.has_late_login() {
+        Endpoint::of(&parts, Reading::Application).map_err(|error| match parts.has_late_login() {
             true => UrlError::AfterLateLogin(Box::new(error)),
             false => error,
         })
     }
 
-    fn of(parts: &Parts<'_>) -> Result<Endpoint, UrlError> {
-        let scheme = Scheme::read(parts)?;
+    fn of(parts: &Parts<'_>, reading: Reading) -> Result<Endpoint, UrlError> {
+        let scheme = Scheme::read(parts, reading)?;
         let may_show_password = parts.has_late_login();
         let mut options = Query::read(parts, scheme.protocol);
+        if reading == Reading::Bypass && scheme.protocol == Protocol::Redis {
+            options.take_all(|_| true);
+        }
         let hosts = hosts::take(parts, &scheme, &mut options)?;
-        let tls = take_tls(&scheme, &mut options)?;
+        let tls = match reading {
+            Reading::Application => take_tls(&scheme, &mut options)?,
+            Reading::Bypass => store::tls_for_bypass(&scheme, &mut options),
+        };
         options
             .warnings
             .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));
@@ -125,10 +159,13 @@ impl Endpoint {
             protocol: scheme.protocol,
             places,
             client_picks_host: options.has("targetsessionattrs targetservertype"),
+            login: Login::read(scheme.protocol, parts.login, &options.rest()),
             rest: options.rest(),
+            options: options.take_all(|_| true),
             warnings: options.warnings,
             scheme: scheme.local(parts.scheme),
-            login: parts.login.to_owned(),
+            written_login: parts.login.to_owned(),
+            master_name: None,
             may_show_password,
         })
     }
@@ -160,17 +197,24 @@ impl Endpoint {
     /// The same URL for these local ports, which have no TLS.
     pub(crate) fn local(&self, ports: &[u16]) -> String {
         let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        format!("{}://{}{}{}", self.scheme, self.login, hosts.join(","), self.rest)
+        format!(
+            "{}://{}{}{}",
+            self.scheme,
+            self.written_login,
+            hosts.join(","),
+            self.rest
+        )
     }
 
     /// The URL for an inner `hold`: without a path and without spaces.
     pub(crate) fn origin(&self) -> String {
-        let login = self.login.split_inclusive(char::is_whitespace);
+        let login = self.written_login.split_inclusive(char::is_whitespace);
         let login = login.map(|piece| {
             let (word, space) = piece.split_at(piece.trim_end().len());
             word.to_owned() + &crate::base::percent::encoded(space)
         });
-        place::origin(&self.places, &login.collect::<String>())
+        let (start, options) = place::origin(&self.places, &login.collect::<String>());
+        rewritten::with_options(start, &options)
     }
 
     /// The resource of a plain TCP session, or the name of a database with the options.
@@ -196,10 +240,11 @@ impl Endpoint {
 }
 
 impl Scheme {
-    fn read(parts: &Parts<'_>) -> Result<Scheme, UrlError> {
+    fn read(parts: &Parts<'_>, reading: Reading) -> Result<Scheme, UrlError> {
         let family = parts.family();
         let written = parts.scheme.to_ascii_lowercase();
         let driver = match written.split_once('+') {
+            _ if reading == Reading::Bypass => "",
             Some((_, driver)) => driver,
             None if written.starts_with("jdbc:") => "jdbc",
             None => "",
@@ -216,7 +261,8 @@ impl Scheme {
             family,
             driver: driver.to_owned(),
             has_tls,
-            usual_port,
+            usual_port: reading.port(protocol).or(usual_port),
+            reading,
         })
     }
 
@@ -304,7 +350,7 @@ mod tests {
 
     /// The job's URL, and the one for an inner `hold`.
     fn both(text: &str, gates: &str) -> String {
-        let url = Endpoint::read_behind(text, gates).unwrap();
+        let url = Endpoint::parse(text).unwrap().behind(gates).unwrap();
         format!("{} {}", url.local(&[9]), url.origin())
     }
 

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 /// Options in the order in which they are written.
+#[derive(Clone)]
 pub(crate) struct Options(pub(crate) Vec<Setting>);
 
 /// One option.

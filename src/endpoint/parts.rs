@@ -1,25 +1,11 @@
 //! The parts of a URL, for the commands that log in with it.
 
-use std::io;
 use std::path::PathBuf;
 
-use super::tls::Mode;
-use super::tls_options::setting;
+use super::tls::{Mode, Tls};
 use super::variable;
-use super::{Endpoint, Protocol};
-use crate::base::percent::{decoded, encoded};
-use crate::base::url::{Host, Parts};
-use crate::net::Stream;
-
-/// The parts are decoded. It has no `Debug`, because that would show the password.
-pub(crate) struct Login {
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<String>,
-    /// The database, or the path without slashes at its ends.
-    pub(crate) place: String,
-    /// PostgreSQL's startup options.
-    pub(crate) options: String,
-}
+use super::{Endpoint, Login, Protocol, SCHEMES};
+use crate::base::url::{Host, is_secret};
 
 impl Endpoint {
     /// `HOST:PORT` of the first host.
@@ -38,10 +24,6 @@ impl Endpoint {
         &self.places[0].scheme
     }
 
-    pub(crate) async fn connect(&self) -> io::Result<Stream> {
-        self.places[0].connect().await
-    }
-
     pub(crate) fn checks_certificate(&self) -> bool {
         self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
     }
@@ -51,15 +33,17 @@ impl Endpoint {
         self.places[0].tls_options.pair.clone()
     }
 
+    /// Whether the URL itself says who logs in.
     pub(crate) fn has_login(&self) -> bool {
-        !self.login.is_empty()
+        !self.written_login.is_empty()
     }
 
-    pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> Endpoint {
-        Endpoint {
-            login: format!("{}:{}@", encoded(user), encoded(password.unwrap_or_default())),
-            ..self.clone()
-        }
+    pub(crate) fn has_written_password(&self) -> bool {
+        let has_own = self
+            .written_login
+            .split_once(':')
+            .is_some_and(|(_, password)| password != "@");
+        has_own || self.options.0.iter().any(|option| is_secret(&option.name))
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
@@ -83,12 +67,8 @@ impl Endpoint {
             .demands_check
             .as_deref()
             .filter(|_| !options.checks_certificate);
-        let query = self.rest.split(['?', '&']).skip(1);
-        let own = query
-            .map(setting)
-            .find(|option| option.is_named("channelbinding"));
-        let binding = own
-            .map(|option| option.value)
+        let binding = self
+            .option("channelbinding")
             .or_else(|| variable("PGCHANNELBINDING"));
         let binds = self.protocol == Protocol::Postgres && binding.as_deref() == Some("require");
         options
@@ -105,34 +85,39 @@ impl Endpoint {
     }
 
     pub(crate) fn login(&self) -> Login {
-        let parts = Parts {
-            scheme: "",
-            login: &self.login,
-            hosts: "",
-            rest: &self.rest,
+        self.login.clone()
+    }
+
+    /// The value of an option that is neither about the address nor about TLS.
+    pub(crate) fn option(&self, names: &str) -> Option<String> {
+        self.options.get(names).map(str::to_owned)
+    }
+
+    /// The name that the first host's certificate must have.
+    pub(crate) fn server_name(&self) -> &str {
+        self.places[0].name()
+    }
+
+    /// `HOST:PORT`, or `HOST` at the scheme's usual port.
+    pub(crate) fn short_address(&self) -> String {
+        let address = self.address();
+        let scheme = SCHEMES.into_iter().find(|(name, ..)| *name == self.family());
+        let usual = scheme.and_then(|(.., port)| address.strip_suffix(&format!(":{}", port?)));
+        usual.unwrap_or(&address).to_owned()
+    }
+
+    /// For a database that is tried with TLS, whatever the URL's mode is.
+    pub(crate) fn forced_tls(&self) -> Tls {
+        let options = &self.places[0].tls_options;
+        let mode = if self.checks_certificate() {
+            Mode::VerifyFull
+        } else {
+            Mode::Require
         };
-        let text = |written: &str| {
-            let bytes = decoded(written).unwrap_or_else(|| written.into());
-            (!bytes.is_empty()).then(|| String::from_utf8_lossy(&bytes).into_owned())
-        };
-        let part = |options: &[&str], written: &str, of_libpq: &str| {
-            let option = parts
-                .options()
-                .find(|(name, _)| self.protocol != Protocol::Http && options.contains(name));
-            text(option.map_or(written, |(_, value)| value))
-                .or_else(|| variable(of_libpq).filter(|_| self.protocol == Protocol::Postgres))
-        };
-        let (user, password) = parts.user_and_password();
-        Login {
-            user: part(&["user", "username"], user, "PGUSER"),
-            password: part(&["password"], password, "PGPASSWORD"),
-            place: part(
-                &["dbname", "database", "db"],
-                parts.path().trim_matches('/'),
-                "PGDATABASE",
-            )
-            .unwrap_or_default(),
-            options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
-        }
+        Tls::new(mode, options.ca.clone(), options.pair.clone())
+    }
+
+    pub(super) fn is_database(&self) -> bool {
+        matches!(self.protocol, Protocol::Postgres | Protocol::Mysql)
     }
 }

@@ -10,9 +10,10 @@ use tokio::time::timeout;
 
 use super::connector::Connector;
 use super::hosts::Address;
+use super::options::Setting;
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
-use super::{Protocol, Scheme, UrlError};
+use super::{Protocol, Reading, Scheme, UrlError};
 use crate::base::percent::encoded;
 use crate::base::url::Host;
 use crate::net::{Stream, dial};
@@ -48,7 +49,9 @@ impl Place {
                 )
             }
         };
-        if let (Mode::Require, Some(Err(error))) = (options.mode, &tls) {
+        if let (Mode::Require, Some(Err(error))) = (options.mode, &tls)
+            && scheme.reading == Reading::Application
+        {
             return Err(error.clone());
         }
         Ok(Place {
@@ -106,13 +109,29 @@ impl Place {
         })
     }
 
-    pub(super) fn without_certificate(&self) -> Result<Place, UrlError> {
-        let mut place = self.clone();
-        if let (Some(_), Address::Tcp { host, .. }) = (place.tls_options.pair.take(), &self.address) {
-            let connector = Connector::load(&place.tls_options, alpn(self.protocol), &host.name)?;
-            place.tls = Some(Ok(Arc::new(connector)));
+    /// The same address with other options for TLS.
+    pub(super) fn with_tls(&self, options: &TlsOptions) -> Result<Place, UrlError> {
+        let Address::Tcp { host, .. } = &self.address else {
+            return Ok(self.clone());
+        };
+        let tls = match options.mode {
+            Mode::Disable => None,
+            _ => Some(Connector::load(options, alpn(self.protocol), &host.name)?),
+        };
+        Ok(Place {
+            tls: tls.map(Arc::new).map(Ok),
+            tls_mode: options.mode,
+            tls_options: options.clone(),
+            ..self.clone()
+        })
+    }
+
+    /// The name that the certificate must have. A socket has none.
+    pub(super) fn name(&self) -> &str {
+        match &self.address {
+            Address::Tcp { host, .. } => &host.name,
+            Address::Unix(_) => "",
         }
-        Ok(place)
     }
 
     pub(super) fn is_local_port(&self, port: &str) -> bool {
@@ -179,8 +198,8 @@ fn alpn(protocol: Protocol) -> &'static str {
     }
 }
 
-/// A URL without a path that leads to these places.
-pub(super) fn origin(places: &[Place], login: &str) -> String {
+/// A URL without a path that leads to these places, and its options.
+pub(super) fn origin(places: &[Place], login: &str) -> (String, Vec<Setting>) {
     let first = &places[0];
     let hosts: Vec<_> = places.iter().map(Place::written).collect();
     let mut query = first.tls_options.query.clone();
@@ -189,24 +208,19 @@ pub(super) fn origin(places: &[Place], login: &str) -> String {
         Address::Unix(_) => None,
     });
     if let Some(ips) = ips.collect::<Option<Vec<_>>>() {
-        query.push(format!("hostaddr={}", ips.join(",")));
+        query.push(Setting::new("hostaddr", &ips.join(",")));
     }
     match (&first.address, first.protocol) {
         (Address::Unix(path), Protocol::Redis) => {
-            return format!("unix://{login}/{}", encoded(path.trim_start_matches('/')));
+            let path = encoded(path.trim_start_matches('/'));
+            return (format!("unix://{login}/{path}"), Vec::new());
         }
         (Address::Unix(path), Protocol::Postgres) if places.len() == 1 => {
-            query.push(format!("unix_sock={}", encoded(path)));
+            query.push(Setting::new("unix_sock", path));
         }
         _ => {}
     }
-    let mark = if query.is_empty() { "" } else { "?" };
-    format!(
-        "{}://{login}{}{mark}{}",
-        first.scheme,
-        hosts.join(","),
-        query.join("&")
-    )
+    (format!("{}://{login}{}", first.scheme, hosts.join(",")), query)
 }
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);

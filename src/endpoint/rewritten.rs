@@ -1,33 +1,43 @@
-//! URLs that are made from the job's own: for the gate's configuration, for printed commands, and for trials.
+//! URLs that are made from the job's own: for the gate's configuration, and for printed commands.
 
-use super::tls::Mode;
+use std::borrow::Borrow;
+
+use super::options::Setting;
 use super::tls_options::{TlsOptions, setting};
 use super::variable;
-use super::{Endpoint, Protocol, UrlError, place};
+use super::{Endpoint, Protocol, place};
 use crate::base::percent::{encoded, encoded_path};
 use crate::base::url::is_secret;
 
 impl Endpoint {
     /// For a command on the job's host. It checks the certificate no less than this URL. The user may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
-        let options = &self.places[0].tls_options;
-        let url = match options.demands_check.is_some() && self.is_database() {
-            true => self.rewritten(user, path, "sslmode", Some(self.full_check())),
-            false => self.rewritten(user, path, "", None),
-        };
-        match self.protocol {
-            // The user, the path and the values are encoded, so only an option's name can have this text.
-            Protocol::Mysql => url.replace("sslrootcert=", "ssl-ca="),
-            _ => url,
+        let (start, mut options) = place::origin(&self.places, &before_host(user));
+        if self.places[0].tls_options.demands_check.is_some() {
+            self.demand_full_check(&mut options);
         }
+        for option in &mut options {
+            if self.protocol == Protocol::Mysql && option.is_named("sslrootcert") {
+                option.written_name = "ssl-ca".into();
+            }
+        }
+        with_options(start + &encoded_path(path), &options)
     }
 
-    /// For `upstream.url`. The [`Endpoint::authority`] is left out, because its path may be relative.
+    /// For `upstream.url`.
     pub(crate) fn for_upstream(&self, path: &str) -> String {
-        match self.checks_certificate() && self.is_database() {
-            true => self.rewritten("", path, "sslmode sslrootcert", Some(self.full_check())),
-            false => self.rewritten("", path, "sslrootcert", None),
+        let (start, _) = place::origin(&self.places, "");
+        start + &encoded_path(path) + &self.query_for_upstream()
+    }
+
+    /// It is empty, or begins with `?`. The [`Endpoint::authority`] is left out, because its path may be relative.
+    pub(crate) fn query_for_upstream(&self) -> String {
+        let (_, mut options) = place::origin(&self.places, "");
+        options.retain(|option| !option.is_named("sslrootcert"));
+        if self.checks_certificate() {
+            self.demand_full_check(&mut options);
         }
+        with_options(String::new(), &options)
     }
 
     /// The application's URL for a listener at this `HOST:PORT`. It has no password.
@@ -55,40 +65,18 @@ impl Endpoint {
         with_query(format!("{scheme}://{login}{address}{path}"), &options)
     }
 
-    /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
-    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<Endpoint, UrlError>; 2]> {
-        let with = |mode| Endpoint::read(&self.rewritten("", "", "sslmode sslcertreqs", Some(mode)));
-        (self.places[0].tls_mode == Mode::Prefer).then(|| ["sslmode=require", "sslmode=disable"].map(with))
-    }
-
-    pub(crate) fn without_certificate(&self) -> Result<Endpoint, UrlError> {
-        let places = self.places.iter().map(place::Place::without_certificate);
-        Ok(Endpoint {
-            places: places.collect::<Result<_, _>>()?,
-            ..self.clone()
-        })
-    }
-
     pub(crate) fn without_path(&self) -> Endpoint {
         Endpoint {
             rest: String::new(),
-            ..self.clone()
+            ..self.with_place("")
         }
     }
 
-    /// The same hosts and options for TLS. `dropped` has names with spaces between them.
-    fn rewritten(&self, user: &str, path: &str, dropped: &str, added: Option<&str>) -> String {
-        let origin = place::origin(&self.places, &before_host(user));
-        let (hosts, query) = origin.split_once('?').unwrap_or((&origin, ""));
-        let kept = query
-            .split('&')
-            .filter(|option| !option.is_empty() && !setting(option).is_named(dropped));
-        let options = Vec::from_iter(added.into_iter().chain(kept));
-        with_query(hosts.to_owned() + &encoded_path(path), &options)
-    }
-
-    fn is_database(&self) -> bool {
-        matches!(self.protocol, Protocol::Postgres | Protocol::Mysql)
+    fn demand_full_check(&self, options: &mut Vec<Setting>) {
+        if self.is_database() {
+            options.retain(|option| !option.is_named("sslmode"));
+            options.insert(0, setting(self.full_check()));
+        }
     }
 
     fn full_check(&self) -> &'static str {
@@ -99,6 +87,15 @@ impl Endpoint {
     }
 }
 
+pub(super) fn with_options(url: String, options: &[Setting]) -> String {
+    let written = |option: &Setting| match &*option.name {
+        // Addresses need no encoding.
+        "hostaddr" => format!("hostaddr={}", option.value),
+        _ => format!("{}={}", option.written_name, encoded(&option.value)),
+    };
+    with_query(url, &Vec::from_iter(options.iter().map(written)))
+}
+
 fn before_host(user: &str) -> String {
     if user.is_empty() {
         String::new()
@@ -107,7 +104,7 @@ fn before_host(user: &str) -> String {
     }
 }
 
-fn with_query(url: String, options: &[&str]) -> String {
+fn with_query(url: String, options: &[impl Borrow<str>]) -> String {
     if options.is_empty() {
         url
     } else {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::UrlError;
 use super::options::{Options, Setting, first, flag};
 use super::tls::Mode;
-use crate::base::percent::{decoded, encoded};
+use crate::base::percent::decoded;
 
 /// What a URL says about TLS.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub(super) struct TlsOptions {
     /// The option that the job's URL needs, so that its client doesn't insist on TLS.
     pub(super) switch_off: Option<String>,
     /// All this as options for an inner `hold`, spelled so that older versions read them too.
-    pub(super) query: Vec<String>,
+    pub(super) query: Vec<Setting>,
 }
 
 impl TlsOptions {
@@ -69,13 +69,13 @@ impl TlsOptions {
         let mode = mode(&all)?.unwrap_or(if has_file { Mode::Require } else { Mode::Prefer });
         let own = given.find("sslmode").map(|own| &*own.written_name);
         let name = own.unwrap_or(if is_postgres { "sslmode" } else { "ssl-mode" });
-        let off = if is_postgres { "disable" } else { "DISABLED" };
+        let off = word_for_off(is_postgres);
         let is_inherited = inherited.find("sslmode").is_some();
         let mut options = TlsOptions::with(mode);
         options.query.extend(match mode {
-            Mode::Disable => Some(format!("{name}={off}")),
-            Mode::Allow | Mode::Prefer => (is_postgres && has_own_mode).then(|| format!("{name}=prefer")),
-            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => Some(format!("{name}=require")),
+            Mode::Disable => Some(Setting::new(name, off)),
+            Mode::Allow | Mode::Prefer => (is_postgres && has_own_mode).then(|| Setting::new(name, "prefer")),
+            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => Some(Setting::new(name, "require")),
         });
         if mode == Mode::Disable {
             return Ok(options);
@@ -89,10 +89,37 @@ impl TlsOptions {
         Ok(options.with_files(&all))
     }
 
+    /// Only the files count.
+    pub(super) fn always_checking(mode: Mode, given: Options, is_postgres: bool) -> TlsOptions {
+        let mut all = from_environment(is_postgres);
+        all.0.extend(given.0);
+        TlsOptions {
+            checks_certificate: true,
+            ..TlsOptions::with(mode).with_files(&all)
+        }
+    }
+
+    /// The same files, for TLS with a checked certificate.
+    pub(super) fn checking(&self) -> TlsOptions {
+        let mut options = self.clone();
+        options.mode = Mode::Require;
+        options.checks_certificate = true;
+        options.query.retain(|one| !one.is_named("sslmode sslcertreqs"));
+        options.query.insert(0, Setting::new("sslmode", "require"));
+        options
+    }
+
+    pub(super) fn off(is_postgres: bool) -> TlsOptions {
+        TlsOptions {
+            query: vec![Setting::new("sslmode", word_for_off(is_postgres))],
+            ..TlsOptions::with(Mode::Disable)
+        }
+    }
+
     fn with_files(mut self, given: &Options) -> TlsOptions {
         let mut file = |names: &str| {
             let path = given.get(names).filter(|path| *path != "system")?;
-            self.query.push(format!("{}={}", first(names), encoded(path)));
+            self.query.push(Setting::new(first(names), path));
             Some(super::named_file(path))
         };
         self.ca = file("sslrootcert sslca sslcacerts sslcafile serversslcert");
@@ -104,7 +131,7 @@ impl TlsOptions {
         self.checks_certificate = self.mode == Mode::Require || self.ca.is_some();
         if given.0.iter().any(waives_check) {
             self.checks_certificate = false;
-            self.query.push("ssl_cert_reqs=none".to_owned());
+            self.query.push(Setting::new("ssl_cert_reqs", "none"));
         }
         let demand = given
             .0
@@ -116,6 +143,10 @@ impl TlsOptions {
         self.unused = unused.map(|setting| setting.written_name.clone()).collect();
         self
     }
+}
+
+fn word_for_off(is_postgres: bool) -> &'static str {
+    if is_postgres { "disable" } else { "DISABLED" }
 }
 
 /// Reads `NAME=VALUE`.

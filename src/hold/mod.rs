@@ -44,7 +44,7 @@ use self::running::run_under_locks;
 use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
-pub(crate) use self::trial::{Token, Trial};
+pub(crate) use self::trial::{Interruption, Token, Trial};
 pub(crate) use self::upstream::leads_to;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};

@@ -74,8 +74,8 @@ async fn gap(gate: &Endpoint) -> Result<Option<String>, String> {
                 "no rule of the gate enforces a fence; remove mode: observe, or add a rule".into()
             }
             Ok(_) => continue,
-            Err(NoReport::Unavailable(why)) => {
-                unavailable.push(printable(&why));
+            Err(why @ (NoReport::Refused(_) | NoReport::Unreachable { .. })) => {
+                unavailable.push(printable(&why.to_string()));
                 continue;
             }
             Err(no_gate) => no_gate.to_string(),

@@ -30,6 +30,15 @@ pub(crate) struct Token {
     header: String,
 }
 
+/// Why the work under the lock has not begun, or not ended.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Interruption {
+    /// The one that `hold` would have.
+    pub(crate) exit_code: u8,
+    message: String,
+}
+
 impl Trial<'_> {
     pub(crate) fn new(options: &Options) -> Result<Trial<'_>, String> {
         say::begin(&options.locks);
@@ -77,13 +86,10 @@ impl Trial<'_> {
 
     /// Takes the lock twice, and runs `work` with both tokens while it has the second. `work` must poll its last
     /// argument, which renews the lock, and which ends at a signal or when the lock is lost.
-    ///
-    /// # Errors
-    /// The exit code that `hold` would have, and the reason.
     pub(crate) async fn with_two_tokens(
         &self,
         work: impl AsyncFnOnce([Token; 2], LocalBoxFuture<'_, ()>),
-    ) -> Result<(), (u8, String)> {
+    ) -> Result<(), Interruption> {
         let options = self.plan.options;
         let token = |held: &[Held]| Token {
             term: Arc::new(Term::of(Presented::new(held, options), &options.command[0])),
@@ -107,7 +113,10 @@ impl Trial<'_> {
         };
         let ended = taking.await;
         say::finish();
-        ended.map_err(|stop| (stop.exit_code, say::hidden(stop.message)))
+        ended.map_err(|stop| Interruption {
+            exit_code: stop.exit_code,
+            message: say::hidden(stop.message),
+        })
     }
 }
 

@@ -90,6 +90,8 @@ struct Port {
     signed: http::Signed,
     nodes: Arc<NodePorts>,
     purpose: Purpose,
+    /// Why the gate could not be reached the last time.
+    connect_error: Mutex<Option<io::Error>>,
     /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
     own_clients: Mutex<HashMap<SocketAddr, (u64, Weak<socket2::Socket>)>>,
 }
@@ -185,6 +187,7 @@ impl Ports {
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
                 purpose: Purpose::Given,
+                connect_error: Mutex::default(),
                 own_clients: Mutex::default(),
             })
         };

@@ -16,7 +16,7 @@ mod lease;
 mod mysql;
 mod naming;
 mod observer;
-mod password;
+pub(crate) mod password;
 mod postgres;
 mod redis;
 mod servers;

@@ -36,9 +36,14 @@ impl Account {
     }
 }
 
+/// The user of a login that names none.
+pub(crate) fn own_user() -> Option<String> {
+    super::variable("USER").or_else(|| Some(Account::own()?.name))
+}
+
 /// The text of a file that only its owner may read. `None` if there is no such file, or if other users can
 /// read it: the databases' own clients don't use such a file either. A warning says so.
-pub(super) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String> {
+pub(crate) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String> {
     let about = std::fs::metadata(path).ok()?;
     if about.permissions().mode() & 0o077 != 0 {
         warnings.push(format!(
@@ -54,14 +59,14 @@ pub(super) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String>
 }
 
 /// A file in the user's home directory.
-pub(super) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
+pub(crate) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
     let home = variables("HOME").or_else(|| Some(Account::own()?.home));
     PathBuf::from(home.unwrap_or_default()).join(name)
 }
 
 /// The password in a `.pgpass` for `wanted`: host, port, database and user. The lines are
 /// `HOST:PORT:DATABASE:USER:PASSWORD`, and `*` fits everything.
-pub(super) fn in_pgpass(text: &str, wanted: [&str; 4]) -> Option<String> {
+pub(crate) fn in_pgpass(text: &str, wanted: [&str; 4]) -> Option<String> {
     text.lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(pgpass_fields)
@@ -89,7 +94,7 @@ fn pgpass_fields(line: &str) -> Option<[String; 5]> {
 }
 
 /// The value of an option in the sections of a `.my.cnf` that all clients read.
-pub(super) fn in_my_cnf(text: &str, wanted: &str) -> Option<String> {
+pub(crate) fn in_my_cnf(text: &str, wanted: &str) -> Option<String> {
     let mut in_client = false;
     let mut found = None;
     for line in text.lines().map(str::trim_ascii) {

@@ -31,7 +31,12 @@ impl Refusal {
 
     /// The refusal in an error of PostgreSQL or MySQL. `None` if the error is the server's own.
     pub(crate) fn in_sql_error(message: &str) -> Option<Refusal> {
-        message.strip_prefix("fencegate: ").map(Refusal::read)
+        // In place of MySQL's greeting, the library takes the SQLSTATE for a part of the message.
+        let after_state = message.strip_prefix('#').and_then(|rest| rest.get(5..));
+        after_state
+            .unwrap_or(message)
+            .strip_prefix("fencegate: ")
+            .map(Refusal::read)
     }
 }
 

@@ -4,10 +4,31 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use super::draft::Draft;
-use super::stores::{self, Store, in_time};
-use crate::endpoint::{Endpoint, Protocol};
+use super::stores::{self, Data};
+use crate::base::url::Parts;
+use crate::clients::in_time;
+use crate::endpoint::{Endpoint, Reading, UrlError};
+
+/// Why `init` doesn't take a URL.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WrongStore {
+    #[error("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")]
+    NoUrl,
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(
+        "tcp:// doesn't say what the store is; use postgres://, mysql://, redis:// or http://, or start from config/tcp.yaml"
+    )]
+    UnknownData,
+    #[error("name the store's host and port, and no socket")]
+    Socket,
+    /// The same files would get two fences, and neither would know the other's tokens. The stores count from 1.
+    #[error("one fence covers the stores {0} and {1}; name only one, the larger")]
+    Overlap(usize, usize),
+}
 
 /// Why a store gets no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -20,18 +41,41 @@ pub(crate) struct Stopped {
 /// The URLs of one server. They share a listener, because `--catch` leads an address to only one.
 struct Server {
     addresses: Vec<SocketAddr>,
-    stores: Vec<Store>,
+    stores: Vec<Endpoint>,
 }
 
-pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Store>) -> Result<(), Stopped> {
+/// Reads the URL that follows these earlier ones.
+pub(crate) fn read(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, WrongStore> {
+    let parts = Parts::split(text).ok_or(WrongStore::NoUrl)?;
+    let url = match Endpoint::of_store(parts, Reading::Application) {
+        Err(UrlError::Sentinels) => stores::of_sentinels(parts)?,
+        // Any node of a cluster names the others.
+        nodes => nodes?.remove(0),
+    };
+    if stores::of(&url).profile().data == Data::Unknown {
+        return Err(WrongStore::UnknownData);
+    }
+    if url.server_name().is_empty() {
+        return Err(WrongStore::Socket);
+    }
+    let folder = |url: &Endpoint| Path::new(&url.address()).join(url.login().place);
+    let own = folder(&url);
+    let overlaps = |other: PathBuf| own.starts_with(&other) || other.starts_with(&own);
+    match earlier.iter().map(folder).position(overlaps) {
+        Some(at) if has_files(&url) => Err(WrongStore::Overlap(at + 1, earlier.len() + 1)),
+        _ => Ok(url),
+    }
+}
+
+pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<(), Stopped> {
     let mut servers: Vec<Server> = Vec::new();
     for store in stores {
-        let addresses = in_time(check(draft, &store.url)).await.flatten();
-        let addresses = addresses.map_err(|cause| store.stopped(cause))?;
+        let addresses = in_time(check(draft, &store)).await;
+        let addresses = addresses.map_err(|cause| stopped(&store, cause))?;
         match servers.iter_mut().find(|server| server.has(&store, &addresses)) {
-            Some(server) if !server.stores[0].url.has_tls_of(&store.url) => {
+            Some(server) if !server.stores[0].has_tls_of(&store) => {
                 let why = "an earlier URL names this server with other options for TLS; give both the same";
-                return Err(store.stopped(io::Error::other(why)));
+                return Err(stopped(&store, io::Error::other(why)));
             }
             Some(server) => server.stores.push(store),
             None => servers.push(Server {
@@ -41,8 +85,9 @@ pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Store>) -> Result<(),
         }
     }
     for Server { stores, .. } in servers {
-        let added = in_time(stores::add(draft, &stores)).await.flatten();
-        added.map_err(|cause| stores[0].stopped(cause))?;
+        let urls = Vec::from_iter(&stores);
+        let added = in_time(stores::of(urls[0]).draft(draft, &urls)).await;
+        added.map_err(|cause| stopped(&stores[0], cause))?;
     }
     Ok(())
 }
@@ -73,21 +118,23 @@ async fn check(draft: &Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
 }
 
 impl Server {
-    fn has(&self, store: &Store, addresses: &[SocketAddr]) -> bool {
+    fn has(&self, store: &Endpoint, addresses: &[SocketAddr]) -> bool {
         let first = &self.stores[0];
-        let has_name = first.url.address() == store.url.address();
+        let has_name = first.address() == store.address();
         // Behind one address, HTTP and TLS can choose a server by its name.
-        let is_by_name = store.url.protocol == Protocol::Http || store.url.checks_certificate();
+        let is_by_name = has_files(store) || store.checks_certificate();
         let has_address = !is_by_name && addresses.iter().any(|address| self.addresses.contains(address));
-        first.url.protocol == store.url.protocol
-            && first.service == store.service
+        first.protocol == store.protocol
+            && first.master_name == store.master_name
             && (has_name || has_address)
     }
 }
 
-impl Store {
-    fn stopped(&self, cause: io::Error) -> Stopped {
-        let store = self.url.shown().unwrap_or_default();
-        Stopped { store, cause }
-    }
+fn stopped(url: &Endpoint, cause: io::Error) -> Stopped {
+    let store = url.shown().unwrap_or_default();
+    Stopped { store, cause }
+}
+
+fn has_files(url: &Endpoint) -> bool {
+    stores::of(url).profile().data == Data::Files
 }

@@ -1,5 +1,11 @@
-//! The steps of `init`, and what `verify` and `bypass` know about each kind of store. Nothing here prints.
+//! The steps of `init`, `verify` and `bypass`. They are the same for each store: all that differs is behind the trait in
+//! `stores/`. Nothing here prints.
 
+pub(crate) mod bypass;
 pub(crate) mod draft;
 pub(crate) mod init;
-pub(crate) mod stores;
+pub(crate) mod outcome;
+pub(crate) mod place;
+pub(crate) mod probe;
+mod stores;
+pub(crate) mod verify;

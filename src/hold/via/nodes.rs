@@ -112,6 +112,7 @@ impl Port {
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),
             purpose,
+            connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });
         accepting.spawn(accept(listener, Arc::clone(&port)));

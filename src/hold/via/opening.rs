@@ -80,7 +80,11 @@ impl Link {
         let (reason, message) = match why {
             NotOpened::ClientLeft => return,
             NotOpened::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
-            NotOpened::Unreachable(error) => (Reason::UpstreamUnreachable, port.gate.unreachable(error)),
+            NotOpened::Unreachable(error) => {
+                let message = port.gate.unreachable(&error);
+                *port.connect_error.lock() = Some(error);
+                (Reason::UpstreamUnreachable, message)
+            }
             NotOpened::Unsettled(silence) => (Reason::StoreUnavailable, silence.to_string()),
         };
         // The clients of a cluster also try nodes that are down.

@@ -3,23 +3,18 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
-
-use mysql_async::OptsBuilder;
-use tokio::time::timeout;
 
 use super::protection::NO_GATE;
 use super::{Ports, tcp_node};
-use crate::clients::{http, mysql, postgres, redis, variable};
+use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::term::Term;
 use crate::net::{Stream, dial};
-use crate::report::{LoginKind, Report};
+use crate::report::{LoginKind, Refusal, Report};
 use crate::wire::report::{
     LOGIN_FIELD, QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE,
 };
-use crate::wire::resp::Value;
 
 /// A write.
 #[derive(Clone, Copy)]
@@ -36,15 +31,19 @@ pub(crate) struct Question<'q> {
 pub(crate) enum NoReport {
     #[error("{NO_GATE}")]
     NoGate,
-    /// Nothing answers, or a gate refuses the connection.
-    #[error("{0}")]
-    Unavailable(String),
+    #[error("the gate refuses to say what it fences: {0}")]
+    Refused(Refusal),
+    #[error("{message}")]
+    Unreachable {
+        message: String,
+        cause: Arc<ClientError>,
+    },
 }
 
 /// A local port for the clients in this process. It prints nothing.
 pub(crate) struct OwnPort {
     pub(crate) number: u16,
-    _ports: Ports,
+    ports: Ports,
 }
 
 impl OwnPort {
@@ -57,7 +56,7 @@ impl OwnPort {
         ports.ports[0].refusals.silence();
         Ok(OwnPort {
             number: ports.ports[0].number,
-            _ports: ports,
+            ports,
         })
     }
 
@@ -66,6 +65,12 @@ impl OwnPort {
         // No request waits for the answer of an election.
         term.not_yet(u64::MAX - 1);
         OwnPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
+    }
+
+    /// If the port could not reach the gate, that is the cause of a client's error.
+    pub(crate) fn cause_of(&self, error: ClientError) -> ClientError {
+        let own = self.ports.ports[0].connect_error.lock().take();
+        own.map_or(error, ClientError::at_connect)
     }
 
     pub(crate) async fn connect(&self) -> io::Result<Stream> {
@@ -103,53 +108,39 @@ impl<'q> Question<'q> {
                 Protocol::Redis => self.over_redis(gate, logins).await,
                 Protocol::Postgres => self.over_postgres(gate).await,
                 Protocol::Mysql => self.over_mysql(gate).await,
-                Protocol::Tcp => tcp_node::question(gate).await,
+                Protocol::Tcp => Ok(Report::read(&tcp_node::question(gate).await?)),
             }
         };
-        let late = |_| {
-            Err(io::Error::other(format!(
-                "no gate has answered within {ANSWER_MAX:?}"
-            )))
-        };
-        let answer = timeout(ANSWER_MAX, Box::pin(asking)).await.unwrap_or_else(late);
-        let answer = answer.map_err(|error| NoReport::Unavailable(gate.unreachable(error)))?;
-        Report::read(&answer).ok_or_else(|| match answer.split_once("fencegate") {
-            Some((_, rest)) if let Some(why) = rest.strip_prefix(" hold: ") => {
-                NoReport::Unavailable(why.into())
-            }
-            Some((_, rest)) if let Some(why) = rest.strip_prefix(": ") => {
-                NoReport::Unavailable(format!("the gate refuses to say what it fences: {why}"))
-            }
-            _ => NoReport::NoGate,
-        })
+        match in_time(Box::pin(asking)).await {
+            Ok(report) => report.ok_or(NoReport::NoGate),
+            Err(ClientError::Refused(refusal)) => Err(NoReport::Refused(refusal)),
+            Err(cause) => Err(NoReport::Unreachable {
+                message: gate.unreachable(&cause),
+                cause: Arc::new(cause),
+            }),
+        }
     }
 
-    async fn over_http(self, gate: &Endpoint, logins: &[LoginKind]) -> io::Result<String> {
-        let place = &gate.places[0];
+    async fn over_http(self, gate: &Endpoint, logins: &[LoginKind]) -> Answer {
         let head = http::Head {
             method: "HEAD",
-            host: self.host.unwrap_or(&place.host),
+            host: self.host.unwrap_or(gate.host()),
             target: self.name,
             fields: &[(QUESTION_FIELD, if self.deletes { "DELETE" } else { "PUT" })],
         };
-        let answer = gate
-            .http_login(logins)
-            .ask(place.connect().await?, head, b"")
-            .await?;
-        let field = |name: &str| answer.headers().get(name).and_then(|value| value.to_str().ok());
-        Ok(
-            match field("fencegate-reason").or(field(LOGIN_FIELD).and(Some("login"))) {
-                Some(reason) => format!(
-                    "fencegate: {reason}: {}",
-                    field("fencegate-detail").unwrap_or_default()
-                ),
-                None => field(REPORT_FIELD).unwrap_or_default().into(),
-            },
-        )
+        let stream = connect(gate).await?;
+        let answer = gate.http_login(logins).ask(stream, head, b"").await?;
+        let field = |name| http::field(&answer, name);
+        let detail = field("fencegate-detail").unwrap_or_default();
+        let of_login = field(LOGIN_FIELD).map(|_| Refusal::new("login", detail));
+        match http::refusal_in(&answer).or(of_login) {
+            Some(refusal) => Err(ClientError::Refused(refusal)),
+            None => Ok(field(REPORT_FIELD).and_then(Report::read)),
+        }
     }
 
-    async fn over_redis(self, gate: &Endpoint, logins: &[LoginKind]) -> io::Result<String> {
-        let mut connection = redis::Connection::new(gate.places[0].connect().await?, 1 << 20);
+    async fn over_redis(self, gate: &Endpoint, logins: &[LoginKind]) -> Answer {
+        let mut connection = redis::Connection::new(connect(gate).await?, 1 << 20);
         let login = gate.login();
         if !logins.is_empty()
             && let Some(password) = login.password.or_else(|| variable(redis::PASSWORD))
@@ -157,49 +148,55 @@ impl<'q> Question<'q> {
             let auth = ["AUTH", login.user.as_deref().unwrap_or("default"), &password];
             let _refused_later = connection.ask(&auth.map(str::as_bytes)).await;
         }
-        let words = [
-            "FENCE",
-            "REPORT",
-            "WRITE",
-            if self.deletes { "del" } else { "set" },
-            self.name,
-        ];
-        let reply = connection
-            .ask(&words.map(str::as_bytes))
-            .await
-            .unwrap_or(Value::Null);
-        Ok(match reply.error() {
-            Some(("FENCED", why)) => format!("fencegate: {why}"),
-            _ => reply.as_str().unwrap_or_default().into(),
-        })
+        let command = if self.deletes { "del" } else { "set" };
+        let words = ["FENCE", "REPORT", "WRITE", command, self.name].map(str::as_bytes);
+        match connection.ask(&words).await.map_err(ClientError::from) {
+            Ok(reply) => match reply.error() {
+                Some(("FENCED", why)) => Err(ClientError::Refused(Refusal::read(why))),
+                _ => Ok(reply.as_str().and_then(Report::read)),
+            },
+            Err(error) => report_in(error),
+        }
     }
 
-    async fn over_postgres(self, gate: &Endpoint) -> io::Result<String> {
-        let (port, login) = (OwnPort::without_token(gate)?, gate.login());
+    async fn over_postgres(self, gate: &Endpoint) -> Answer {
+        let port = OwnPort::without_token(gate)?;
+        let login = gate.login();
         let mut config = tokio_postgres::Config::new();
         config
             .user(login.user.as_deref().unwrap_or(NOBODY))
             .dbname(self.name)
             .options(format!("{} -c {QUESTION_OPTION}={WRITE}", login.options));
-        let refused = postgres::log_in(&config, port.connect().await?).await.err();
-        Ok(refused.as_ref().map(postgres::text_of).unwrap_or_default())
+        match postgres::log_in(&config, port.connect().await?).await {
+            Ok(_) => Ok(None),
+            Err(error) => report_in(port.cause_of(error.into())),
+        }
     }
 
-    async fn over_mysql(self, gate: &Endpoint) -> io::Result<String> {
-        let (port, user) = (OwnPort::without_token(gate)?, gate.login().user);
-        let options = OptsBuilder::default()
-            .ip_or_hostname("127.0.0.1")
-            .tcp_port(port.number)
-            .prefer_socket(false)
+    async fn over_mysql(self, gate: &Endpoint) -> Answer {
+        let port = OwnPort::without_token(gate)?;
+        let user = gate.login().user.unwrap_or_default();
+        let options = mysql::at_local_port(port.number)
             .user(Some(NOBODY))
             .db_name(Some(self.name))
-            .connect_attribute(QUESTION_ATTRIBUTE, format!("{WRITE}{}", user.unwrap_or_default()));
-        Ok(match mysql::log_in(options.into(), None).await {
-            Err(mysql_async::Error::Server(error)) => error.message,
-            Ok(_) | Err(_) => String::new(),
-        })
+            .connect_attribute(QUESTION_ATTRIBUTE, format!("{WRITE}{user}"));
+        match mysql::log_in(options.into(), None).await {
+            Ok(_) => Ok(None),
+            Err(error) => report_in(port.cause_of(error.into())),
+        }
+    }
+}
+
+/// `None` if the server is no gate.
+type Answer = Result<Option<Report>, ClientError>;
+
+/// A database's gate answers in an error. Another server has its own errors, or closes the connection.
+fn report_in(error: ClientError) -> Answer {
+    match error {
+        ClientError::Rejected { message, .. } => Ok(Report::read(&message)),
+        ClientError::InDoubt(_) => Ok(None),
+        other => Err(other),
     }
 }
 
 const NOBODY: &str = "fencegate_question";
-const ANSWER_MAX: Duration = Duration::from_secs(10);

@@ -72,7 +72,7 @@ class Http(Stub):
         folder = re.sub(r"/?(fencegate[-_].*)?$", "", self.line().split()[1])
         fields = {name.lower(): value for name, value in (line.split(": ", 1) for line in iter(self.line, ""))}
         kind, _, login = fields.get("authorization", "").partition(" ")
-        self.note(f"{fields['host']}{folder} {base64.b64decode(login).decode() if kind == 'Basic' else login}")
+        self.note(f"{fields['host'].lower()}{folder} {base64.b64decode(login).decode() if kind == 'Basic' else login}")
         self.request.sendall(b"HTTP/1.1 401 No\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 
 

@@ -4,15 +4,15 @@ use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
-use super::Place;
 use crate::clients::http::{Login, PASSWORD};
 use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::stores::location::Location;
 
 /// The entries of `clients`. There are none unless the gate can check the login of each folder.
 pub(super) async fn clients(
     draft: &mut Draft,
     listener: &str,
-    folders: &[Place<'_>],
+    folders: &[Location<'_>],
 ) -> io::Result<Vec<Yaml>> {
     let store = folders[0].url.address();
     for folder in folders {
@@ -41,7 +41,7 @@ pub(super) async fn clients(
 }
 
 /// Why the gate can't check the login for this folder.
-async fn obstacle(draft: &mut Draft, folder: &Place<'_>) -> io::Result<Option<String>> {
+async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option<String>> {
     let Login::Password { user, password } = &folder.login else {
         return Ok(Some(format!("init has found none in the URL or in {PASSWORD}")));
     };

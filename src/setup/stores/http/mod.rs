@@ -1,208 +1,99 @@
-//! A folder of WebDAV or of another HTTP store. A URL without a path gets a fence for each folder. The gate lends no
-//! login here, so the store checks the job's too.
+//! WebDAV, S3 and other stores that speak HTTP.
 
+mod direct;
+mod draft;
+mod file;
 mod login;
+mod spellings;
+mod uploads;
 
 use std::io;
-use std::net::IpAddr;
 
-use bytes::Bytes;
-use hyper::Response;
+use async_trait::async_trait;
 
-use super::{Reception, Stranger, check_store, firewall, source_for_store, upstream_tls};
-use crate::clients::http::{Head, Login, field, is_of_s3, target};
+use self::file::File;
+use super::{Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
+use crate::clients::http::{Head, Login};
+use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::Endpoint;
-use crate::hold::DEFAULT_HEADER;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::hold::Token;
+use crate::setup::draft::Draft;
+use crate::setup::outcome::Outcome;
+use crate::setup::place::{Gate, Place};
+use crate::setup::probe::{Probe, Verdict};
 
-/// A folder or a bucket.
-pub(super) struct Place<'u> {
-    pub url: &'u Endpoint,
-    /// Decoded, and without slashes at its ends.
-    pub path: String,
-    /// The answer to a read without a login.
-    pub anonymous: Response<Bytes>,
-    pub login: Login,
-}
+pub(super) struct Http;
 
-/// Sorts the URLs into those of S3, and the others.
-pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Place<'u>>, Vec<Place<'u>>)> {
-    let mut places = Vec::new();
-    for url in urls {
-        let given = url.login();
-        check_store(url, &(target(&given.place) + "/")).await?;
-        let mut place = Place {
-            url,
-            path: given.place,
-            anonymous: Response::default(),
-            login: Login::Anonymous,
-        };
-        place.anonymous = place.read(&Login::Anonymous).await?;
-        place.login =
-            Login::after(&place.anonymous, given.user.as_deref(), given.password).unwrap_or(Login::Anonymous);
-        places.push(place);
-    }
-    Ok(places.into_iter().partition(|place| is_of_s3(&place.anonymous)))
-}
-
-/// The folders have the same server.
-pub(super) async fn add(draft: &mut Draft, folders: &[Place<'_>]) -> io::Result<()> {
-    let Some(Place { url, .. }) = folders.first() else {
-        return Ok(());
-    };
-    let name = draft.unique("files");
-    let commit_point = Yaml::from("first_byte")
-        .commented("a store may keep half an upload. Without this line, verify finds out");
-    // A store that asks this host for no login may trust its address, also for other folders.
-    let keeps_reads_inside =
-        draft.lends_address() && folders.iter().any(|folder| folder.anonymous.status() != 401);
-    let keys = yaml! {
-        clients: login::clients(draft, &name, folders).await?,
-        upstream: yaml! { url: url.for_upstream(""), tls: upstream_tls(draft, url)?, commit_point: commit_point },
-        unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
-        rules: Vec::from_iter(folders.iter().flat_map(|folder| rules(draft, &name, &folder.path))),
-    };
-    let listener = draft.listener(&name, 8080, keys);
-    let gate = source_for_store(url).await?;
-    for folder in folders {
-        let user = folder.url.login().user.unwrap_or_default();
-        let lock_down = folder.lock_down(gate) + draft.warning_of_one_host();
-        draft.via("STORE_URL", folder.url, &listener, &user);
-        draft.steps.found.push(folder.describe().await?);
-        draft
-            .steps
-            .stores
-            .push(folder.url.for_job(&user, folder.path_or("FOLDER")));
-        draft.steps.lock_down.push(lock_down);
-    }
-    draft.steps.lock_down.dedup();
-    draft.steps.note(format!(
-        "{}: the gate refuses {} outside the named folders, and a MOVE or COPY between two of them.",
-        url.address(),
-        if keeps_reads_inside {
-            "reads and writes"
-        } else {
-            "writes"
+#[async_trait(?Send)]
+impl Store for Http {
+    fn profile(&self) -> Profile {
+        Profile {
+            data: Data::Files,
+            tolerates_bare_connection: true,
         }
-    ));
-    Ok(())
-}
-
-fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
-    let pattern = if path.is_empty() { "{folder}" } else { path };
-    let below = format!("/{pattern}/{{*rest}}");
-    let fence = fence(draft, listener, pattern);
-    let destination = fence.clone().with("path_from", yaml! { header: "Destination" });
-    let mut rule = |name, path: &str, methods: &[&str]| {
-        yaml! {
-            name: draft.unique(name),
-            match: yaml! { path: path, methods: methods.to_vec() },
-            // No read shows whether the store ignores case.
-            fold_case: (pattern == "{folder}").then_some("true"),
-        }
-    };
-    [
-        rule("move", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
-        rule("job", &below, &[]).and(fence.clone()),
-        rule("folder", &format!("/{pattern}"), &[]).and(fence),
-    ]
-}
-
-pub(super) fn fence(draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
-    yaml! { resource: draft.resource(format!("{listener}/{pattern}"), None), token: yaml! { header: DEFAULT_HEADER } }
-}
-
-pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
-    let head = Head {
-        method: "GET",
-        host: stranger.host.unwrap_or(url.host()),
-        target: stranger.name,
-        fields: &[],
-    };
-    let status = Login::Anonymous
-        .ask(url.connect().await?, head, b"")
-        .await?
-        .status();
-    match status.as_u16() {
-        200..=299 | 404 => Ok(Reception::Admitted),
-        401 | 403 => Ok(Reception::Refused),
-        _ => Err(io::Error::other(format!("a read without a login gets {status}"))),
-    }
-}
-
-impl Place<'_> {
-    /// A file that doesn't exist has a short answer, and in S3 one that nothing else has.
-    pub(super) async fn read(&self, login: &Login) -> io::Result<Response<Bytes>> {
-        self.ask(login, "GET", "fencegate-init").await
     }
 
-    async fn ask(&self, login: &Login, method: &str, file: &str) -> io::Result<Response<Bytes>> {
+    async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
+        let (buckets, folders) = location::look(urls).await?;
+        s3::add(draft, &buckets).await?;
+        draft::add(draft, &folders).await
+    }
+
+    async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+        direct::attempt(probe).await
+    }
+
+    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
+        Box::new(File::new(place))
+    }
+
+    async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
         let head = Head {
-            method,
-            host: self.url.host(),
-            target: &format!("{}/{file}", target(&self.path)),
-            fields: if method == "PROPFIND" {
-                &[("depth", "0")]
-            } else {
-                &[]
-            },
+            method: "GET",
+            host: stranger.host.unwrap_or(url.host()),
+            target: stranger.name,
+            fields: &[],
         };
-        login.ask(self.url.connect().await?, head, b"").await
-    }
-
-    pub(super) fn server(&self) -> &str {
-        field(&self.anonymous, "server").unwrap_or_default()
-    }
-
-    pub(super) fn path_or(&self, placeholder: &'static str) -> &str {
-        if self.path.is_empty() {
-            placeholder
-        } else {
-            &self.path
+        let answer = Login::Anonymous.ask(connect(url).await?, head, b"").await?;
+        match answer.status().as_u16() {
+            200..=299 | 404 => Ok(Reception::Admitted),
+            401 | 403 => Ok(Reception::Refused),
+            _ => Err(ClientError::Rejected {
+                kind: Rejection::Other,
+                message: format!("a read without a login gets {}", answer.status()),
+            }),
         }
     }
+}
 
-    /// `kind` is `folder` or `bucket`.
-    pub(super) fn in_words(&self, kind: &str) -> String {
-        match &*self.path {
-            "" => format!(
-                "a fence for each {kind}. Put the job's in place of {} below",
-                kind.to_uppercase()
-            ),
-            path => format!("the {kind} {path}"),
-        }
+#[async_trait(?Send)]
+impl Scratch for File<'_> {
+    async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
+        self.put(&self.place.gates[0], token, &self.place.name).await?;
+        Ok(Created::Object)
     }
 
-    async fn describe(&self) -> io::Result<String> {
-        let is_dav = field(&self.ask(&self.login, "OPTIONS", "").await?, "dav").is_some();
-        let is_missing = is_dav && self.ask(&self.login, "PROPFIND", "").await?.status() == 404;
-        Ok(format!(
-            "{} at {}, with {}{}",
-            if is_dav { "WebDAV" } else { "an HTTP store" },
-            self.url.address(),
-            self.in_words("folder"),
-            if is_missing {
-                ". That folder doesn't exist yet"
-            } else {
-                ""
-            },
-        ))
+    async fn change(&mut self, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+        self.put(gate, token, "late").await
     }
 
-    fn lock_down(&self, gate: IpAddr) -> String {
-        let folder = format!("/{}/", self.path).replace("//", "/");
-        match self.server().split('/').next() {
-            // `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
-            Some("nginx") => format!(
-                r#"nginx: add this at the top of the server block, and reload:
-    set $fencegate "$request_method $remote_addr $uri/";
-    if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!\Q{gate}\E )\S+ \Q{folder}\E") {{ return 403; }}"#
-            ),
-            Some("Apache") => format!(
-                "Apache: add this after all other <Location> sections, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
-                 Require method GET OPTIONS PROPFIND\n    Require ip {gate}\n    </Location>"
-            ),
-            _ => firewall(&self.url.address(), &[gate]),
-        }
+    async fn is_unchanged(&mut self, _: &Token) -> Result<bool, ClientError> {
+        self.is_at(&self.place.subject).await
+    }
+
+    async fn remove(&mut self, token: &Token) -> Result<(), ClientError> {
+        self.delete(token).await
+    }
+
+    async fn check_spellings(&mut self, _: &Token) -> Result<Outcome, ClientError> {
+        spellings::check(self).await
+    }
+
+    async fn gap_in_spellings(&mut self) -> Option<&'static str> {
+        spellings::lacks_s3(self).await
+    }
+
+    async fn check_cut_upload(&mut self, token: &Token) -> Result<Outcome, ClientError> {
+        uploads::check(self, token).await
     }
 }

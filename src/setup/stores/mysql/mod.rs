@@ -1,159 +1,82 @@
-//! MySQL and MariaDB. An account is a user at certain hosts, so the gate's host must have the same one as the job's.
+//! MySQL and MariaDB.
+
+mod client;
+mod direct;
+mod draft;
 
 use std::io;
 
-use mysql_async::OptsBuilder;
+use async_trait::async_trait;
 
-use super::sql::{Account, LOGIN_DENIED};
-use super::{Reception, Stranger, source_for_store, takes_any_password};
-use crate::clients::mysql::log_in;
-use crate::endpoint::Endpoint;
+use super::sql::{self, Table};
+use super::{Data, Profile, Reception, Scratch, Store, Stranger};
+use crate::clients::ClientError;
+use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in};
+use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
-use crate::report::Report;
-use crate::setup::draft::{Draft, yaml};
+use crate::report::{Proof, Report};
+use crate::setup::draft::Draft;
+use crate::setup::place::{Gate, Place};
+use crate::setup::probe::{Probe, Verdict};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
 
-/// What the server says about a login from this host. Without a login, these are the usual values.
-struct Facts {
-    product: Option<String>,
-    /// It tells servers apart.
-    server: Option<String>,
-    /// This host, as the server sees it.
-    gate: String,
-    /// The pattern for the account's hosts.
-    hosts: String,
-}
+pub(super) struct Mysql;
 
-/// The URLs have the same server.
-pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
-    let accounts = Account::all_of(draft, urls, &["information_schema"]).await?;
-    let mut facts = Vec::new();
-    for account in &accounts {
-        facts.push(Facts::of(draft, account).await?);
+#[async_trait(?Send)]
+impl Store for Mysql {
+    fn profile(&self) -> Profile {
+        Profile {
+            data: Data::Tables,
+            tolerates_bare_connection: false,
+        }
     }
-    let first = &accounts[0];
-    let name = draft.unique("mysql");
-    let resource = draft.resource(format!("{name}/{}", first.databases[0]), facts[0].server.clone());
-    let fence = yaml! { resource: resource, token: yaml! { connection_attribute: "fencing_token" } };
-    let rule = |account: &Account<'_>| {
-        yaml! { name: draft.unique("job"), match: yaml! { user: &*account.user } }.and(fence.clone())
-    };
-    let rules = Vec::from_iter(accounts.iter().map(rule));
-    let keys = yaml! { protocol: "mysql", upstream: first.upstream(draft, &name, "")?, rules: rules };
-    let listener = draft.listener(&name, 3307, keys);
-    for (account, facts) in accounts.iter().zip(&facts) {
-        account.add_steps(
-            draft,
-            &listener,
-            facts.product.as_deref(),
-            &lock_down(account, facts).await?,
-        );
-    }
-    offer_lock(draft, first, &facts[0].hosts).await;
-    Ok(())
-}
 
-impl Facts {
-    /// It sends no wrong password, because that could lock the account. A server that checks none names no account.
-    async fn of(draft: &Draft, account: &Account<'_>) -> io::Result<Facts> {
-        let answer = account.ask(QUESTION).await?.concat();
-        let [product, gate, current, server] = Vec::from_iter(answer.splitn(4, '\n'))[..] else {
-            if draft.lends_address() {
-                return Err(io::Error::other(
-                    "init must log in to see which account the server gives this host; put the job's password into MYSQL_PWD",
-                ));
+    fn with_account(&self, url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
+        client::with_account(url, warnings)
+    }
+
+    async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
+        draft::add(draft, urls).await
+    }
+
+    async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+        direct::attempt(probe).await
+    }
+
+    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
+        Box::new(Table::new(&Mysql, place))
+    }
+
+    async fn proof(&self, _: &Place, gate: &Gate) -> Result<Option<Proof>, ClientError> {
+        sql::proof(self, gate).await
+    }
+
+    /// A failed login could lock the job's account.
+    fn accounts_to_try(&self, job: &Login) -> Option<Vec<String>> {
+        let mut users = Vec::from_iter(job.user.iter().cloned().chain(["root".into()]));
+        users.retain(|user| job.password.is_none() || job.user.as_ref() != Some(user));
+        Some(users)
+    }
+
+    /// With the question about proof, a gate lets the server check a login that has no token.
+    async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
+        let port = OwnPort::without_token(url)?;
+        let options = at_local_port(port.number)
+            .user(Some(stranger.user))
+            .db_name(Some(stranger.name))
+            .connect_attribute(QUESTION_ATTRIBUTE, PROOF);
+        match log_in(options.into(), None).await {
+            Ok(_) => Ok(Reception::Admitted),
+            Err(mysql_async::Error::Server(error)) if Report::read(&error.message).is_some() => {
+                Ok(Reception::Admitted)
             }
-            return Ok(Facts {
-                product: None,
-                server: None,
-                gate: source_for_store(&account.server).await?.to_string(),
-                hosts: "%".into(),
-            });
-        };
-        let (user, hosts) = current.rsplit_once('@').unwrap_or_default();
-        if user != account.user || hosts.is_empty() {
-            return Err(takes_any_password(
-                "drop the anonymous accounts, and start the server without skip-grant-tables",
-            ));
+            Err(mysql_async::Error::Server(error)) if REFUSALS.contains(&error.code) => {
+                Ok(Reception::Refused)
+            }
+            Err(error) => Err(port.cause_of(error.into())),
         }
-        if draft.lends_address() && !hosts.contains(['%', '_', '/']) {
-            return Err(io::Error::other(format!(
-                "the account '{user}'@'{hosts}' is only for this host, and the gate would lend it to the hosts of --jobs; drop or \
-                 rename it, so that this host has the job's own account, such as '{user}'@'%'"
-            )));
-        }
-        Ok(Facts {
-            product: Some(product.into()),
-            server: Some(server.into()),
-            gate: gate.into(),
-            hosts: hosts.into(),
-        })
-    }
-}
-
-async fn lock_down(account: &Account<'_>, Facts { gate, hosts, .. }: &Facts) -> io::Result<String> {
-    let user = &account.user;
-    let grants = account.ask("SHOW GRANTS").await?;
-    // MariaDB also lists the grants of roles, and the hash of the password.
-    let own = grants
-        .iter()
-        .filter(|grant| grant.contains('@') && !grant.starts_with("GRANT USAGE"));
-    let lines = own.map(|grant| {
-        format!(
-            "\n    {};",
-            grant.split(" IDENTIFIED ").next().unwrap_or_default()
-        )
-    });
-    Ok(format!(
-        "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions, and lock any other account of this user:\n    \
-         RENAME USER '{user}'@'{hosts}' TO '{user}'@'{gate}'; CREATE USER '{user}'@'{hosts}' ACCOUNT LOCK;\n\
-         If it is the DEFINER of views, triggers, routines or events, these now fail for all users. Then give the locked account \
-         the grants that the job has, and no others.{}",
-        lines.collect::<String>()
-    ))
-}
-
-async fn offer_lock(draft: &mut Draft, account: &Account<'_>, hosts: &str) {
-    let user = format!("{}_lock", account.user);
-    let database = account.lock_database();
-    let tls = if account.server.checks_certificate() {
-        " REQUIRE SSL"
-    } else {
-        ""
-    };
-    // Without this setting of Oracle's server, a grant has wildcards.
-    let pattern = match account.ask("SELECT @@partial_revokes").await {
-        Ok(answer) if answer == ["1"] => database.clone(),
-        _ => database.replace('_', r"\_").replace('%', r"\%"),
-    };
-    let statements = format!(
-        "CREATE DATABASE `{database}`; CREATE USER '{user}'@'{hosts}' IDENTIFIED BY 'THE PASSWORD OF THE JOB'{tls}; GRANT ALL ON `{pattern}`.* TO '{user}'@'{hosts}';"
-    );
-    account.offer_lock(draft, &user, &statements);
-}
-
-/// With the question about proof, a gate lets the server check a login that has no token.
-pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
-    let port = OwnPort::without_token(url)?;
-    let options = OptsBuilder::default()
-        .ip_or_hostname("127.0.0.1")
-        .tcp_port(port.number)
-        .prefer_socket(false)
-        .user(Some(stranger.user))
-        .db_name(Some(stranger.name))
-        .connect_attribute(QUESTION_ATTRIBUTE, PROOF);
-    match log_in(options.into(), None).await {
-        Ok(_) => Ok(Reception::Admitted),
-        Err(mysql_async::Error::Server(error)) if Report::read(&error.message).is_some() => {
-            Ok(Reception::Admitted)
-        }
-        Err(mysql_async::Error::Server(error)) if REFUSALS.contains(&error.code) => Ok(Reception::Refused),
-        Err(error) => Err(io::Error::other(error)),
     }
 }
 
 /// For the login, the database, the host and a login by socket, and for a locked account in MySQL and in MariaDB.
 const REFUSALS: [u16; 6] = [LOGIN_DENIED, 1044, 1130, 1698, 3118, 4151];
-const QUESTION: &str = "SELECT CONCAT_WS('\n', \
-    CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
-    SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";

@@ -41,7 +41,10 @@ impl Demand {
     }
 
     pub(super) async fn at(url: &Endpoint, user: &str, database: &str) -> io::Result<Demand> {
-        let port = OwnPort::without_token(url)?;
+        Demand::through(&OwnPort::without_token(url)?, user, database).await
+    }
+
+    pub(super) async fn through(port: &OwnPort, user: &str, database: &str) -> io::Result<Demand> {
         let socket = &mut dial(("127.0.0.1", port.number)).await?;
         let mut startup = BytesMut::new();
         startup_message([("user", user), ("database", database)], &mut startup)?;

@@ -3,12 +3,13 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::client::Redis;
+use super::client::Client;
 use super::scheme;
+use crate::clients::connect;
 use crate::clients::redis::replies::{Instance, address, info_fields};
 use crate::endpoint::Endpoint;
 use crate::setup::draft::shell;
-use crate::setup::stores::firewall;
+use crate::setup::stores::drafting::firewall;
 use crate::wire::resp::Value;
 use crate::wire::resp::addresses::NodeLine;
 
@@ -132,8 +133,7 @@ impl Layout {
     /// The `upstream.url` of each listener.
     pub fn upstreams(&self, url: &Endpoint) -> Vec<String> {
         let scheme = scheme(url);
-        let origin = url.for_upstream("");
-        let query = origin.find('?').map_or("", |at| &origin[at..]);
+        let query = url.query_for_upstream();
         match &self.sentinels {
             Some(Sentinels {
                 addresses, service, ..
@@ -180,7 +180,8 @@ impl Layout {
             )
         };
         // Replicas and Sentinels usually log in as this user.
-        let (is_default, user) = (user == "default", shell(user));
+        let is_default = user == "default";
+        let user = shell(user);
         let for_replica = if is_default && self.servers.len() > 1 {
             " \"CONFIG SET masterauth $KEY\""
         } else {
@@ -221,7 +222,7 @@ impl Layout {
 }
 
 /// The address of a Sentinel that watches this server, and its name for it. Each one announces both every two seconds.
-async fn greeting_sentinel(redis: &mut Redis) -> Option<(String, String)> {
+async fn greeting_sentinel(redis: &mut Client) -> Option<(String, String)> {
     const CHANNEL: &str = "__sentinel__:hello";
     redis
         .ask(&["PUBSUB", "NUMSUB", CHANNEL])
@@ -237,16 +238,15 @@ async fn greeting_sentinel(redis: &mut Redis) -> Option<(String, String)> {
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 
-pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<Redis> {
+pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<Client> {
     let host = crate::base::url::Host::read(address).ok_or(io::ErrorKind::InvalidData)?;
     let other = url
         .beside(&host.name, host.port.unwrap_or_default())
         .map_err(io::Error::other)?;
-    let stream = other
-        .connect()
+    let stream = connect(&other)
         .await
         .map_err(|error| io::Error::other(format!("{address} can't be reached: {error}")))?;
-    Redis::open(stream, url).await
+    Ok(Client::open(stream, url).await)
 }
 
 pub(super) const RIGHTS: &str =

@@ -1,177 +1,88 @@
-//! Redis alone, with Sentinel or as a cluster. One resource covers all its databases.
-//!
-//! An ACL can't name an address. So the gate checks the job's password and logs in as the job's user, and the lock-down
-//! gives that user a password that only the gate knows.
+//! Redis and Valkey: alone, with Sentinel or as a cluster.
 
 mod client;
+mod direct;
+mod draft;
+mod key;
 mod layout;
 
 use std::io;
 
-pub(crate) use self::client::Redis;
-use self::layout::{Layout, RIGHTS, open};
-use super::{Reception, Stranger, check_store, grouped, source_for_store, takes_any_password, upstream_tls};
-use crate::clients::redis::{Connection, PASSWORD};
-use crate::endpoint::Endpoint;
-use crate::locks::random_id;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use async_trait::async_trait;
 
-/// The URLs have the same server. A listener logs in as one user, so each user gets its own.
-pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint], service: Option<&str>) -> io::Result<()> {
-    for urls in grouped(urls.iter().copied(), |url| user_of(url)) {
-        add_user(draft, &urls, service).await?;
-    }
-    Ok(())
-}
+use self::key::Key;
+use super::{Data, Profile, Reception, Scratch, Store, Stranger};
+use crate::base::url::Parts;
+use crate::clients::redis::Connection;
+use crate::clients::{ClientError, Rejection, connect};
+use crate::endpoint::{Endpoint, Reading, UrlError};
+use crate::locks::sentinel_service;
+use crate::report::{Proof, Report};
+use crate::setup::draft::Draft;
+use crate::setup::place::{Gate, Place};
+use crate::setup::probe::{Probe, Verdict};
+use crate::wire::report::PROOF;
 
-async fn add_user(draft: &mut Draft, urls: &[&Endpoint], service: Option<&str>) -> io::Result<()> {
-    let url = urls[0];
-    check_store(url, "key").await?;
-    let layout = Layout::find(url, service.map(str::to_owned)).await?;
-    let name = draft.unique("redis");
-    let logins = match checked_password(url, &layout).await? {
-        Some(password) => Logins::with_password(draft, &name, url, &layout, &password)?,
-        None => Logins::without_password(draft, &name, url, &layout).await?,
-    };
-    let mut upstream = logins.upstream.with("tls", upstream_tls(draft, url)?);
-    if let Some(password) = layout.password_of_sentinels() {
-        let file = draft.secret(&format!("{name}-sentinel-password"), password)?;
-        upstream = upstream.and(yaml! { sentinel_username: url.login().user, sentinel_password_file: file });
-    }
-    let resource = draft.resource(format!("{name}/keys"), layout.id.clone());
-    let mut listeners = Vec::new();
-    for server in layout.upstreams(url) {
-        let own = if listeners.is_empty() {
-            name.clone()
-        } else {
-            draft.unique(&name)
-        };
-        let keys = yaml! {
-            protocol: "redis",
-            clients: logins.clients.clone(),
-            upstream: yaml! { url: server }.and(upstream.clone()),
-            rules: vec![yaml! { name: "job", match: yaml! {}, resource: &*resource, token: yaml! { connection: "true" } }],
-        };
-        listeners.push(draft.listener(&own, 6380, keys));
-    }
-    for url in urls {
-        draft.via(
-            "REDIS_URL",
-            url,
-            &listeners[0],
-            &url.login().user.unwrap_or_default(),
-        );
-    }
-    let steps = &mut draft.steps;
-    steps
-        .found
-        .push(format!("{} at {}", layout.kind, layout.servers.join(", ")));
-    steps
-        .stores
-        .push(format!("{}://{}", scheme(url), layout.servers.join(",")));
-    steps.lock_down.push(logins.lock_down);
-    steps.note(FLUSH);
-    Ok(())
-}
+pub(super) struct Redis;
 
-/// The keys and the lock-down, as far as they depend on the job's login.
-struct Logins {
-    clients: Vec<Yaml>,
-    upstream: Yaml,
-    lock_down: String,
-}
-
-impl Logins {
-    fn with_password(
-        draft: &mut Draft,
-        name: &str,
-        url: &Endpoint,
-        layout: &Layout,
-        password: &str,
-    ) -> io::Result<Logins> {
-        let user = &*user_of(url);
-        let of_job = draft.secret(&format!("{name}-job-password"), password)?;
-        let of_gate = draft.secret(&format!("{name}-password"), password)?;
-        draft.note_login(&url.address(), &of_job);
-        draft.steps.note(
-            "Redis: the gate refuses the commands that could show its password: DEBUG, MONITOR, REPLICAOF, and most of ACL, CONFIG, \
-             MODULE and SLOWLOG.",
-        );
-        draft.steps.note(
-            "Redis: most libraries take the password only from their URL, so add it to that of --via. For step 5, the job's user needs \
-             +client|kill +client|unblock, and --prefix if it may use only some keys.",
-        );
-        Ok(Logins {
-            clients: vec![yaml! { name: "job", username: user, password_file: of_job }],
-            upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },
-            lock_down: layout.lock_down(url, user, &of_gate),
-        })
-    }
-
-    async fn without_password(
-        draft: &mut Draft,
-        name: &str,
-        url: &Endpoint,
-        layout: &Layout,
-    ) -> io::Result<Logins> {
-        draft.note_no_login(&url.address(), "the job has no password");
-        draft.steps.is_anonymous = true;
-        let upstream = match url.login().user {
-            // For the gate's own questions. A user without a password takes any.
-            Some(user) => {
-                yaml! { username: user, password_file: draft.secret(&format!("{name}-password"), &random_id())? }
-            }
-            None => yaml! {},
-        };
-        Ok(Logins {
-            clients: Vec::new(),
-            upstream,
-            lock_down: format!(
-                "{}{}\nIf the job has a password, init gives a lock-down that spares other users, and also works on one host.",
-                layout.firewalls(source_for_store(url).await?).await?,
-                draft.warning_of_one_host()
-            ),
-        })
-    }
-}
-
-/// The job's password, if the server needs one.
-async fn checked_password(url: &Endpoint, layout: &Layout) -> io::Result<Option<String>> {
-    let mut server = open(url, &layout.servers[0]).await?;
-    let user = user_of(url);
-    let takes_any = server.ask(&["AUTH", &user, &random_id()]).await.is_ok();
-    match (&server.password, takes_any) {
-        (Some(_), true) => return Err(takes_any_password("replace nopass in the ACL of the job's user")),
-        (None, false) if url.login().user.is_some() => {
-            return Err(io::Error::other(format!(
-                "Redis refuses the login of {user}; put its password into {PASSWORD}"
-            )));
+#[async_trait(?Send)]
+impl Store for Redis {
+    fn profile(&self) -> Profile {
+        Profile {
+            data: Data::Keys,
+            tolerates_bare_connection: true,
         }
-        _ => {}
     }
-    let counted = server.ask(&["COMMAND", "COUNT"]).await;
-    counted.map_err(|error| io::Error::other(format!("{error}{RIGHTS}")))?;
-    Ok(server.password)
+
+    async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
+        draft::add(draft, urls).await
+    }
+
+    async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+        direct::attempt(probe).await
+    }
+
+    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
+        Box::new(Key(place))
+    }
+
+    async fn proof(&self, place: &Place, gate: &Gate) -> Result<Option<Proof>, ClientError> {
+        let reply = Key(place)
+            .command(gate, None, &["FENCE", "REPORT", PROOF])
+            .await?;
+        Ok(reply
+            .as_str()
+            .and_then(Report::read)
+            .and_then(|report| report.proof))
+    }
+
+    async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
+        let mut connection = Connection::new(connect(url).await?, 1 << 20);
+        match connection.ask(&[b"GET", stranger.name.as_bytes()]).await?.error() {
+            // A node checks the rights before the slot.
+            None | Some(("MOVED" | "ASK", _)) => Ok(Reception::Admitted),
+            Some(("NOAUTH" | "NOPERM" | "DENIED", _)) => Ok(Reception::Refused),
+            Some((code, text)) => Err(ClientError::Rejected {
+                kind: Rejection::Other,
+                message: format!("a read without a login gets {code} {text}"),
+            }),
+        }
+    }
 }
 
-pub(super) async fn receive(stranger: Stranger<'_>, url: &Endpoint) -> io::Result<Reception> {
-    let mut connection = Connection::new(url.connect().await?, 1 << 20);
-    let reply = connection
-        .ask(&[b"GET", stranger.name.as_bytes()])
-        .await
-        .map_err(io::Error::other)?;
-    match reply.error() {
-        // A node checks the rights before the slot.
-        None | Some(("MOVED" | "ASK", _)) => Ok(Reception::Admitted),
-        Some(("NOAUTH" | "NOPERM" | "DENIED", _)) => Ok(Reception::Refused),
-        Some((code, text)) => Err(io::Error::other(format!(
-            "a read without a login gets {code} {text}"
-        ))),
-    }
-}
-
-fn user_of(url: &Endpoint) -> String {
-    url.login().user.unwrap_or("default".into())
+/// The first Sentinel of a URL that is spelled as for a lock.
+pub(in crate::setup) fn of_sentinels(parts: Parts<'_>) -> Result<Endpoint, UrlError> {
+    let found = sentinel_service(Parts { login: "", ..parts });
+    let (has_tls, hosts, master) = found.ok_or(UrlError::NoMaster)?;
+    let first = Parts {
+        scheme: if has_tls { "rediss" } else { "redis" },
+        login: parts.login,
+        hosts: &hosts[0],
+        rest: "",
+    };
+    let mut url = Endpoint::of_store(first, Reading::Application)?.remove(0);
+    url.master_name = Some(master);
+    Ok(url)
 }
 
 fn scheme(url: &Endpoint) -> &'static str {
@@ -181,6 +92,3 @@ fn scheme(url: &Endpoint) -> &'static str {
         "redis"
     }
 }
-
-const FLUSH: &str = "Redis: a flush must not delete the lock, so keep that on another server. Another database and user of this one will do, \
-    unless the job sends FLUSHALL or SWAPDB.";

@@ -7,10 +7,10 @@ use serde_json::json;
 
 use super::{KeyFiles, is_minio};
 use crate::setup::draft::shell;
-use crate::setup::stores::http::Place;
+use crate::setup::stores::location::Location;
 
 /// `job` is the job's access key. `files` have the gate's keys.
-pub(super) fn with_own_user(buckets: &[Place<'_>], job: &str, files: &KeyFiles) -> String {
+pub(super) fn with_own_user(buckets: &[Location<'_>], job: &str, files: &KeyFiles) -> String {
     let deny = shell(&denying_policy(buckets));
     let access = shell(&files.access);
     let secret = shell(&files.secret);
@@ -47,12 +47,12 @@ If you change the job's rights later, change those of {gate} too."#
     )
 }
 
-fn denying_policy(buckets: &[Place<'_>]) -> String {
+fn denying_policy(buckets: &[Location<'_>]) -> String {
     let actions = WRITES
         .split(' ')
         .chain(is_minio(&buckets[0]).then_some("ForceDeleteBucket"));
     let actions = Vec::from_iter(actions.map(|action| format!("s3:{action}")));
-    let resources = BTreeSet::from_iter(buckets.iter().flat_map(|Place { path, .. }| {
+    let resources = BTreeSet::from_iter(buckets.iter().flat_map(|Location { path, .. }| {
         let bucket = path.split('/').next().unwrap_or_default();
         [format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{path}/*")]
     }));

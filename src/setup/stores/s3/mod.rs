@@ -6,9 +6,8 @@ mod lock_down;
 use std::io;
 use std::net::IpAddr;
 
-use super::http::{Place, fence};
-use super::{firewall, source_for_store, takes_any_password, upstream_tls};
-use crate::base::url::Host;
+use super::drafting::{firewall, source_for_store, takes_any_password, upstream_tls};
+use super::location::{Location, fence};
 use crate::clients::aws::Keys;
 use crate::clients::http::{Login, s3_code};
 use crate::endpoint::Endpoint;
@@ -21,8 +20,8 @@ struct KeyFiles {
 }
 
 /// The buckets have the same server. A job has one address for all of them.
-pub(super) async fn add(draft: &mut Draft, buckets: &[Place<'_>]) -> io::Result<()> {
-    let Some(first @ Place { url, .. }) = buckets.first() else {
+pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Result<()> {
+    let Some(first @ Location { url, .. }) = buckets.first() else {
         return Ok(());
     };
     for bucket in buckets {
@@ -79,9 +78,7 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Place<'_>]) -> io::Result<
 /// Under `--catch`, the job keeps the store's own name. That is safe only if the gate signs, because it then moves a
 /// bucket from the host into the path. The store itself may not look for one in the host.
 fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
-    let of_store = store
-        .and_then(|url| Host::read(url.host()))
-        .map(|host| host.name.to_ascii_lowercase());
+    let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
     let mut names = Vec::from_iter(of_store.into_iter().chain(draft.host_name().map(str::to_owned)));
     names.retain(|name| name != "localhost" && name.parse::<IpAddr>().is_err());
     names.dedup();
@@ -89,7 +86,7 @@ fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
 }
 
 /// The store must take the job's keys, and no wrong ones.
-async fn check(bucket: &Place<'_>) -> io::Result<()> {
+async fn check(bucket: &Location<'_>) -> io::Result<()> {
     let answer = bucket.read(&bucket.login).await?;
     match s3_code(&answer) {
         None | Some("NoSuchKey" | "AccessDenied") => {}
@@ -112,7 +109,7 @@ async fn check(bucket: &Place<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Place<'_>) -> Option<&'p Keys> {
+fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> Option<&'p Keys> {
     let why = match &bucket.login {
         Login::S3(keys) if !keys.are_temporary() => return Some(keys),
         Login::S3(_) => "the job's keys are temporary",
@@ -144,7 +141,7 @@ fn rules(draft: &mut Draft, listener: &str, pattern: &str) -> Vec<Yaml> {
     rules
 }
 
-fn is_minio(bucket: &Place<'_>) -> bool {
+fn is_minio(bucket: &Location<'_>) -> bool {
     bucket.server().starts_with("MinIO")
 }
 

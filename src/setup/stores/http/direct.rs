@@ -6,33 +6,33 @@ use std::io;
 use bytes::Bytes;
 use hyper::Response;
 
-use super::{Probe, Verdict, in_time};
-use crate::base::percent::encoded;
-use crate::clients::http::{Head, Login, PASSWORD, field, s3_code, target};
+use crate::base::percent::{encoded, encoded_path};
+use crate::clients::http::{Head, Login, PASSWORD, field, s3_code};
+use crate::clients::{ClientError, connect, in_time};
+use crate::setup::probe::{Probe, Verdict};
 
 /// The file that the attempt writes.
-struct File<'p> {
+struct Upload<'p> {
     probe: &'p Probe<'p>,
     path: String,
     login: Login,
 }
 
-pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
-    let mut file = File::new(probe);
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    let mut upload = Upload::new(probe);
     // Every gate refuses this malformed claim, whatever its rules are. For a store it is a normal HEAD.
-    let answer = file.ask("HEAD", &file.path, &[("fencegate-claim", "?")]).await?;
+    let answer = upload
+        .ask("HEAD", &upload.path, &[("fencegate-claim", "?")])
+        .await?;
     if field(&answer, "fencegate-reason").is_some() {
         return Ok(Verdict::Gate);
     }
-    let mut answer = file.put().await?;
+    let mut answer = upload.put().await?;
     if answer.status().is_client_error() {
-        match (
-            Login::after(&answer, probe.url.user(), probe.url.password()),
-            answer.status().as_u16(),
-        ) {
+        match (Login::after(&answer, probe.server), answer.status().as_u16()) {
             (Some(login), _) => {
-                file.login = login;
-                answer = file.put().await?;
+                upload.login = login;
+                answer = upload.put().await?;
             }
             (None, 401 | 403) if s3_code(&answer).is_some() => {
                 return Ok(probe.lacks_credentials("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
@@ -41,13 +41,14 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
             (None, _) => {}
         }
     }
-    Ok(file.judge(&answer).await)
+    Ok(upload.judge(&answer).await)
 }
 
-impl<'p> File<'p> {
-    fn new(probe: &'p Probe<'p>) -> File<'p> {
-        let path = target(&format!("{}/{}{}", probe.url.path(), probe.prefix, probe.name));
-        File {
+impl<'p> Upload<'p> {
+    fn new(probe: &'p Probe<'p>) -> Upload<'p> {
+        let folder = probe.server.login().place;
+        let path = encoded_path(&format!("{folder}/{}{}", probe.job.prefix, probe.name));
+        Upload {
             probe,
             path,
             login: Login::Anonymous,
@@ -62,7 +63,9 @@ impl<'p> File<'p> {
 
     /// The verdict for the answer to the PUT. A file that was written is removed.
     async fn judge(&self, answer: &Response<Bytes>) -> Verdict {
-        let (status, code, url) = (answer.status(), s3_code(answer), &self.probe.url);
+        let status = answer.status();
+        let code = s3_code(answer);
+        let url = self.probe.server;
         let how = match self.login {
             Login::Anonymous => "without credentials",
             Login::Password { .. } | Login::S3(_) => "with the job's credentials",
@@ -77,7 +80,7 @@ impl<'p> File<'p> {
                 "{text}. Remove {} by hand: the DELETE has failed",
                 self.path
             )),
-            (_, Some(_)) if url.path().is_empty() && !url.host().contains(".s3.") => {
+            (_, Some(_)) if url.login().place.is_empty() && !url.host().contains(".s3.") => {
                 Verdict::Unknown(format!("{text}. Name the bucket in the URL's path"))
             }
             (401, None) if self.offers_other_login(answer) => Verdict::Unknown(format!(
@@ -117,7 +120,7 @@ impl<'p> File<'p> {
     }
 
     async fn ask(&self, method: &str, target: &str, fields: &[(&str, &str)]) -> io::Result<Response<Bytes>> {
-        let host = self.probe.url.host();
+        let host = &self.probe.server.short_address();
         let fields = &[fields, &[("user-agent", "fencegate-bypass")]].concat();
         let head = Head {
             method,
@@ -125,6 +128,6 @@ impl<'p> File<'p> {
             target,
             fields,
         };
-        in_time(async { self.login.ask(self.probe.connect().await?, head, b"").await }).await?
+        in_time(async { self.login.ask(connect(self.probe.server).await?, head, b"").await }).await
     }
 }

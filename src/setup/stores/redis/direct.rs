@@ -3,12 +3,16 @@
 
 use std::io;
 
-use super::{Probe, Verdict, in_time};
 use crate::clients::redis::{Connection, NoReply, PASSWORD};
+use crate::clients::{ClientError, connect, in_time, variable};
+use crate::endpoint::Login;
+use crate::setup::probe::{Probe, Verdict};
 use crate::wire::resp::Value;
 
-pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
-    let connection = &mut Connection::new(in_time(probe.connect()).await??, REPLY_BYTES_MAX);
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    // No option of the URL turns this check off, because the attempt sends the job's password.
+    let server = probe.server.checking_certificate()?;
+    let connection = &mut Connection::new(connect(&server).await?, REPLY_BYTES_MAX);
     // Only a gate knows this command. Without an argument it changes nothing.
     let reply = ask(connection, &["FENCE"]).await?;
     let (error, text) = reply.error().unwrap_or_default();
@@ -21,13 +25,14 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
         ));
     }
     let without_login = write(connection, probe, "without a login").await?;
-    let password = probe.password(PASSWORD);
+    let Login { user, password, .. } = server.login();
+    let password = password.or_else(|| variable(PASSWORD));
     if matches!(without_login, Verdict::Open(_)) {
         return Ok(without_login);
     }
     // A user with `nopass` takes any password.
     let mut login = vec!["AUTH"];
-    login.extend(probe.url.user());
+    login.extend(user.as_deref());
     login.push(password.as_deref().unwrap_or_default());
     let reply = ask(connection, &login).await?;
     let with_login = match &*code(&reply) {
@@ -46,11 +51,12 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> io::Result<Verdict> {
 }
 
 async fn write(connection: &mut Connection, probe: &Probe<'_>, how: &str) -> io::Result<Verdict> {
-    if !probe.url.path().is_empty() {
+    let database = probe.server.login().place;
+    if !database.is_empty() {
         // If this is refused, the write goes to database 0.
-        ask(connection, &["SELECT", probe.url.path()]).await?;
+        ask(connection, &["SELECT", &database]).await?;
     }
-    let key = format!("{}{}", probe.prefix, probe.name);
+    let key = format!("{}{}", probe.job.prefix, probe.name);
     let reply = ask(connection, &["SET", &key, "", "NX", "EX", "10"]).await?;
     Ok(match &*code(&reply) {
         "OK" => {
@@ -76,7 +82,7 @@ async fn write(connection: &mut Connection, probe: &Probe<'_>, how: &str) -> io:
 
 async fn ask(connection: &mut Connection, words: &[&str]) -> io::Result<Value> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    match in_time(connection.ask(&words)).await? {
+    match in_time(connection.ask(&words)).await {
         Ok(reply @ (Value::Text(_) | Value::Error(_) | Value::Integer(_))) => Ok(reply),
         Err(NoReply::Io(error)) => Err(error),
         Ok(_) | Err(_) => Err(io::Error::other(

@@ -2,19 +2,27 @@
 //! back. If that is refused, the user's grants say whether it may change existing tables.
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{DriverError, Error, Opts};
+use mysql_async::{DriverError, Error, Opts, SslOpts};
 use regex::Regex;
 
-use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
-use crate::clients::mysql::log_in;
-use crate::setup::stores::sql::{COMMAND_DENIED, LOGIN_DENIED};
+use super::client::{PASSWORDS, with_login};
+use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, log_in, options_for};
+use crate::clients::{ClientError, in_time};
+use crate::endpoint::tls::{Mode, Tls};
+use crate::endpoint::{Endpoint, UrlError};
+use crate::report::Refusal;
+use crate::setup::probe::{Probe, Verdict};
+use crate::setup::stores::sql::login_of;
 
 /// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
-pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
-    let mut warnings = Vec::new();
-    let plain = probe.url.mysql(false, &mut warnings)?;
-    let secure = probe.url.mysql(true, &mut Vec::new())?;
-    warnings.iter().for_each(|warning| warn(warning));
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    let login = login_of(probe.server)?;
+    // The library would ask the server for these two.
+    let options = options_for(probe.server)
+        .max_allowed_packet(Some(16 << 20))
+        .wait_timeout(Some(0));
+    let plain = with_login(options.clone().ssl_opts(None), &login);
+    let secure = with_login(options.ssl_opts(tls(probe.server)?), &login);
     let without_tls = match write(probe, &plain).await {
         Ok(verdict) => return Ok(verdict),
         Err(Error::Io(error)) => {
@@ -34,18 +42,31 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
     }))
 }
 
+fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
+    let Tls {
+        mode,
+        authorities,
+        pair,
+    } = server.forced_tls();
+    if let Some(path) = &authorities {
+        std::fs::File::open(path).map_err(|error| UrlError::UnreadableFile(error.kind()))?;
+    }
+    Ok(mysql::tls(authorities, pair, None)
+        .with_disable_built_in_roots(false)
+        .with_danger_accept_invalid_certs(mode == Mode::Require))
+}
+
 async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
-    let mut connection = in_time(log_in(login.clone(), None)).await??;
-    let verdict = match in_time(connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name))).await?
-    {
+    let mut connection = in_time(log_in(login.clone(), None)).await?;
+    let verdict = match in_time(connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name))).await {
         Ok(()) => Verdict::Open(
             "the server took DROP TABLE for a table that doesn't exist. Nothing was changed".into(),
         ),
         Err(Error::Server(error)) if error.code == COMMAND_DENIED => {
-            let grants: Vec<String> = in_time(connection.query("SHOW GRANTS")).await??;
+            let grants: Vec<String> = in_time(connection.query("SHOW GRANTS")).await?;
             let found = grants
                 .iter()
-                .filter_map(|grant| judge_grant(grant, probe.url.path()));
+                .filter_map(|grant| judge_grant(grant, &probe.server.login().place));
             found.max().unwrap_or(Verdict::Closed(
                 "the user can log in, but may only read this database".into(),
             ))
@@ -69,11 +90,9 @@ fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
     };
     let text = &error.message;
     match error.code {
-        _ if text.contains(GATE_ERROR) => Verdict::Gate,
+        _ if Refusal::in_sql_error(text).is_some() => Verdict::Gate,
         HOST_DENIED | TLS_REQUIRED => Verdict::Closed(text.clone()),
-        LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => {
-            probe.lacks_credentials("MYSQL_PWD or ~/.my.cnf")
-        }
+        LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => probe.lacks_credentials(PASSWORDS),
         LOGIN_DENIED | PLUGIN_DENIED => Verdict::Closed(format!("{text}. A wrong password looks the same")),
         _ => Verdict::Unknown(format!("the server says: {text}")),
     }

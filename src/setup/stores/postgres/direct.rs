@@ -1,44 +1,60 @@
 //! The attempt at PostgreSQL: a new table in a transaction that is never committed. If that is refused, the
 //! catalog says whether the user may change existing tables. No statement touches them, so no trigger runs.
 
-use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error};
+use std::io;
 
-use super::{GATE_ERROR, Probe, Verdict, in_time, warn};
-use crate::clients::postgres::{log_in, text_of};
-use crate::locks::PostgresServer;
+use tokio_postgres::config::ChannelBinding;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Config, Error};
+
+use super::client::config;
+use crate::clients::postgres::{log_in, offers_tls, secure, text_of, tls_config};
+use crate::clients::{ClientError, connect, in_time};
+use crate::endpoint::{UrlError, named_file, variable};
 use crate::net::Stream;
+use crate::report::Refusal;
+use crate::setup::probe::{Probe, Verdict};
+use crate::setup::stores::sql::login_of;
 
 /// Tries with TLS and without, because `pg_hba.conf` can have different lines for the two.
-pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, String> {
-    let mut warnings = Vec::new();
-    let plain = probe.url.postgres(false, &mut warnings)?;
-    let secure = probe.url.postgres(true, &mut Vec::new())?;
-    warnings.iter().for_each(|warning| warn(warning));
-    let host = probe.url.address();
-    let with_tls = match in_time(secure.connect(host)).await.flatten() {
-        Ok(stream) => Some(session(probe, &secure, stream).await),
-        Err(error) if error.kind() == std::io::ErrorKind::Unsupported => None,
+pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    let mut config = config(&login_of(probe.server)?);
+    config.application_name("fencegate bypass");
+    config.channel_binding(ChannelBinding::Disable);
+    let mut tls = probe.server.forced_tls();
+    // A URL of JDBC has not read this variable.
+    let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
+    tls.authorities = tls.authorities.or(inherited.map(named_file));
+    tls_config(&tls).map_err(UrlError::from)?;
+    let securing = async {
+        let mut stream = connect(probe.server).await?;
+        match offers_tls(&mut stream).await? {
+            Some(true) => secure(stream, &tls, probe.server.server_name()).await.map(Some),
+            Some(false) | None => Ok(None),
+        }
+    };
+    let with_tls = match in_time(securing).await {
+        Ok(Some(stream)) => Some(session(probe, &config, stream).await),
+        Ok(None) => None,
         Err(error) => Some(Verdict::Unknown(format!(
             "TLS fails: {error}. Name the server's authority with ?sslrootcert=FILE"
         ))),
     };
-    let without_tls = match in_time(plain.connect(host)).await.flatten() {
-        Ok(stream) => session(probe, &plain, stream).await,
+    let without_tls = match connect(probe.server).await {
+        Ok(stream) => session(probe, &config, stream).await,
         Err(error) => error.into(),
     };
     Ok(with_tls.into_iter().fold(without_tls, Verdict::max))
 }
 
-async fn session(probe: &Probe<'_>, server: &PostgresServer, stream: Stream) -> Verdict {
-    let work = async {
+async fn session(probe: &Probe<'_>, config: &Config, stream: Stream) -> Verdict {
+    let writing = async {
         // The connection ends with this block, and the server rolls back what is open.
-        let connection = log_in(&server.config, stream).await?;
+        let connection = log_in(config, stream).await?;
         write(&connection.client, &probe.name).await
     };
-    in_time(work)
-        .await
-        .map_or_else(Verdict::from, |done| done.unwrap_or_else(|error| judge(&error)))
+    let judging = async { io::Result::Ok(writing.await.unwrap_or_else(|error| judge(&error))) };
+    in_time(judging).await.unwrap_or_else(Verdict::from)
 }
 
 async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
@@ -91,7 +107,7 @@ fn judge(error: &Error) -> Verdict {
         return Verdict::Unknown(text_of(error));
     };
     let text = error.message();
-    if text.starts_with(GATE_ERROR) {
+    if Refusal::in_sql_error(text).is_some() {
         Verdict::Gate
     } else if *error.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION && text.contains("pg_hba.conf") {
         Verdict::Closed(text.into())

@@ -8,13 +8,12 @@ use aws_sigv4::http_request::SignableBody;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use tokio::time::sleep;
 
-use super::findings::Outcome;
-use super::scratch::{Scratch, host};
+use super::file::{File, host};
 use crate::base::Buf;
 use crate::clients::http::{Head, Login};
-use crate::endpoint::Protocol;
+use crate::clients::{ClientError, in_time};
 use crate::hold::Token;
-use crate::setup::stores::in_time;
+use crate::setup::outcome::Outcome;
 use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,11 +26,8 @@ enum Framing {
     AwsSigned,
 }
 
-pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Result<Outcome> {
-    let (place, mut tried) = (scratch.place, Vec::new());
-    if place.protocol() != Protocol::Http {
-        return Ok(Outcome::NotChecked("only HTTP has uploads".into()));
-    }
+pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome, ClientError> {
+    let place = file.place;
     if !place.gates[0].report().is_some_and(|report| report.cuts_uploads) {
         return Ok(
             match place
@@ -39,82 +35,85 @@ pub(super) async fn check(scratch: &mut Scratch<'_>, token: &Token) -> io::Resul
                 .iter()
                 .any(|gate| gate.report().is_some_and(|report| report.cuts_uploads))
             {
-                true => Outcome::Fails("the gates differ in upstream.commit_point; give all the same".into()),
-                false => Outcome::Ok("with commit_point: first_byte, the gate cuts no upload".into()),
+                true => {
+                    Outcome::failure("the gates differ in upstream.commit_point; give all the same".into())
+                }
+                false => Outcome::Shown("with commit_point: first_byte, the gate cuts no upload".into()),
             },
         );
     }
     let fails = |what: String| {
-        Ok(Outcome::Fails(format!(
+        Ok(Outcome::failure(format!(
             "the store keeps half an upload: {what}; set commit_point: first_byte in the listener's upstream"
         )))
     };
-    scratch.remove(token).await;
-    if std::mem::replace(&mut scratch.may_exist, true) {
-        return Ok(Outcome::NotChecked(
+    if in_time(file.delete(token)).await.is_err() {
+        return Ok(Outcome::Unknown(
             "the scratch file can't be removed, so no larger one is written".into(),
         ));
     }
     // Some stores replace a file at once, but write a new one in place.
-    if has_effect(scratch, token, Framing::Length).await? {
+    if has_effect(file, token, Framing::Length).await? {
         return fails("one that was cut has left a new file".into());
     }
+    let mut tried = Vec::new();
     for (framing, name, letter) in FRAMINGS {
         let is_possible = match framing {
             Framing::Length | Framing::Chunked => true,
-            Framing::AwsTrailer => scratch.is_s3,
-            Framing::AwsSigned => matches!(scratch.login, Login::S3(_)),
+            Framing::AwsTrailer => file.is_s3,
+            Framing::AwsSigned => matches!(file.login, Login::S3(_)),
         };
         if !is_possible {
             continue;
         }
-        in_time(upload(scratch, token, framing, letter)).await??;
-        if scratch
-            .read(&place.target())
+        in_time(upload(file, token, framing, letter)).await?;
+        if file
+            .read(&place.subject)
             .await?
             .is_some_and(|content| content == vec![letter; CHUNKS * CHUNK])
         {
-            if has_effect(scratch, token, framing).await? {
+            if has_effect(file, token, framing).await? {
                 return fails(format!("one that was cut ({name}) has changed the file"));
             }
             tried.push(name);
         }
     }
     Ok(match tried.is_empty() {
-        true => Outcome::NotChecked("the store takes no upload of 256 KiB".into()),
-        false => Outcome::Ok(format!(
+        true => Outcome::Unknown("the store takes no upload of 256 KiB".into()),
+        false => Outcome::Shown(format!(
             "an upload without its last byte has no effect: {}",
             tried.join(", ")
         )),
     })
 }
 
-async fn has_effect(scratch: &mut Scratch<'_>, token: &Token, framing: Framing) -> io::Result<bool> {
-    let target = scratch.place.target();
+async fn has_effect(file: &mut File<'_>, token: &Token, framing: Framing) -> Result<bool, ClientError> {
+    let target = &file.place.subject;
     // Without the right to list, S3 refuses the read of a missing file.
-    let before = scratch.read(&target).await.unwrap_or(None);
-    in_time(upload(scratch, token, framing, CUT)).await??;
+    let before = file.read(target).await.unwrap_or(None);
+    in_time(upload(file, token, framing, CUT)).await?;
     sleep(PAUSE).await;
-    match scratch.read(&target).await {
+    match file.read(target).await {
         Err(_) if before.is_none() => Ok(false),
         after => Ok(after? != before),
     }
 }
 
 /// Uploads a file that has only this byte. With [`CUT`], the upload ends before the last one.
-async fn upload(scratch: &mut Scratch<'_>, token: &Token, framing: Framing, byte: u8) -> io::Result<()> {
-    let gate = &scratch.place.gates[0];
+async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) -> io::Result<()> {
+    let gate = &file.place.gates[0];
     let port = token.port(&gate.url)?;
     let request = request(
-        &scratch.login,
-        (&host(gate, &port), &scratch.place.target()),
+        &file.login,
+        (&host(gate, &port), &file.place.subject),
         framing,
         byte,
     )?;
     let len = memchr::memrchr(CUT, &request)
         .filter(|_| byte == CUT)
         .unwrap_or(request.len());
-    let (mut stream, mut inbox) = (port.connect().await?, Buf::default());
+    let mut stream = port.connect().await?;
+    let mut inbox = Buf::default();
     let _may_be_refused_early = stream.write_all(&request[..len]).await;
     if byte == CUT {
         sleep(PAUSE).await;
@@ -127,8 +126,7 @@ async fn upload(scratch: &mut Scratch<'_>, token: &Token, framing: Framing, byte
             .fields
             .iter()
             .filter(|field| field.name.eq_ignore_ascii_case("x-amz-version-id"));
-        scratch
-            .versions
+        file.versions
             .extend(versions.map(|field| String::from_utf8_lossy(field.value).into_owned()));
     }
     Ok(())

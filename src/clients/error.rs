@@ -1,0 +1,173 @@
+//! Why one of our own requests to a gate or a store has failed, in every protocol.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::postgres::text_of;
+use super::redis::NoReply;
+use crate::base::Reason;
+use crate::endpoint::UrlError;
+use crate::net::TlsFailure;
+use crate::report::Refusal;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientError {
+    /// A gate has answered in the store's place.
+    #[error("fencegate: {0}")]
+    Refused(Refusal),
+    /// The store has answered with an error.
+    #[error("{message}")]
+    Rejected { kind: Rejection, message: String },
+    /// The store wants a password, and the job has none in these places, or a wrong one.
+    #[error(
+        "{store} refuses the login of {user}; put the job's user into the URL, and its password into {places}"
+    )]
+    Login {
+        store: &'static str,
+        user: String,
+        places: &'static str,
+    },
+    /// The request may have been sent, and no answer has come.
+    #[error(transparent)]
+    InDoubt(io::Error),
+    #[error(transparent)]
+    Tls(TlsFailure),
+    /// Nothing was sent.
+    #[error(transparent)]
+    Unreachable(io::Error),
+    #[error(transparent)]
+    Url(#[from] UrlError),
+}
+
+/// What a store's error means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Rejection {
+    /// The user lacks a right.
+    Forbidden,
+    NoDatabase,
+    /// The node at this port has the key.
+    Moved(u16),
+    /// The store has failed, perhaps after the write.
+    Internal,
+    Other,
+}
+
+impl ClientError {
+    /// For an error before the first request.
+    pub(crate) fn at_connect(error: io::Error) -> ClientError {
+        error
+            .downcast()
+            .map_or_else(ClientError::Unreachable, ClientError::Tls)
+    }
+
+    /// The reason of a gate's refusal.
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        match self {
+            ClientError::Refused(refusal) => refusal.reason,
+            _ => None,
+        }
+    }
+
+    pub(crate) fn rejection(&self) -> Option<Rejection> {
+        match self {
+            ClientError::Rejected { kind, .. } => Some(*kind),
+            _ => None,
+        }
+    }
+
+    /// Whether a write with this error may have taken effect.
+    pub(crate) fn may_be_applied(&self) -> bool {
+        match self {
+            ClientError::Refused(refusal) => {
+                matches!(
+                    refusal.reason,
+                    None | Some(Reason::UpstreamFailed | Reason::UpstreamTimeout)
+                )
+            }
+            ClientError::Rejected { kind, .. } => *kind == Rejection::Internal,
+            ClientError::InDoubt(_) => true,
+            ClientError::Login { .. }
+            | ClientError::Tls(_)
+            | ClientError::Unreachable(_)
+            | ClientError::Url(_) => false,
+        }
+    }
+
+    fn of_database(kind: Rejection, message: String) -> ClientError {
+        match Refusal::in_sql_error(&message) {
+            Some(refusal) => ClientError::Refused(refusal),
+            None => ClientError::Rejected { kind, message },
+        }
+    }
+}
+
+impl From<io::Error> for ClientError {
+    fn from(error: io::Error) -> ClientError {
+        error
+            .downcast()
+            .map_or_else(ClientError::InDoubt, ClientError::Tls)
+    }
+}
+
+impl From<NoReply> for ClientError {
+    fn from(error: NoReply) -> ClientError {
+        match error {
+            NoReply::Io(error) => error.into(),
+            other => ClientError::InDoubt(io::Error::other(other)),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for ClientError {
+    fn from(error: tokio_postgres::Error) -> ClientError {
+        use tokio_postgres::error::SqlState;
+        let kind = match error.code() {
+            None => return ClientError::InDoubt(io::Error::other(text_of(&error))),
+            Some(&SqlState::INVALID_CATALOG_NAME) => Rejection::NoDatabase,
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME) => Rejection::Forbidden,
+            Some(_) => Rejection::Other,
+        };
+        ClientError::of_database(kind, text_of(&error))
+    }
+}
+
+impl From<mysql_async::Error> for ClientError {
+    fn from(error: mysql_async::Error) -> ClientError {
+        use super::mysql::{COMMAND_DENIED, UNKNOWN_DATABASE};
+        let error = match error {
+            mysql_async::Error::Server(error) => error,
+            mysql_async::Error::Io(mysql_async::IoError::Io(error)) => return error.into(),
+            other => return ClientError::InDoubt(io::Error::other(other)),
+        };
+        let kind = match error.code {
+            UNKNOWN_DATABASE => Rejection::NoDatabase,
+            COMMAND_DENIED => Rejection::Forbidden,
+            _ => Rejection::Other,
+        };
+        ClientError::of_database(kind, error.message)
+    }
+}
+
+/// For a caller that only shows the error.
+impl From<ClientError> for io::Error {
+    fn from(error: ClientError) -> io::Error {
+        io::Error::other(error)
+    }
+}
+
+/// Limits the time of one step.
+pub(crate) async fn in_time<T, E: From<io::Error>>(step: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    within(PATIENCE, step).await
+}
+
+pub(crate) async fn within<T, E: From<io::Error>>(
+    limit: Duration,
+    step: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let late = |_| io::Error::new(ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    timeout(limit, step).await.map_err(late)?
+}
+
+const PATIENCE: Duration = Duration::from_secs(10);

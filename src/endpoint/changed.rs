@@ -1,0 +1,62 @@
+//! The same endpoint with another login, place or TLS, for our own connections. The job's URL stays as it is written.
+
+use super::tls::Mode;
+use super::tls_options::TlsOptions;
+use super::{Endpoint, Protocol, UrlError};
+
+impl Endpoint {
+    /// The user may be empty.
+    pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> Endpoint {
+        let mut url = self.clone();
+        url.login.user = (!user.is_empty()).then(|| user.to_owned());
+        url.login.password = password.map(str::to_owned);
+        url
+    }
+
+    /// For another folder or database.
+    pub(crate) fn with_place(&self, place: &str) -> Endpoint {
+        let mut url = self.clone();
+        place.clone_into(&mut url.login.place);
+        url
+    }
+
+    /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
+    pub(crate) fn with_and_without_tls(&self) -> Option<[Result<Endpoint, UrlError>; 2]> {
+        let off = TlsOptions::off(self.protocol == Protocol::Postgres);
+        (self.places[0].tls_mode == Mode::Prefer).then(|| [self.checking_certificate(), self.with_tls(&off)])
+    }
+
+    /// If the URL has TLS, the server's certificate is checked, even if an option waives that.
+    pub(crate) fn checking_certificate(&self) -> Result<Endpoint, UrlError> {
+        match self.places[0].tls_mode {
+            Mode::Disable => Ok(self.clone()),
+            Mode::Require if self.checks_certificate() => Ok(self.clone()),
+            _ => self.with_tls(&self.places[0].tls_options.checking()),
+        }
+    }
+
+    /// Without the client's certificate.
+    pub(crate) fn without_certificate(&self) -> Result<Endpoint, UrlError> {
+        let mut options = self.places[0].tls_options.clone();
+        match options.pair.take() {
+            Some(_) => self.with_tls(&options),
+            None => Ok(self.clone()),
+        }
+    }
+
+    /// Of the files for TLS, only a database's authority stays.
+    pub(crate) fn without_files(&self) -> Endpoint {
+        let mut options = self.places[0].tls_options.clone();
+        options.pair = None;
+        options.ca = options.ca.filter(|_| self.is_database());
+        self.with_tls(&options).unwrap_or_else(|_| self.clone())
+    }
+
+    fn with_tls(&self, options: &TlsOptions) -> Result<Endpoint, UrlError> {
+        let places = self.places.iter().map(|place| place.with_tls(options));
+        Ok(Endpoint {
+            places: places.collect::<Result<_, _>>()?,
+            ..self.clone()
+        })
+    }
+}

@@ -1,0 +1,47 @@
+//! Who logs in with a URL, and where.
+
+use super::{Protocol, variable};
+use crate::base::percent::decoded;
+use crate::base::url::Parts;
+
+/// The parts are decoded. It has no `Debug`, because that would show the password.
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    /// The database, or the path without slashes at its ends.
+    pub(crate) place: String,
+    /// PostgreSQL's startup options.
+    pub(crate) options: String,
+}
+
+impl Login {
+    /// An option goes before the rest of the URL, and then comes libpq's variable.
+    pub(super) fn read(protocol: Protocol, login: &str, rest: &str) -> Login {
+        let parts = Parts {
+            scheme: "",
+            login,
+            hosts: "",
+            rest,
+        };
+        let part = |names: &[&str], written: &str, of_libpq: &str| {
+            let mut options = parts.options().filter(|_| protocol != Protocol::Http);
+            let option = options.find(|(name, _)| names.contains(name));
+            text(option.map_or(written, |(_, value)| value))
+                .or_else(|| variable(of_libpq).filter(|_| protocol == Protocol::Postgres))
+        };
+        let (user, password) = parts.user_and_password();
+        let path = parts.path().trim_matches('/');
+        Login {
+            user: part(&["user", "username"], user, "PGUSER"),
+            password: part(&["password"], password, "PGPASSWORD"),
+            place: part(&["dbname", "database", "db"], path, "PGDATABASE").unwrap_or_default(),
+            options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
+        }
+    }
+}
+
+fn text(written: &str) -> Option<String> {
+    let bytes = decoded(written).unwrap_or_else(|| written.into());
+    (!bytes.is_empty()).then(|| String::from_utf8_lossy(&bytes).into_owned())
+}

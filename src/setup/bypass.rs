@@ -1,0 +1,31 @@
+//! Tries a harmless write directly at a store, as a job with the store's address would. It never changes data that
+//! exists. Only a clear refusal counts as closed.
+
+use super::probe::{Job, Probe, Verdict};
+use super::stores;
+use crate::clients::ClientError;
+use crate::endpoint::{Endpoint, UrlError};
+use crate::locks::random_id;
+
+/// Tries one server.
+pub(crate) async fn attempt(
+    server: &Endpoint,
+    job: Job<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Verdict, UrlError> {
+    let store = stores::of(server);
+    let probe = Probe {
+        server: &store.with_account(&server.without_files(), warnings),
+        name: format!("fencegate_bypass_{}", random_id()),
+        job,
+    };
+    if store.profile().tolerates_bare_connection
+        && let Some(verdict) = probe.unreachable().await
+    {
+        return Ok(verdict);
+    }
+    match store.write_directly(&probe).await {
+        Err(ClientError::Url(error)) => Err(error),
+        tried => Ok(tried.unwrap_or_else(Verdict::from)),
+    }
+}

@@ -1,0 +1,103 @@
+//! A place that `verify` tries, with its gates and its store.
+
+use std::io;
+
+use crate::endpoint::Endpoint;
+use crate::hold::{NoReport, OwnPort, Question, Token, leads_to};
+use crate::report::{Report, Resource};
+
+/// A folder, a bucket, a database or a resource of plain TCP.
+#[derive(Clone)]
+pub(crate) struct Place {
+    /// The decoded path, or the database.
+    pub(super) path: String,
+    pub(super) prefix: String,
+    /// The name of the scratch file, key or table, with the prefix.
+    pub(super) name: String,
+    /// What a question to a gate names: the encoded path of the scratch file, the scratch key, or the database.
+    pub(super) subject: String,
+    /// The scratch object in words. `None` if no payload is sent.
+    pub(crate) object: Option<String>,
+    /// The first one gets the second token.
+    pub(super) gates: Vec<Gate>,
+    pub(crate) store: Option<Servers>,
+}
+
+#[derive(Clone)]
+pub(super) struct Gate {
+    /// It has one host.
+    pub url: Endpoint,
+    /// The `Host` of the job's requests, if that is not the gate's name.
+    pub host: Option<String>,
+    /// What it would do with a write of the scratch object, and with its removal.
+    pub reports: Result<[Report; 2], NoReport>,
+}
+
+/// One `--store`.
+#[derive(Clone)]
+pub(crate) struct Servers {
+    /// Equal arguments have the same number.
+    pub(super) number: usize,
+    /// At least one. Each has one host.
+    pub(super) each: Vec<Endpoint>,
+}
+
+impl Place {
+    /// The URL of the first gate.
+    pub(super) fn url(&self) -> &Endpoint {
+        &self.gates[0].url
+    }
+
+    pub(crate) fn shown(&self) -> String {
+        let url = self.url();
+        url.shown().map_or("the gate's URL".into(), |_| {
+            format!("{}://{}/{}", url.family(), url.address(), self.path)
+        })
+    }
+
+    /// All that the tokens can raise, at any of the gates.
+    pub(crate) fn resources(&self) -> Vec<&Resource> {
+        let reports = self.gates.iter().flat_map(|gate| gate.reports.iter().flatten());
+        let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect();
+        all.sort_by_key(|one| (&one.name, std::cmp::Reverse(one.magnitude)));
+        all.dedup_by_key(|one| (one.name.clone(), one.lock.clone(), one.passes_without_token));
+        all
+    }
+
+    /// Whether a gate has shown that this server is its upstream.
+    pub(super) async fn leads_to(&self, server: &Endpoint) -> bool {
+        for gate in &self.gates {
+            if let Some(report) = gate.report()
+                && leads_to(&gate.url, report, &server.address()).await
+            {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Gate {
+    pub fn report(&self) -> Option<&Report> {
+        self.reports.as_ref().ok().map(|[write, _]| write)
+    }
+
+    pub async fn ask(&self, name: &str, deletes: bool) -> Result<Report, NoReport> {
+        let host = self.host.as_deref();
+        Question { name, deletes, host }.ask_as_job(&self.url).await
+    }
+
+    /// A local port, as a job under `hold` has one.
+    pub fn port(&self, token: Option<&Token>) -> io::Result<OwnPort> {
+        match token {
+            Some(token) => token.port(&self.url),
+            None => OwnPort::without_token(&self.url),
+        }
+    }
+}
+
+impl Servers {
+    pub(crate) fn first(&self) -> &Endpoint {
+        &self.each[0]
+    }
+}

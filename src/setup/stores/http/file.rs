@@ -1,0 +1,138 @@
+//! The scratch file of `verify`. The store's first refusal shows which login it wants.
+
+use bytes::Bytes;
+use hyper::Response;
+
+use crate::base::percent::encoded;
+use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::{ClientError, Rejection, in_time};
+use crate::hold::{OwnPort, Token};
+use crate::setup::place::{Gate, Place};
+
+pub(super) struct File<'p> {
+    pub place: &'p Place,
+    pub is_s3: bool,
+    pub login: Login,
+    /// In a bucket with versions, each write leaves one.
+    pub versions: Vec<String>,
+}
+
+impl<'p> File<'p> {
+    pub fn new(place: &'p Place) -> File<'p> {
+        let kinds = place.gates[0].report().map(|report| &report.logins[..]);
+        File {
+            place,
+            is_s3: false,
+            login: place.url().http_login(kinds.unwrap_or_default()),
+            versions: Vec::new(),
+        }
+    }
+
+    pub async fn put(&mut self, gate: &Gate, token: &Token, content: &str) -> Result<(), ClientError> {
+        let answer = self
+            .request(gate, Some(token), "PUT", &self.place.subject, content)
+            .await?;
+        succeeded(answer).map(drop)
+    }
+
+    /// Removes each version.
+    pub async fn delete(&mut self, token: &Token) -> Result<(), ClientError> {
+        loop {
+            let version = self
+                .versions
+                .last()
+                .map(|id| format!("?versionId={}", encoded(id)));
+            let target = format!("{}{}", self.place.subject, version.unwrap_or_default());
+            let answer = self
+                .request(&self.place.gates[0], Some(token), "DELETE", &target, "")
+                .await?;
+            if answer.status() != 404 {
+                succeeded(answer)?;
+            }
+            self.versions.pop();
+            if self.versions.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether this target has the content of the first write.
+    pub async fn is_at(&mut self, target: &str) -> Result<bool, ClientError> {
+        let content = self.read(target).await?;
+        Ok(content.is_some_and(|content| content == self.place.name))
+    }
+
+    /// `None` if there is no such file.
+    pub async fn read(&mut self, target: &str) -> Result<Option<Bytes>, ClientError> {
+        match in_time(self.request(&self.place.gates[0], None, "GET", target, "")).await? {
+            answer if answer.status() == 404 => Ok(None),
+            answer => succeeded(answer).map(Some),
+        }
+    }
+
+    async fn request(
+        &mut self,
+        gate: &Gate,
+        token: Option<&Token>,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Result<Response<Bytes>, ClientError> {
+        let port = gate.port(token)?;
+        let host = &host(gate, &port);
+        let head = Head {
+            method,
+            host,
+            target,
+            fields: &[],
+        };
+        let send = async |login: &Login| {
+            let answer = login.ask(port.connect().await?, head, body.as_bytes()).await?;
+            match refusal_in(&answer) {
+                Some(refusal) => Err(ClientError::Refused(refusal)),
+                None => Ok(answer),
+            }
+        };
+        let mut answer = send(&self.login).await?;
+        if matches!(
+            (&self.login, answer.status().as_u16()),
+            (Login::Anonymous, 400..=403)
+        ) && let Some(login) = Login::after(&answer, &gate.url)
+        {
+            self.is_s3 = is_of_s3(&answer);
+            self.login = login;
+            answer = send(&self.login).await?;
+        }
+        self.is_s3 |= is_of_s3(&answer);
+        let version = field(&answer, "x-amz-version-id").filter(|_| method == "PUT");
+        self.versions.extend(version.map(str::to_owned));
+        Ok(answer)
+    }
+}
+
+pub(super) fn host(gate: &Gate, port: &OwnPort) -> String {
+    gate.host
+        .clone()
+        .unwrap_or_else(|| format!("127.0.0.1:{}", port.number))
+}
+
+fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
+    let cure = match (answer.status().as_u16(), s3_code(&answer)) {
+        (200..=299, _) => return Ok(answer.into_body()),
+        (401 | 403, Some(_)) => "; check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the gate's own keys",
+        (401 | 403, None) => {
+            "; put the job's user into the URL and its password into FENCEGATE_STORE_PASSWORD, and let the gate's address write"
+        }
+        _ => "; the URL must name a folder or a bucket that exists, and that takes a PUT",
+    };
+    let code = s3_code(&answer)
+        .map(|code| format!(" ({code})"))
+        .unwrap_or_default();
+    let kind = match answer.status().as_u16() {
+        401 | 403 => Rejection::Forbidden,
+        500.. => Rejection::Internal,
+        _ => Rejection::Other,
+    };
+    let message = format!("the store answers {}{code}{cure}", answer.status());
+    Err(ClientError::Rejected { kind, message })
+}

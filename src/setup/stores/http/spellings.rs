@@ -1,0 +1,60 @@
+//! The other spellings of a path that some store takes for the same file.
+
+use super::file::File;
+use crate::base::percent::encoded_path;
+use crate::clients::ClientError;
+use crate::setup::outcome::Outcome;
+use crate::setup::place::Gate;
+use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
+
+pub(super) async fn check(file: &mut File<'_>) -> Result<Outcome, ClientError> {
+    let place = file.place;
+    let is_same = async |target: &str| match file.is_at(target).await {
+        Err(ClientError::Rejected { .. }) => Ok(false),
+        read => read,
+    };
+    spelling::check(
+        place,
+        &of_path(&format!("{}/{}", place.path, place.name)),
+        is_same,
+    )
+    .await
+}
+
+/// With the key `s3`, a gate reads a bucket in the host or refuses that host.
+pub(super) async fn lacks_s3(file: &mut File<'_>) -> Option<&'static str> {
+    let mut reports = file.place.gates.iter().filter_map(Gate::report);
+    reports.find(|report| !report.knows_s3)?;
+    let _any_answer_shows_the_store = file.read(&format!("{}_", file.place.subject)).await;
+    file.is_s3.then_some(WITHOUT_S3)
+}
+
+/// Other targets for a path, each with the cure if it gets past the fence. Each differs in one segment or slash.
+fn of_path(path: &str) -> Vec<Spelling> {
+    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    let mut all = Vec::new();
+    for (at, segment) in segments.iter().enumerate() {
+        let before = encoded_path(&segments[..at].join("/"));
+        let own = encoded_path(segment);
+        let after = encoded_path(&segments[at + 1..].join("/"));
+        all.push((
+            format!("{before}{}{after}", encoded_path(&other_case(segment))),
+            FOLD,
+        ));
+        let all_encoded: String = segment.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        all.push((format!("{before}/{all_encoded}{after}"), NARROW));
+        all.extend([".", "%20", ";a"].map(|end| (format!("{before}{own}{end}{after}"), NARROW)));
+        if let Some(rest) = after.strip_prefix('/') {
+            all.extend(
+                ["\\", "%5C", "%2F", "//", "/./"]
+                    .map(|slash| (format!("{before}{own}{slash}{rest}"), NARROW)),
+            );
+        }
+    }
+    all
+}
+
+const NARROW: &str =
+    "write the folder's name into the rule's path, and let the listener deny unmatched writes";
+const WITHOUT_S3: &str = "the store is S3, and the listener lacks the key s3, so a bucket in the host or keys in a body get \
+    past the rules; add s3: {} to the listener, with domains: [the store's host names]";

@@ -1,0 +1,71 @@
+//! A session with the job's login, as the program `mysql` finds it.
+
+use async_trait::async_trait;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Opts, OptsBuilder, Row};
+
+use super::Mysql;
+use crate::clients::ClientError;
+use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
+use crate::endpoint::{Endpoint, Login, variable};
+use crate::locks::password::{at_home, in_my_cnf, own_user, private};
+use crate::setup::stores::sql::{Database, Failure, Way, login_of};
+use crate::wire::report::QUESTION_ATTRIBUTE;
+
+#[async_trait(?Send)]
+impl Database for Mysql {
+    async fn run(&self, way: Way<'_>, url: &Endpoint, statement: &str) -> Result<Vec<String>, Failure> {
+        let mut connection = open(way, url).await.map_err(Failure::Login)?;
+        let rows: Result<Vec<Row>, _> = connection.query(statement).await;
+        let _has_ended_already = connection.disconnect().await;
+        let rows = rows.map_err(|error| Failure::Statement(error.into()))?;
+        Ok(rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect())
+    }
+
+    fn create_table(&self) -> &'static str {
+        "CREATE TABLE"
+    }
+
+    fn query_about_case(&self) -> Option<&'static str> {
+        Some("SELECT @@lower_case_table_names")
+    }
+}
+
+async fn open(way: Way<'_>, url: &Endpoint) -> Result<Conn, ClientError> {
+    let options = match way {
+        // A local port won't do: over TLS, only a gate takes a password that is encrypted for a connection without TLS.
+        Way::ToStore => options_for(url),
+        Way::Through { port, question } => match question {
+            Some(question) => at_local_port(port.number).connect_attribute(QUESTION_ATTRIBUTE, question),
+            None => at_local_port(port.number),
+        },
+    };
+    let login = login_of(url)?;
+    match log_in(with_login(options, &login), None).await {
+        Err(mysql_async::Error::Server(error)) if error.code == LOGIN_DENIED && login.password.is_none() => {
+            Err(ClientError::Login {
+                store: "MySQL",
+                user: login.user.unwrap_or_default(),
+                places: PASSWORDS,
+            })
+        }
+        opened => Ok(opened?),
+    }
+}
+
+pub(super) fn with_login(options: OptsBuilder, login: &Login) -> Opts {
+    let options = options.user(login.user.as_ref()).pass(login.password.as_ref());
+    options.db_name(Some(&login.place)).into()
+}
+
+pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
+    let Login { user, password, .. } = url.login();
+    let file = private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
+    let user = user.or_else(|| in_my_cnf(&file, "user")).or_else(own_user);
+    let password = password
+        .or_else(|| variable("MYSQL_PWD"))
+        .or_else(|| in_my_cnf(&file, "password"));
+    url.with_login(&user.unwrap_or_default(), password.as_deref())
+}
+
+pub(super) const PASSWORDS: &str = "MYSQL_PWD or ~/.my.cnf";

@@ -1,0 +1,67 @@
+//! The scratch key of `verify`. It expires by itself.
+
+use async_trait::async_trait;
+
+use super::client::Client;
+use crate::clients::{ClientError, Rejection};
+use crate::hold::Token;
+use crate::net::{Stream, dial};
+use crate::setup::place::{Gate, Place};
+use crate::setup::stores::{Created, Scratch};
+use crate::wire::resp::Value;
+
+pub(super) struct Key<'p>(pub &'p Place);
+
+#[async_trait(?Send)]
+impl Scratch for Key<'_> {
+    async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
+        self.set(&self.0.gates[0], token, &self.0.name).await?;
+        Ok(Created::Object)
+    }
+
+    async fn change(&mut self, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+        self.set(gate, token, "late").await
+    }
+
+    async fn is_unchanged(&mut self, _: &Token) -> Result<bool, ClientError> {
+        let Place { gates, name, .. } = self.0;
+        let value = self.command(&gates[0], None, &["GET", name]).await?;
+        Ok(value.as_str() == Some(name))
+    }
+
+    async fn remove(&mut self, token: &Token) -> Result<(), ClientError> {
+        let Place { gates, name, .. } = self.0;
+        self.command(&gates[0], Some(token), &["DEL", name])
+            .await
+            .map(drop)
+    }
+}
+
+impl Key<'_> {
+    async fn set(&self, gate: &Gate, token: &Token, value: &str) -> Result<(), ClientError> {
+        let words = ["SET", &self.0.name, value, "EX", "600"];
+        self.command(gate, Some(token), &words).await.map(drop)
+    }
+
+    /// Follows one redirect of a cluster. The local port has made that the address of another local port.
+    pub async fn command(
+        &self,
+        gate: &Gate,
+        token: Option<&Token>,
+        words: &[&str],
+    ) -> Result<Value, ClientError> {
+        let port = gate.port(token)?;
+        let send = async |number: u16| {
+            let stream = Stream::tcp(dial(("127.0.0.1", number)).await?);
+            let mut redis = Client::open(stream, &gate.url).await;
+            if !matches!(&*self.0.path, "" | "0") {
+                redis.ask(&["SELECT", &self.0.path]).await?;
+            }
+            redis.ask(words).await
+        };
+        match send(port.number).await {
+            Err(error) if let Some(Rejection::Moved(number)) = error.rejection() => send(number).await,
+            reply => reply,
+        }
+    }
+}

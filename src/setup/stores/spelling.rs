@@ -1,0 +1,49 @@
+//! Compares the fence of another spelling of a name with that of the name. The gate is only asked, so no mark is raised.
+
+use crate::clients::ClientError;
+use crate::setup::outcome::Outcome;
+use crate::setup::place::Place;
+
+/// Another name, and the cure if it gets past the fence.
+pub(super) type Spelling = (String, &'static str);
+
+/// `is_same` says whether the store takes a spelling for the same data.
+pub(super) async fn check(
+    place: &Place,
+    spellings: &[Spelling],
+    mut is_same: impl AsyncFnMut(&str) -> Result<bool, ClientError>,
+) -> Result<Outcome, ClientError> {
+    for gate in &place.gates {
+        for (spelling, cure) in spellings {
+            let report = match gate.ask(spelling, false).await {
+                Ok(report) => report,
+                Err(why) => return Ok(Outcome::Unknown(why.to_string())),
+            };
+            let mut own = gate.report().into_iter().flat_map(|own| &own.resources);
+            let is_fenced = own.all(|own| report.resources.iter().any(|other| other.name == own.name));
+            if report.refusal.is_none() && !is_fenced && is_same(spelling).await? {
+                let fence = match report.resources.first() {
+                    Some(other) => format!("the fence of {}", other.name),
+                    None => "no fence".into(),
+                };
+                return Ok(Outcome::failure(format!(
+                    "the store takes {spelling} for the same data, and the gate gives that {fence}; {cure}"
+                )));
+            }
+        }
+    }
+    Ok(Outcome::Shown(format!(
+        "of {} tried, each is fenced, refused, or other data for the store",
+        spellings.len()
+    )))
+}
+
+pub(super) fn other_case(name: &str) -> String {
+    match name.to_uppercase() {
+        upper if upper == name => name.to_lowercase(),
+        upper => upper,
+    }
+}
+
+pub(super) const FOLD: &str = "the store ignores letter case, so set fold_case: true in the rule";
+pub(super) const ONLY_ONE: &str = "a name has only one spelling in this protocol";

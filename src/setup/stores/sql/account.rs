@@ -1,0 +1,214 @@
+//! The job's accounts in a draft. One resource covers a server, because a session can change other databases than its
+//! own. The rules take only the job's accounts, and the server checks their passwords.
+//!
+//! The lock-down ties these accounts to the gate's address. The lock gets a database that the job still reaches directly.
+
+use std::io;
+
+use super::{Database, Way, login_of};
+use crate::clients::{ClientError, Rejection};
+use crate::endpoint::{Endpoint, UrlError};
+use crate::setup::draft::{Draft, LockStep, Yaml, yaml};
+use crate::setup::stores::drafting::{check_store, grouped, upstream_tls};
+
+/// One account of the job at a server.
+pub(in crate::setup::stores) struct Account<'u> {
+    database: &'static dyn Database,
+    pub user: String,
+    /// The gate's host needn't know it.
+    pub password: Option<String>,
+    urls: Vec<&'u Endpoint>,
+    /// That of each URL.
+    pub databases: Vec<String>,
+    /// The gate's way to the server, with this login.
+    pub server: Endpoint,
+    /// A database in which the login has worked.
+    entrance: Option<String>,
+}
+
+impl<'u> Account<'u> {
+    /// Tries the logins of these URLs. `fallbacks` are for a job that has yet to create its database.
+    pub async fn all_of(
+        database: &'static dyn Database,
+        draft: &mut Draft,
+        urls: &[&'u Endpoint],
+        fallbacks: &[&str],
+    ) -> io::Result<Vec<Account<'u>>> {
+        let completed = |url: &Endpoint| database.with_account(url, &mut Vec::new());
+        let mut accounts = Vec::new();
+        for urls in grouped(urls.iter().copied(), |url| completed(url).login().user) {
+            let server = completed(urls[0]);
+            let login = login_of(&server).map_err(io::Error::other)?;
+            let mut account = Account {
+                database,
+                server,
+                user: login.user.unwrap_or_default(),
+                password: login.password,
+                databases: urls.iter().map(|url| url.login().place).collect(),
+                urls,
+                entrance: None,
+            };
+            account.check_names().await?;
+            account.choose_tls().await?;
+            account.enter(draft, fallbacks).await?;
+            accounts.push(account);
+        }
+        Ok(accounts)
+    }
+
+    async fn check_names(&self) -> io::Result<()> {
+        if self
+            .user
+            .contains(|sign: char| "*?\"'`\\".contains(sign) || sign.is_control())
+        {
+            return Err(io::Error::other(
+                "init takes no user with * ? \\ or a quote; write its rule by hand",
+            ));
+        }
+        for (url, database) in self.urls.iter().zip(&self.databases) {
+            if database.is_empty() {
+                return Err(io::Error::other("name the job's database in the URL"));
+            }
+            check_store(&url.with_login(&self.user, None), database).await?;
+        }
+        Ok(())
+    }
+
+    /// A client may use TLS without checking the certificate, but the gate can't.
+    async fn choose_tls(&mut self) -> io::Result<()> {
+        let Some(ways) = self.server.with_and_without_tls() else {
+            return Ok(());
+        };
+        let tries = if self.server.checks_certificate() { 1 } else { 2 };
+        let mut outcome = Ok(());
+        for way in ways.into_iter().take(tries) {
+            outcome = self.try_way(way).await;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome.map_err(|error| {
+            io::Error::other(format!(
+                "{error}. The server must take the job's login from this host. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE"
+            ))
+        })
+    }
+
+    async fn try_way(&mut self, way: Result<Endpoint, UrlError>) -> Result<(), ClientError> {
+        self.server = way?;
+        match self.log_in(&self.databases[0]).await {
+            Err(error) if error.rejection() == Some(Rejection::NoDatabase) || self.lacks_password(&error) => {
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn enter(&mut self, draft: &mut Draft, fallbacks: &[&str]) -> io::Result<()> {
+        let store = self.server.address();
+        for database in &self.databases {
+            match self.log_in(database).await {
+                Ok(()) => self.entrance = Some(database.clone()),
+                Err(error) if self.lacks_password(&error) => return Ok(()),
+                Err(error) if error.rejection() == Some(Rejection::NoDatabase) => {
+                    draft
+                        .steps
+                        .note(format!("{store}: the database {database} doesn't exist yet."));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for database in fallbacks {
+            if self.entrance.is_none() && self.log_in(database).await.is_ok() {
+                self.entrance = Some((*database).into());
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn log_in(&self, database: &str) -> Result<(), ClientError> {
+        self.run(database, "SELECT 1").await.map(drop)
+    }
+
+    async fn run(&self, database: &str, statement: &str) -> Result<Vec<String>, ClientError> {
+        // A file can have a password for each database.
+        let url = self
+            .database
+            .with_account(&self.server.with_place(database), &mut Vec::new());
+        Ok(self.database.run(Way::ToStore, &url, statement).await?)
+    }
+
+    fn lacks_password(&self, error: &ClientError) -> bool {
+        let is_denied =
+            matches!(error, ClientError::Login { .. }) || error.rejection() == Some(Rejection::Forbidden);
+        is_denied && self.password.is_none()
+    }
+
+    /// The first column of a result. It is empty if `init` can't log in.
+    pub async fn ask(&self, question: &str) -> io::Result<Vec<String>> {
+        match &self.entrance {
+            Some(database) => Ok(self.run(database, question).await?),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// To find the primary among several servers, the gate logs in to `database` by itself.
+    pub fn upstream(&self, draft: &mut Draft, listener: &str, database: &str) -> io::Result<Yaml> {
+        let tls = upstream_tls(draft, &self.server)?;
+        if self.server.for_each_host().len() == 1 {
+            return Ok(yaml! { url: self.server.for_upstream(""), tls: tls });
+        }
+        let file = self
+            .password
+            .as_ref()
+            .map(|password| draft.secret(&format!("{listener}-password"), password));
+        Ok(
+            yaml! { url: self.server.for_upstream(database), tls: tls, username: &*self.user, password_file: file.transpose()? },
+        )
+    }
+
+    /// `product` is `None` if `init` can't log in.
+    pub fn add_steps(&self, draft: &mut Draft, listener: &str, product: Option<&str>, lock_down: &str) {
+        let Account { user, server, .. } = self;
+        for (url, database) in self.urls.iter().zip(&self.databases) {
+            draft.via("DATABASE_URL", url, listener, user);
+            draft.steps.stores.push(url.for_job(user, database));
+        }
+        let tls = match server.checks_certificate() {
+            true => "",
+            false => ". The gate connects without TLS. For TLS, add ?sslrootcert=FILE to the URL",
+        };
+        draft.steps.found.push(format!(
+            "{} at {}, with the database {}{tls}",
+            product.unwrap_or(&format!(
+                "{} (no password, so the login is not tested)",
+                server.family()
+            )),
+            server.address(),
+            self.databases.join(" and the database ")
+        ));
+        draft.steps.note(format!(
+            "{}: the gate takes only the job's account, and leaves its password to the server.",
+            server.address()
+        ));
+        draft.steps.lock_down.push(format!(
+            "{lock_down}\nOther users keep their access. If another application logs in as {user}, give it a user of its own first.{}",
+            draft.warning_of_one_host()
+        ));
+    }
+
+    pub fn lock_database(&self) -> String {
+        format!("{}_locks", self.databases[0])
+    }
+
+    /// The first store with a place for the lock gets it.
+    pub fn offer_lock(&self, draft: &mut Draft, user: &str, statements: &str) {
+        draft.steps.lock.get_or_insert(LockStep {
+            url: self.urls[0].for_job(user, &self.lock_database()),
+            preparation: format!(
+                "Give the lock a database that stays open to the job. As the administrator of {}:\n    {statements}",
+                self.server.address()
+            ),
+        });
+    }
+}

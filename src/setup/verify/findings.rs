@@ -1,0 +1,111 @@
+//! The outcomes of the checks at each place, and what follows from all of them.
+
+use std::collections::BTreeMap;
+
+use crate::setup::outcome::{Outcome, Severity};
+use crate::setup::place::Place;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Check {
+    Gate,
+    LateWrite,
+    OtherGates,
+    DirectWrite,
+    CutUpload,
+    Spellings,
+    Proof,
+    Stranger,
+}
+
+/// The results for one place.
+pub(crate) struct Findings<'p> {
+    pub place: &'p Place,
+    pub outcomes: BTreeMap<Check, Outcome>,
+    /// A gate has shown that a server of `--store` is its upstream.
+    pub(super) has_upstream: bool,
+    /// The scratch object, if it could not be removed.
+    pub left: Option<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Conclusion {
+    /// So many checks have failed.
+    Failed(usize),
+    Stopped,
+    NoLateWrite,
+    /// Each gate refuses a late write.
+    Fenced,
+    /// Each store also refuses a direct write.
+    Closed,
+}
+
+impl Check {
+    pub(crate) const ALL: [Check; 8] = [
+        Check::Gate,
+        Check::LateWrite,
+        Check::OtherGates,
+        Check::DirectWrite,
+        Check::CutUpload,
+        Check::Spellings,
+        Check::Proof,
+        Check::Stranger,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Check::Gate => "gate",
+            Check::LateWrite => "late-write",
+            Check::OtherGates => "other-gates",
+            Check::DirectWrite => "direct-write",
+            Check::CutUpload => "cut-upload",
+            Check::Spellings => "spellings",
+            Check::Proof => "proof",
+            Check::Stranger => "stranger",
+        }
+    }
+}
+
+impl<'p> Findings<'p> {
+    pub(super) fn new(place: &'p Place, of_gate: Outcome) -> Findings<'p> {
+        Findings {
+            place,
+            outcomes: BTreeMap::from([(Check::Gate, of_gate)]),
+            has_upstream: false,
+            left: None,
+        }
+    }
+
+    /// The first outcome of a check stays.
+    pub(super) fn note(&mut self, check: Check, outcome: Outcome) {
+        self.outcomes.entry(check).or_insert(outcome);
+    }
+
+    pub(crate) fn is_shown(&self, check: Check) -> bool {
+        matches!(self.outcomes.get(&check), Some(Outcome::Shown(_)))
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_shown(Check::DirectWrite) && self.has_upstream
+    }
+}
+
+impl Conclusion {
+    pub(crate) fn of(all: &[Findings<'_>], has_stopped: bool) -> Conclusion {
+        let outcomes = all.iter().flat_map(|one| one.outcomes.values());
+        let failures = outcomes.filter(|outcome| matches!(outcome, Outcome::Refuted(Severity::Failure, _)));
+        match failures.count() {
+            0 if has_stopped => Conclusion::Stopped,
+            0 if !all.iter().all(|one| one.is_shown(Check::LateWrite)) => Conclusion::NoLateWrite,
+            0 if all.iter().all(Findings::is_closed) => Conclusion::Closed,
+            0 => Conclusion::Fenced,
+            count => Conclusion::Failed(count),
+        }
+    }
+
+    pub(crate) fn is_success(self) -> bool {
+        match self {
+            Conclusion::Failed(_) | Conclusion::Stopped | Conclusion::NoLateWrite => false,
+            Conclusion::Fenced | Conclusion::Closed => true,
+        }
+    }
+}
