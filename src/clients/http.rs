@@ -56,9 +56,22 @@ impl Login {
         if s3_code(refusal).is_none() {
             return Login::with_password(user, password);
         }
-        let keys = aws::Keys::find(field(refusal, "x-amz-bucket-region")).map(Login::S3);
+        let keys = aws::Keys::find(region_in(refusal)).map(Login::S3);
         // A gate can have clients of both kinds.
         keys.or_else(|| Login::with_password(user, password).filter(|_| refusal.status() == 401))
+    }
+
+    /// Takes the region that a refusal of S3 names, as the AWS tools do. True if the request is worth another try.
+    pub fn learn_region(&mut self, answer: &Response<Bytes>) -> bool {
+        match (self, region_in(answer)) {
+            (Login::S3(keys), Some(region))
+                if keys.region != region && matches!(answer.status().as_u16(), 301 | 400) =>
+            {
+                region.clone_into(&mut keys.region);
+                true
+            }
+            _ => false,
+        }
     }
 
     pub fn with_password(user: Option<&str>, password: Option<String>) -> Option<Login> {
@@ -125,6 +138,15 @@ pub(crate) fn refusal_in(answer: &Response<Bytes>) -> Option<Refusal> {
         .or(problem["detail"].as_str())
         .or(element(answer, "Message"));
     Some(Refusal::new(reason, detail.unwrap_or_default()))
+}
+
+fn region_in(answer: &Response<Bytes>) -> Option<&str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let named = [field(answer, "x-amz-bucket-region"), element(answer, "Region")];
+    named
+        .into_iter()
+        .flatten()
+        .find(|name| (1..=64).contains(&name.len()) && name.bytes().all(is_plain))
 }
 
 /// The text of an element in an error of S3.

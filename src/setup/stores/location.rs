@@ -36,6 +36,10 @@ pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<
         };
         place.anonymous = place.read(&Login::Anonymous).await?;
         place.login = Login::after(&place.anonymous, url).unwrap_or(Login::Anonymous);
+        if let Login::S3(_) = place.login {
+            let signed = place.read(&place.login).await?;
+            place.login.learn_region(&signed);
+        }
         places.push(place);
     }
     Ok(places.into_iter().partition(|place| is_of_s3(&place.anonymous)))

@@ -41,6 +41,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
             (None, _) => {}
         }
     }
+    if upload.login.learn_region(&answer) {
+        answer = upload.put().await?;
+    }
     Ok(upload.judge(&answer).await)
 }
 

@@ -103,6 +103,9 @@ impl<'p> File<'p> {
             self.login = login;
             answer = send(&self.login).await?;
         }
+        if self.login.learn_region(&answer) {
+            answer = send(&self.login).await?;
+        }
         self.is_s3 |= is_of_s3(&answer);
         let version = field(&answer, "x-amz-version-id").filter(|_| method == "PUT");
         self.versions.extend(version.map(str::to_owned));
