@@ -44,14 +44,6 @@ impl Endpoint {
         }
     }
 
-    /// Of the files for TLS, only a database's authority stays.
-    pub(crate) fn without_files(&self) -> Endpoint {
-        let mut options = self.places[0].tls_options.clone();
-        options.pair = None;
-        options.ca = options.ca.filter(|_| self.is_database());
-        self.with_tls(&options).unwrap_or_else(|_| self.clone())
-    }
-
     fn with_tls(&self, options: &TlsOptions) -> Result<Endpoint, UrlError> {
         let places = self.places.iter().map(|place| place.with_tls(options));
         Ok(Endpoint {

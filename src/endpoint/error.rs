@@ -64,6 +64,10 @@ pub(crate) enum UrlError {
     NoMaster,
     #[error("name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders")]
     BucketWithoutServer,
+    #[error("the URL has a password in an option; put it into PGPASSWORD or MYSQL_PWD")]
+    PasswordOption,
+    #[error("the option {0} can't be used; name files in PEM with sslrootcert, sslcert and sslkey")]
+    UnusableOption(String),
     /// With the scheme.
     #[error("the URL lacks the database, as {0}://me@db/app")]
     NoDatabase(String),

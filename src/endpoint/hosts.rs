@@ -119,10 +119,12 @@ fn of_mysql(hosts: Vec<Host>, options: &mut Query) -> Result<Vec<Address>, UrlEr
 }
 
 fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
-    refuse(
-        options,
-        "host port path addr sentinels mastername sentinelmasterid",
-    )?;
+    if scheme.reading == Reading::Application {
+        refuse(
+            options,
+            "host port path addr sentinels mastername sentinelmasterid",
+        )?;
+    }
     if !scheme.is_for_socket() {
         return match options.path.contains('@') {
             true => Err(UrlError::NoDatabaseNumber),

@@ -31,10 +31,12 @@ impl Login {
                 .or_else(|| variable(of_libpq).filter(|_| protocol == Protocol::Postgres))
         };
         let (user, password) = parts.user_and_password();
+        // For redis-py, the login before the host goes first.
+        let first = |written| text(written).filter(|_| protocol == Protocol::Redis);
         let path = parts.path().trim_matches('/');
         Login {
-            user: part(&["user", "username"], user, "PGUSER"),
-            password: part(&["password"], password, "PGPASSWORD"),
+            user: first(user).or_else(|| part(&["user", "username"], user, "PGUSER")),
+            password: first(password).or_else(|| part(&["password"], password, "PGPASSWORD")),
             place: part(&["dbname", "database", "db"], path, "PGDATABASE").unwrap_or_default(),
             options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
         }

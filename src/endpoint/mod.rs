@@ -137,9 +137,6 @@ impl Endpoint {
         let scheme = Scheme::read(parts, reading)?;
         let may_show_password = parts.has_late_login();
         let mut options = Query::read(parts, scheme.protocol);
-        if reading == Reading::Bypass && scheme.protocol == Protocol::Redis {
-            options.take_all(|_| true);
-        }
         let hosts = hosts::take(parts, &scheme, &mut options)?;
         let tls = match reading {
             Reading::Application => take_tls(&scheme, &mut options)?,

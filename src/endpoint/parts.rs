@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::options::plain;
 use super::tls::{Mode, Tls};
 use super::variable;
 use super::{Endpoint, Login, Protocol, SCHEMES};
@@ -35,7 +36,24 @@ impl Endpoint {
 
     /// Whether the URL itself says who logs in.
     pub(crate) fn has_login(&self) -> bool {
-        !self.written_login.is_empty()
+        let names = match self.protocol {
+            // A password alone is that of the default user.
+            Protocol::Redis => "user username password",
+            _ => "user username",
+        };
+        !self.written_login.is_empty() || self.option(names).is_some()
+    }
+
+    /// An option that names a file with the client's login, in a form that only its driver reads.
+    pub(crate) fn unread_login(&self) -> Option<&str> {
+        let mut unused = self.places[0].tls_options.unused.iter();
+        let of_tls =
+            unused.find(|name| ["keystore", "clientcertificatekeystoreurl"].contains(&&*plain(name)));
+        let file = self
+            .options
+            .find("readdefaultfile optionfiles")
+            .map(|option| &option.written_name);
+        of_tls.or(file).map(String::as_str)
     }
 
     pub(crate) fn has_written_password(&self) -> bool {

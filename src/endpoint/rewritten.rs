@@ -12,16 +12,24 @@ use crate::base::url::is_secret;
 impl Endpoint {
     /// For a command on the job's host. It checks the certificate no less than this URL. The user may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
-        let (start, mut options) = place::origin(&self.places, &before_host(user));
+        let (start, _) = place::origin(&self.places, &before_host(user));
+        start + &encoded_path(path) + &self.query_for_job()
+    }
+
+    /// It is empty, or begins with `?`.
+    pub(crate) fn query_for_job(&self) -> String {
+        let (_, mut options) = place::origin(&self.places, "");
         if self.places[0].tls_options.demands_check.is_some() {
             self.demand_full_check(&mut options);
         }
-        for option in &mut options {
-            if self.protocol == Protocol::Mysql && option.is_named("sslrootcert") {
-                option.written_name = "ssl-ca".into();
+        if let Some(authority) = options.iter_mut().find(|option| option.is_named("sslrootcert")) {
+            match self.protocol {
+                Protocol::Mysql => authority.written_name = "ssl-ca".into(),
+                Protocol::Redis => authority.written_name = "ssl_ca_certs".into(),
+                Protocol::Http | Protocol::Postgres | Protocol::Tcp => {}
             }
         }
-        with_options(start + &encoded_path(path), &options)
+        with_options(String::new(), &options)
     }
 
     /// For `upstream.url`.

@@ -1,11 +1,12 @@
 //! The URL of a store, and where the commands read one differently. `tests/released/urls/` keeps each reading.
 
+use super::options::Setting;
 use super::query::Query;
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
 use super::{Endpoint, Protocol, Scheme, UrlError, variable};
 use crate::base::percent::decoded;
-use crate::base::url::{Parts, has_secret_inside};
+use crate::base::url::{Parts, has_secret_inside, is_secret};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reading {
@@ -60,8 +61,14 @@ impl Endpoint {
         if endpoint.places.iter().any(|place| place.host_and_port().1 == 0) {
             return Err(UrlError::WrongServer);
         }
-        if endpoint.is_database() && parts.options().any(|(name, _)| !BYPASS_OPTIONS.contains(&name)) {
-            return Err(UrlError::WrongServer);
+        if endpoint.is_database() {
+            let is_password = |one: &Setting| is_secret(&one.name) || has_secret_inside(&one.value);
+            if endpoint.options.0.iter().any(is_password) {
+                return Err(UrlError::PasswordOption);
+            }
+            if let Some(option) = endpoint.places[0].tls_options.unused.first() {
+                return Err(UrlError::UnusableOption(option.clone()));
+            }
         }
         Ok(endpoint)
     }
@@ -89,5 +96,3 @@ pub(super) fn tls_for_bypass(scheme: &Scheme, query: &mut Query) -> TlsOptions {
     let given = query.take_all(TlsOptions::is_for_tls);
     TlsOptions::always_checking(mode, given, scheme.protocol == Protocol::Postgres)
 }
-
-const BYPASS_OPTIONS: [&str; 5] = ["sslmode", "sslrootcert", "ssl-mode", "ssl-ca", "lock"];

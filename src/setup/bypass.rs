@@ -15,7 +15,7 @@ pub(crate) async fn attempt(
 ) -> Result<Verdict, UrlError> {
     let store = stores::of(server);
     let probe = Probe {
-        server: &store.with_account(&server.without_files(), warnings),
+        server: &store.with_account(server, warnings),
         name: format!("fencegate_bypass_{}", random_id()),
         job,
     };
@@ -26,6 +26,11 @@ pub(crate) async fn attempt(
     }
     match store.write_directly(&probe).await {
         Err(ClientError::Url(error)) => Err(error),
+        Ok(Verdict::Closed(why)) if let Some(option) = server.unread_login() => {
+            Ok(Verdict::Unknown(format!(
+                "{why}. But the job may log in with the file of {option}, which fencegate can't read; name its user, or its certificate and key in PEM, in place of that option"
+            )))
+        }
         tried => Ok(tried.unwrap_or_else(Verdict::from)),
     }
 }

@@ -1,5 +1,7 @@
 //! A session with the job's login, as the program `mysql` finds it.
 
+use std::path::PathBuf;
+
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row};
@@ -7,7 +9,7 @@ use mysql_async::{Conn, Opts, OptsBuilder, Row};
 use super::Mysql;
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
-use crate::endpoint::{Endpoint, Login, variable};
+use crate::endpoint::{Endpoint, Login, named_file, variable};
 use crate::locks::password::{at_home, in_my_cnf, own_user, private};
 use crate::setup::stores::sql::{Database, Failure, Way, login_of};
 use crate::wire::report::QUESTION_ATTRIBUTE;
@@ -60,12 +62,24 @@ pub(super) fn with_login(options: OptsBuilder, login: &Login) -> Opts {
 
 pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
     let Login { user, password, .. } = url.login();
-    let file = private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
+    let file = my_cnf(warnings);
     let user = user.or_else(|| in_my_cnf(&file, "user")).or_else(own_user);
     let password = password
         .or_else(|| variable("MYSQL_PWD"))
         .or_else(|| in_my_cnf(&file, "password"));
     url.with_login(&user.unwrap_or_default(), password.as_deref())
+}
+
+/// The client certificate and its key in `~/.my.cnf`.
+pub(super) fn filed_pair() -> Option<(PathBuf, PathBuf)> {
+    let file = my_cnf(&mut Vec::new());
+    let certificate = named_file(in_my_cnf(&file, "ssl-cert")?);
+    let key = in_my_cnf(&file, "ssl-key").map_or(certificate.clone(), named_file);
+    Some((certificate, key))
+}
+
+fn my_cnf(warnings: &mut Vec<String>) -> String {
+    private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default()
 }
 
 pub(super) const PASSWORDS: &str = "MYSQL_PWD or ~/.my.cnf";

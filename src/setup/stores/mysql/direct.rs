@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, Error, Opts, SslOpts};
 use regex::Regex;
 
-use super::client::{PASSWORDS, with_login};
+use super::client::{PASSWORDS, filed_pair, with_login};
 use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, log_in, options_for};
 use crate::clients::{ClientError, in_time};
 use crate::endpoint::tls::{Mode, Tls};
@@ -51,7 +51,7 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     if let Some(path) = &authorities {
         std::fs::File::open(path).map_err(|error| UrlError::UnreadableFile(error.kind()))?;
     }
-    Ok(mysql::tls(authorities, pair, None)
+    Ok(mysql::tls(authorities, pair.or_else(filed_pair), None)
         .with_disable_built_in_roots(false)
         .with_danger_accept_invalid_certs(mode == Mode::Require))
 }

@@ -7,9 +7,11 @@ use super::Postgres;
 use super::demand::Demand;
 use crate::clients::ClientError;
 use crate::clients::postgres::{Connection, log_in};
+use crate::endpoint::tls::Tls;
 use crate::endpoint::{Endpoint, Login, named_file, variable};
 use crate::hold::OwnPort;
 use crate::locks::password::{at_home, in_pgpass, own_user, private};
+use crate::net::as_libpq::check_pair;
 use crate::setup::stores::sql::{Database, Failure, Way, login_of};
 use crate::wire::report::QUESTION_OPTION;
 
@@ -84,11 +86,24 @@ pub(super) fn config(login: &Login) -> Config {
     config
 }
 
+/// TLS with the client certificate that libpq would show.
+pub(super) fn tls(url: &Endpoint) -> Tls {
+    let mut tls = url.forced_tls();
+    // A URL of JDBC has not read this variable.
+    let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
+    tls.authorities = tls.authorities.or(inherited.map(named_file));
+    let usual = |end| at_home(".postgresql/postgresql", &variable).with_extension(end);
+    // Without a certificate that it needs, the server says so, and that is no proof of a closed store.
+    let pair = tls.pair.take().unwrap_or_else(|| (usual("crt"), usual("key")));
+    tls.pair = check_pair(&pair).is_ok().then_some(pair);
+    tls
+}
+
 pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
     let login = url.login();
     let user = login.user.or_else(own_user).unwrap_or_default();
     let password = login.password.or_else(|| {
-        let named = variable("PGPASSFILE");
+        let named = url.option("passfile").or_else(|| variable("PGPASSFILE"));
         let path = named.map_or_else(|| at_home(".pgpass", &variable), named_file);
         let text = private(&path, warnings)?;
         let (address, port) = url.places[0].host_and_port();

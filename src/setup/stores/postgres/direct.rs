@@ -7,10 +7,10 @@ use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error};
 
-use super::client::config;
+use super::client::{config, tls};
 use crate::clients::postgres::{log_in, offers_tls, secure, text_of, tls_config};
 use crate::clients::{ClientError, connect, in_time};
-use crate::endpoint::{UrlError, named_file, variable};
+use crate::endpoint::UrlError;
 use crate::net::Stream;
 use crate::report::Refusal;
 use crate::setup::probe::{Probe, Verdict};
@@ -21,16 +21,14 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
     let mut config = config(&login_of(probe.server)?);
     config.application_name("fencegate bypass");
     config.channel_binding(ChannelBinding::Disable);
-    let mut tls = probe.server.forced_tls();
-    // A URL of JDBC has not read this variable.
-    let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
-    tls.authorities = tls.authorities.or(inherited.map(named_file));
+    let tls = tls(probe.server);
     tls_config(&tls).map_err(UrlError::from)?;
     let securing = async {
         let mut stream = connect(probe.server).await?;
         match offers_tls(&mut stream).await? {
             Some(true) => secure(stream, &tls, probe.server.server_name()).await.map(Some),
-            Some(false) | None => Ok(None),
+            Some(false) => Ok(None),
+            None => Err(io::Error::other("the server doesn't say whether it has TLS")),
         }
     };
     let with_tls = match in_time(securing).await {

@@ -65,9 +65,7 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     steps
         .found
         .push(format!("{} at {}", layout.kind, layout.servers.join(", ")));
-    steps
-        .stores
-        .push(format!("{}://{}", scheme(url), layout.servers.join(",")));
+    steps.stores.push(store_url(url, &layout.servers));
     steps.lock_down.push(logins.lock_down);
     steps.note(FLUSH);
     Ok(())
@@ -151,6 +149,11 @@ async fn checked_password(url: &Endpoint, layout: &Layout) -> io::Result<Option<
     let counted = server.ask(&["COMMAND", "COUNT"]).await;
     counted.map_err(|error| io::Error::other(format!("{error}{RIGHTS}")))?;
     Ok(server.password)
+}
+
+/// The value of `--store` for these servers.
+fn store_url(url: &Endpoint, servers: &[String]) -> String {
+    format!("{}://{}{}", scheme(url), servers.join(","), url.query_for_job())
 }
 
 fn user_of(url: &Endpoint) -> String {

@@ -39,7 +39,12 @@ impl Store for Redis {
     }
 
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
-        direct::attempt(probe).await
+        match direct::attempt(probe).await {
+            Err(ClientError::Tls(failure)) => Ok(Verdict::Unknown(format!(
+                "TLS fails: {failure}. The options for that are ssl_ca_certs, ssl_certfile and ssl_keyfile"
+            ))),
+            tried => tried,
+        }
     }
 
     fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
