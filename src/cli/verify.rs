@@ -13,7 +13,9 @@ use crate::setup::verify::{Check, Conclusion, Findings, Risk, Stopped, Verificat
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "Exit codes: 0 a late write was refused, and no check fails; 1 otherwise; 2 wrong arguments, or no \
+    mut_arg("strict", |flag| flag.help("Also fail if a check that was asked for, as by --store, can't be made, or if the gate lets in a client whom the store refuses")),
+    after_help = "Exit codes: 0 a late write was refused, and no check fails; 1 otherwise, and with --strict also if \
+    --store could not be checked; 2 wrong arguments, or no \
     confirmation; 75, 76 and 125 for the lock, as with hold."
 )]
 pub(super) struct Arguments {
@@ -52,7 +54,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         runtime.block_on(run.without_token(options.strict, arguments.anonymous));
     }
     let conclusion = Conclusion::of(&run.findings, stopped.is_some());
-    let is_success = conclusion.is_success();
+    let is_success = conclusion.is_success(options.strict);
     let why = stopped.as_ref().map(Stopped::to_string);
     warn(&run);
     if arguments.json {
@@ -169,8 +171,9 @@ fn last_line(conclusion: Conclusion) -> String {
             "verified: a late write is refused, and so is a direct one with this login".into()
         }
         Conclusion::Fenced => {
-            "verified: the gate refuses a late write. Whether a job can write past the gate is unknown".into()
+            "verified: the gate refuses a late write. To try a write past the gate, name each store with --store".into()
         }
+Conclusion::Incomplete(check) => format!("incomplete: the gate refuses a late write, but the check {} has shown nothing about its store", check.name()),
         Conclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
         Conclusion::Stopped => "not verified: the checks have not ended".into(),
         Conclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),

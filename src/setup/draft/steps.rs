@@ -79,7 +79,7 @@ impl Draft {
              \n2. {preparation}\n\
              \n3. Run the job, on each of its hosts. It must take its addresses from the variables of --via:\n    fencegate hold --strict {common} -- ./job\n\
              \n4. Lock down, so that the job can't write past the gate.\n{}\n\
-             \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify {common}{}{}",
+             \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify --strict {common}{}{}",
             steps.lock_down.join("\n"),
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },

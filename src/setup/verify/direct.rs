@@ -6,7 +6,12 @@ use crate::setup::bypass;
 use crate::setup::outcome::Outcome;
 use crate::setup::probe::{Job, Verdict};
 
-pub(super) async fn check(findings: &mut Findings<'_>, is_anonymous: bool, warnings: &mut Vec<String>) {
+pub(super) async fn check(
+    findings: &mut Findings<'_>,
+    is_strict: bool,
+    is_anonymous: bool,
+    warnings: &mut Vec<String>,
+) {
     let place = findings.place;
     let Some(servers) = &place.store else {
         let why = "name the store's own address with --store";
@@ -26,6 +31,9 @@ pub(super) async fn check(findings: &mut Findings<'_>, is_anonymous: bool, warni
         tries.push(judge(verdict, &server.address(), is_upstream));
     }
     let outcome = match Outcome::worst(tries) {
+        Outcome::Shown(why) if !findings.has_upstream && is_strict => Outcome::Unknown(format!(
+            "{why}. But this may not be the gate's store; give --store the host and port of its upstream.url"
+        )),
         Outcome::Shown(why) if !findings.has_upstream => Outcome::Shown(format!(
             "{why}. Make sure that this is the gate's store: upstream.url has another address"
         )),

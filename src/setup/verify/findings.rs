@@ -33,9 +33,11 @@ pub(crate) enum Conclusion {
     Failed(usize),
     Stopped,
     NoLateWrite,
-    /// Each gate refuses a late write.
+    /// Each gate refuses a late write, but this check was asked for, and has no result.
+    Incomplete(Check),
+    /// All that was asked for is shown, but a place has no `--store`.
     Fenced,
-    /// Each store also refuses a direct write.
+    /// Each store refuses a direct write too.
     Closed,
 }
 
@@ -84,8 +86,12 @@ impl<'p> Findings<'p> {
         matches!(self.outcomes.get(&check), Some(Outcome::Shown(_)))
     }
 
-    fn is_closed(&self) -> bool {
-        self.is_shown(Check::DirectWrite) && self.has_upstream
+    /// A check that the arguments ask for, and that has shown nothing about the gate's store.
+    fn lacks_evidence(&self) -> Option<Check> {
+        if self.place.store.is_some() && !(self.is_shown(Check::DirectWrite) && self.has_upstream) {
+            return Some(Check::DirectWrite);
+        }
+        (self.place.gates.len() > 1 && !self.is_shown(Check::OtherGates)).then_some(Check::OtherGates)
     }
 }
 
@@ -96,15 +102,19 @@ impl Conclusion {
         match failures.count() {
             0 if has_stopped => Conclusion::Stopped,
             0 if !all.iter().all(|one| one.is_shown(Check::LateWrite)) => Conclusion::NoLateWrite,
-            0 if all.iter().all(Findings::is_closed) => Conclusion::Closed,
+            0 if let Some(check) = all.iter().find_map(Findings::lacks_evidence) => {
+                Conclusion::Incomplete(check)
+            }
+            0 if all.iter().all(|one| one.is_shown(Check::DirectWrite)) => Conclusion::Closed,
             0 => Conclusion::Fenced,
             count => Conclusion::Failed(count),
         }
     }
 
-    pub(crate) fn is_success(self) -> bool {
+    pub(crate) fn is_success(self, is_strict: bool) -> bool {
         match self {
             Conclusion::Failed(_) | Conclusion::Stopped | Conclusion::NoLateWrite => false,
+            Conclusion::Incomplete(_) => !is_strict,
             Conclusion::Fenced | Conclusion::Closed => true,
         }
     }

@@ -120,7 +120,7 @@ impl<'v> Verification<'v> {
                     findings.note(Check::Spellings, Outcome::failure(cure.into()));
                 }
             }
-            direct::check(findings, is_anonymous, &mut self.warnings).await;
+            direct::check(findings, is_strict, is_anonymous, &mut self.warnings).await;
             let why = match is_fenced && !self.trial.has_tokens {
                 true => "it needs two tokens, and verify takes none with --follow, --barrier or exec:",
                 false => "an earlier check must pass first",

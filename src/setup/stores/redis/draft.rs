@@ -10,7 +10,7 @@ use super::scheme;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::draft::{Draft, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{
     check_store, grouped, source_for_store, takes_any_password, upstream_tls,
 };
@@ -65,7 +65,7 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     steps
         .found
         .push(format!("{} at {}", layout.kind, layout.servers.join(", ")));
-    steps.stores.push(store_url(url, &layout.servers));
+    steps.stores.push(logins.store);
     steps.lock_down.push(logins.lock_down);
     steps.note(FLUSH);
     Ok(())
@@ -76,6 +76,8 @@ struct Logins {
     clients: Vec<Yaml>,
     upstream: Yaml,
     lock_down: String,
+    /// For `verify`.
+    store: String,
 }
 
 impl Logins {
@@ -102,6 +104,7 @@ impl Logins {
             clients: vec![yaml! { name: "job", username: user, password_file: of_job }],
             upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },
             lock_down: layout.lock_down(url, user, &of_gate),
+            store: store_url(url, &layout.servers),
         })
     }
 
@@ -120,11 +123,20 @@ impl Logins {
             }
             None => yaml! {},
         };
+        // Behind a firewall, `verify` can tell only the gate's own upstream from a mistyped address.
+        let others = match layout.servers.len() {
+            1 => String::new(),
+            _ => format!(
+                "\nStep 5 tries one server. On a host of the job, this must say open for each primary before the lock-down, and closed for all after it:\n    fencegate bypass --store {}",
+                shell(&store_url(url, &layout.servers))
+            ),
+        };
         Ok(Logins {
             clients: Vec::new(),
+            store: store_url(url, &layout.servers[..1]),
             upstream,
             lock_down: format!(
-                "{}{}\nIf the job has a password, init gives a lock-down that spares other users, and also works on one host.",
+                "{}{others}{}\nIf the job has a password, init gives a lock-down that spares other users, and also works on one host.",
                 layout.firewalls(source_for_store(url).await?).await?,
                 draft.warning_of_one_host()
             ),
