@@ -2,7 +2,7 @@
 
 use crate::clients::{ClientError, in_time};
 use crate::endpoint::Endpoint;
-use crate::hold::Question;
+use crate::hold::{NoReport, Question};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::stores::{self, Reception, Stranger};
@@ -27,10 +27,14 @@ async fn at_gate(place: &Place, gate: &Gate) -> Result<Outcome, ClientError> {
     };
     if gate.url.has_certificate() {
         let url = gate.url.without_certificate()?;
-        if Question::about(stranger.name).ask(&url).await.is_err() {
-            return Ok(Outcome::Shown(
-                "the gate answers no client without a certificate".into(),
-            ));
+        match Question::about(stranger.name).ask(&url).await {
+            Ok(_) => {}
+            Err(NoReport::Unreachable { cause, .. }) if matches!(*cause, ClientError::Tls(_)) => {
+                return Ok(Outcome::Shown(
+                    "the gate refuses a client without a certificate".into(),
+                ));
+            }
+            Err(why) => return Ok(Outcome::Unknown(format!("without a certificate: {why}"))),
         }
     }
     if let Some(users) = stores::of(&gate.url).accounts_to_try(&gate.url.login()) {

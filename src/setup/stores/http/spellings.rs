@@ -2,7 +2,7 @@
 
 use super::file::File;
 use crate::base::percent::encoded_path;
-use crate::clients::ClientError;
+use crate::clients::{ClientError, Rejection};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::Gate;
 use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
@@ -10,7 +10,7 @@ use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
 pub(super) async fn check(file: &mut File<'_>) -> Result<Outcome, ClientError> {
     let place = file.place;
     let is_same = async |target: &str| match file.is_at(target).await {
-        Err(ClientError::Rejected { .. }) => Ok(false),
+        Err(ClientError::Rejected { kind, .. }) if kind != Rejection::Internal => Ok(false),
         read => read,
     };
     spelling::check(

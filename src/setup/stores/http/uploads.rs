@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use aws_sigv4::http_request::SignableBody;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::file::{File, host};
 use crate::base::Buf;
 use crate::clients::http::{Head, Login};
-use crate::clients::{ClientError, in_time};
+use crate::clients::{ClientError, Rejection, in_time};
 use crate::hold::Token;
 use crate::setup::outcome::Outcome;
 use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
@@ -88,14 +89,17 @@ pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome,
 }
 
 async fn has_effect(file: &mut File<'_>, token: &Token, framing: Framing) -> Result<bool, ClientError> {
-    let target = &file.place.subject;
-    // Without the right to list, S3 refuses the read of a missing file.
-    let before = file.read(target).await.unwrap_or(None);
+    let before = content(file).await?;
     in_time(upload(file, token, framing, CUT)).await?;
     sleep(PAUSE).await;
-    match file.read(target).await {
-        Err(_) if before.is_none() => Ok(false),
-        after => Ok(after? != before),
+    Ok(content(file).await? != before)
+}
+
+async fn content(file: &mut File<'_>) -> Result<Option<Bytes>, ClientError> {
+    match file.read(&file.place.subject).await {
+        // Without the right to list, S3 refuses the read of a missing file.
+        Err(error) if error.rejection() == Some(Rejection::Forbidden) => Ok(None),
+        read => read,
     }
 }
 
