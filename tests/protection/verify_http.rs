@@ -138,6 +138,32 @@ fn an_open_store_fails_and_an_unknown_address_is_not_checked() {
 }
 
 #[test]
+fn a_closed_server_is_no_evidence_about_another_one() {
+    let job = Job::new();
+    let open = Apache::start();
+    let closed = Nginx::with("return 403;");
+    let gate = Setup::default().start(open.port);
+    let strict = format!("--strict {}", orders(gate.port));
+    job.verify(&strict).passes("late-write");
+    for port in [closed.port, free_port()] {
+        let verified = job.verify(&format!("{strict} --store http://127.0.0.1:{port}"));
+        verified.has("direct-write", "not checked", "upstream.url");
+        assert_eq!(verified.output.code, Some(1));
+    }
+}
+
+#[test]
+fn a_failed_read_is_no_evidence_that_a_file_is_missing() {
+    let store = Nginx::with("error_page 404 =503 /down; location = /down { return 503; }");
+    assert_eq!(ask("MKCOL", "/orders/").send(store.port).status, 201);
+    let gate = Setup::default().start(store.port);
+    Job::new()
+        .verify(&orders(gate.port))
+        .has("cut-upload", "not checked", "503")
+        .has("spellings", "not checked", "503");
+}
+
+#[test]
 fn s3_needs_the_key_s3() {
     let (job, store) = (Job::new(), S3::start());
     job.verify(&orders(Setup::default().start(store.port).port))

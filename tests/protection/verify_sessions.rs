@@ -2,7 +2,7 @@
 
 use super::Job;
 use crate::harness::gate::sessions::{Backend, FIXED, Manners, database, tcp};
-use crate::harness::gate::{Setup, rule_with};
+use crate::harness::gate::{Pki, Setup, rule_with};
 use crate::harness::locks::{Database, Kind, PASSWORD, Service};
 use crate::harness::redis;
 
@@ -21,6 +21,17 @@ fn assert_finds_common_mistakes(job: &Job, setup: &Setup, store: u16, url: &str,
     let [gate, other] = [(); 2].map(|()| setup.clone().start(store));
     verify(gate.port, &format!("--via B={}", at(other.port))).fails("other-gates", "share");
     verify(gate.port, &format!("--store {}", at(store))).fails("direct-write", "is open");
+    let pki = Pki::new();
+    let demanding = setup
+        .clone()
+        .listener(&pki.listener_asking_clients("server"))
+        .start(store);
+    let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| pki.show(name));
+    let url = at(demanding.port).replace("redis:", "rediss:");
+    job.verify(&format!(
+        "--via A={url}?sslrootcert={ca}&sslcert={cert}&sslkey={key} {more}"
+    ))
+    .has("stranger", "ok", "without a certificate");
     verify(gate.port, "")
         .passes("proof")
         .has("late-write", "ok", "the data is unchanged");
