@@ -42,6 +42,7 @@ mod tree;
 mod unasked;
 mod units;
 mod url;
+mod url_error;
 mod url_options;
 mod values;
 mod warnings;

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use super::reader::{Item, Reader};
 use super::shape::Form;
 use super::url::{Target, TcpUrl, Url, at_home, scheme_of, target, wrong_scheme};
+use super::url_error::{Spelling, UpstreamError};
 use super::url_options::{UrlTls, refusal, without_login};
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
@@ -65,8 +66,10 @@ impl Url {
 
     /// `tcp://` and this `HOST:PORT`. `None` if that is no plain address.
     pub(crate) fn of_address(address: &str) -> Option<Url> {
-        let (scheme, target) = ("tcp", target(address, 0)?);
-        Some(Url { scheme, target })
+        Some(Url {
+            scheme: "tcp",
+            target: target(address, 0)?,
+        })
     }
 
     /// The name or the address of one server.
@@ -82,32 +85,26 @@ fn in_listener(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<Url, 
     if text.starts_with("unix:") {
         return at_home::<TcpUrl>(reader, item, text);
     }
-    let (url, tls) = read(text, reader.protocol())?;
+    let (url, tls) = read(text, reader.protocol()).map_err(|error| error.to_string())?;
     reader.respell(item, url.to_string());
     reader.url_tls = tls;
     Ok(url)
 }
 
-fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), String> {
+fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), UpstreamError> {
     let (own, usual_port) = match protocol {
         "redis" => ("redis", 6379),
         "mysql" => ("mysql", 3306),
         _ => ("postgres", 5432),
     };
-    let (for_several, keys) = match own {
-        "redis" => (
-            FOR_SENTINELS.into(),
-            "username and password_file, credentials, or sentinel_password_file",
-        ),
-        _ => (
-            format!("{own}://HOST:PORT,HOST:PORT"),
-            "username and password_file",
-        ),
+    let keys = match own {
+        "redis" => "username and password_file, credentials, or sentinel_password_file",
+        _ => "username and password_file",
     };
-    let right = format!("write it as tcp://HOST:PORT, {own}://HOST, unix:/PATH or {for_several}");
+    let right = Spelling::OneOrSeveral(own);
     let (scheme, after) = text.split_at(text.find("://").unwrap_or(0));
     let text = scheme.to_ascii_lowercase() + after;
-    let mut parts = Parts::split(&text).ok_or_else(|| wrong_scheme(&text, own, &right))?;
+    let mut parts = Parts::split(&text).ok_or_else(|| wrong_scheme(&text, own, right))?;
     without_login(&parts, keys)?;
     let fragment;
     (parts.rest, fragment) = parts
@@ -122,22 +119,18 @@ fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), String> {
             .extend((url.scheme == SENTINELS_WITH_TLS).then_some(by_scheme));
         return Ok((url, tls));
     }
-    let (driver, is_list) = (
-        parts.scheme.split_once('+').map(|(_, driver)| driver),
-        parts.hosts.contains(','),
-    );
+    let driver = parts.scheme.split_once('+').map(|(_, driver)| driver);
+    let is_list = parts.hosts.contains(',');
     if own == "redis" && (is_list || driver == Some("cluster")) {
-        return Err(format!(
-            "the URL names several hosts or a cluster; give each node a listener of its own, or name Sentinels as {for_several}"
-        ));
+        return Err(UpstreamError::Cluster);
     }
     let asks_for_tls = matches!(driver, Some("ssl" | "tls"));
     let knows_driver = asks_for_tls || driver.is_none_or(|driver| own != "redis" && driver != "srv");
     let known = scheme_of(&parts).filter(|(protocol, ..)| knows_driver && [own, "tcp"].contains(protocol));
-    let (_, has_tls, port) = known.ok_or_else(|| wrong_scheme(&text, own, &right))?;
+    let (_, has_tls, port) = known.ok_or_else(|| wrong_scheme(&text, own, right))?;
     tls.modes.extend((has_tls || asks_for_tls).then_some(by_scheme));
     if !fragment.is_empty() {
-        return Err("the backend's URL can't have a fragment; remove the # and what follows it".into());
+        return Err(UpstreamError::Fragment);
     }
     let ip = if is_list {
         None
@@ -154,23 +147,20 @@ fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), String> {
     let name = parts.path().strip_prefix('/').unwrap_or_default();
     if is_list {
         if name.contains(['/', '%']) {
-            return Err(format!(
-                "after the hosts, only the name of a database can stand; write it as {for_several}/DATABASE"
-            ));
+            return Err(UpstreamError::PathAfterHosts {
+                right: Spelling::Several(own),
+            });
         }
         let hosts = parts.each_host().unwrap_or_default();
         let addresses = hosts.iter().map(|host| host.address(usual_port)).collect();
-        return Ok((several(own, addresses, name, &for_several)?, tls));
+        return Ok((several(own, addresses, name, Spelling::Several(own))?, tls));
     }
     if !matches!((own, name), (_, "") | ("redis", "0")) {
-        return Err("the backend's URL names a database, but each client chooses its own; remove the path here, and keep it \
-            in the URL with which the application reaches the gate".into());
+        return Err(UpstreamError::Database);
     }
-    let mut target =
-        target(parts.hosts, port).ok_or_else(|| format!("this is not the URL of a backend; {right}"))?;
+    let mut target = target(parts.hosts, port).ok_or(UpstreamError::WrongHost { right })?;
     if let (Some(ip), Target::Tcp { host, .. }) = (ip, &mut target) {
-        ip.parse::<IpAddr>()
-            .map_err(|_| "the option hostaddr must be one IP address")?;
+        ip.parse::<IpAddr>().map_err(|_| UpstreamError::Hostaddr)?;
         tls.server_name = Some(std::mem::replace(host, ip));
     }
     let scheme = "tcp";
@@ -178,7 +168,7 @@ fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), String> {
 }
 
 /// `options` are those that are not about TLS.
-fn sentinels(parts: Parts<'_>, options: &Options, fragment: &str) -> Result<Url, String> {
+fn sentinels(parts: Parts<'_>, options: &Options, fragment: &str) -> Result<Url, UpstreamError> {
     let mut query = Vec::new();
     for option in &options.0 {
         if !option.is_named(MASTER) && !option.is_named("addr db database") {
@@ -188,34 +178,35 @@ fn sentinels(parts: Parts<'_>, options: &Options, fragment: &str) -> Result<Url,
     }
     let mark = if query.is_empty() { "" } else { "?" };
     let rest = &format!("{}{mark}{}{fragment}", parts.path(), query.join("&"));
-    let (has_tls, hosts, name) = sentinel_service(Parts { rest, ..parts }).ok_or_else(|| {
-        format!(
-            "the URL must name the Sentinels and their master, and no database; write it as {FOR_SENTINELS}"
-        )
-    })?;
+    let (has_tls, hosts, name) = sentinel_service(Parts { rest, ..parts }).ok_or(UpstreamError::NoMaster)?;
     let scheme = if has_tls {
         SENTINELS_WITH_TLS
     } else {
         "redis+sentinel"
     };
-    several(scheme, hosts, &name, FOR_SENTINELS)
+    several(scheme, hosts, &name, Spelling::Several("redis"))
 }
 
 /// The hosts are sorted, because their order means nothing, and a reload compares URLs.
-fn several(scheme: &'static str, mut hosts: Vec<String>, name: &str, right: &str) -> Result<Url, String> {
+fn several(
+    scheme: &'static str,
+    mut hosts: Vec<String>,
+    name: &str,
+    right: Spelling,
+) -> Result<Url, UpstreamError> {
     let is_name = !name.contains(|letter: char| letter.is_whitespace() || letter.is_control());
     if hosts.is_empty() || !is_name || hosts.iter().any(|host| Url::of_address(host).is_none()) {
-        return Err(format!("this is not the URL of a backend; write it as {right}"));
+        return Err(UpstreamError::WrongHost { right });
     }
     if hosts.len() > HOSTS_MAX {
-        return Err(format!("the URL can name at most {HOSTS_MAX} hosts"));
+        return Err(UpstreamError::TooManyHosts { max: HOSTS_MAX });
     }
     hosts.sort_unstable();
     if let Some(pair) = hosts
         .windows(2)
         .find(|pair| pair[0].eq_ignore_ascii_case(&pair[1]))
     {
-        return Err(format!("the URL names {} twice; leave one out", pair[0]));
+        return Err(UpstreamError::HostTwice(pair[0].clone()));
     }
     let slash = if name.is_empty() { "" } else { "/" };
     let host = format!("{}{slash}{name}", hosts.join(","));
@@ -223,7 +214,6 @@ fn several(scheme: &'static str, mut hosts: Vec<String>, name: &str, right: &str
     Ok(Url { scheme, target })
 }
 
-const FOR_SENTINELS: &str = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
 /// The options that name the Sentinels' master.
 const MASTER: &str = "sentinelmasterid mastername servicename master";
 /// The scheme of Sentinels and servers that speak TLS.
@@ -233,13 +223,13 @@ const HOSTS_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {
-    use super::{Url, read};
+    use super::{UpstreamError, Url, read};
 
-    fn database(text: &str, protocol: &str) -> Result<Url, String> {
+    fn database(text: &str, protocol: &str) -> Result<Url, UpstreamError> {
         read(text, protocol).map(|(url, _)| url)
     }
 
-    fn redis(text: &str) -> Result<Url, String> {
+    fn redis(text: &str) -> Result<Url, UpstreamError> {
         database(text, "redis")
     }
 
@@ -252,12 +242,8 @@ mod tests {
             "redis-sentinel://a:1,b/0?sentinelMasterId=main",
             "redis://a:1/?master_name=main&addr=b:26379",
         ] {
-            let shown = redis(text).map(|url| url.to_string());
-            assert_eq!(
-                shown.as_deref(),
-                Ok("redis+sentinel://a:1,b:26379/main"),
-                "{text}"
-            );
+            let shown = redis(text).unwrap().to_string();
+            assert_eq!(shown, "redis+sentinel://a:1,b:26379/main", "{text}");
         }
         let several = redis("rediss+sentinel://[::1]/main").unwrap().several().unwrap();
         assert_eq!(
@@ -300,7 +286,7 @@ mod tests {
         ];
         let refused = of_redis.map(redis).into_iter();
         for wrong in refused.chain(of_postgres.map(|text| database(text, "postgres"))) {
-            assert!(!wrong.unwrap_err().contains("hush"));
+            assert!(!wrong.unwrap_err().to_string().contains("hush"));
         }
     }
 }

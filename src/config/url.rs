@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::key::Scalar;
 use super::reader::{Item, Reader};
 use super::shape::Form;
+use super::url_error::{SOCKET_PATH_MAX, Spelling, UpstreamError};
 use crate::base::home;
 use crate::base::url::{Host, Parts, has_secret_inside};
 use crate::endpoint::SCHEMES;
@@ -71,48 +72,37 @@ pub(super) fn at_home<S: Scalar>(
 }
 
 fn http(text: &str) -> Result<Url, String> {
-    const RIGHT: &str = "write it as http://HOST:PORT, https://HOST:PORT or unix:/PATH";
-    read(text, &[("http", 80), ("https", 443)], RIGHT)
+    read(text, &[("http", 80), ("https", 443)], Spelling::Http).map_err(|error| error.to_string())
 }
 
 fn tcp(text: &str) -> Result<Url, String> {
-    read(text, &[("tcp", 0)], "write it as tcp://HOST:PORT or unix:/PATH")
+    read(text, &[("tcp", 0)], Spelling::Tcp).map_err(|error| error.to_string())
 }
 
 /// Reads a URL with one of these schemes. Each scheme has its default port, or 0 if a port is required.
-/// No problem quotes the text: a password can stand anywhere in a wrong URL.
-fn read(text: &str, schemes: &[(&'static str, u16)], right: &str) -> Result<Url, String> {
+fn read(text: &str, schemes: &[(&'static str, u16)], right: Spelling) -> Result<Url, UpstreamError> {
     if let Some(path) = text.strip_prefix("unix:") {
         let has_options = path.contains('?') && path.contains('=') || has_secret_inside(path);
         if has_options && !Path::new(path).exists() {
-            return Err(format!(
-                "the URL of a Unix socket can't have options or a password; {right}"
-            ));
+            return Err(UpstreamError::SocketOptions { right });
         }
-        let path = socket_path(path).ok_or_else(|| {
-            format!(
-                "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
-            )
-        })?;
-        let (scheme, target) = ("unix", Target::Unix { path });
-        return Ok(Url { scheme, target });
+        let path = socket_path(path).ok_or(UpstreamError::SocketPath { right })?;
+        return Ok(Url {
+            scheme: "unix",
+            target: Target::Unix { path },
+        });
     }
     let unknown = || wrong_scheme(text, schemes[0].0, right);
     let parts = Parts::split(text).ok_or_else(unknown)?;
     let is_named = |(scheme, _): &(&str, u16)| scheme.eq_ignore_ascii_case(parts.scheme);
     let (scheme, default_port) = schemes.iter().copied().find(is_named).ok_or_else(unknown)?;
     if text.contains('@') {
-        return Err(format!(
-            "the backend's URL can't have a user or a password; {right}"
-        ));
+        return Err(UpstreamError::Login { right });
     }
     if !matches!(parts.rest, "" | "/") {
-        return Err(format!(
-            "the backend's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
-        ));
+        return Err(UpstreamError::Path { right });
     }
-    let target = target(parts.hosts, default_port)
-        .ok_or_else(|| format!("this is not the URL of a backend; {right}"))?;
+    let target = target(parts.hosts, default_port).ok_or(UpstreamError::WrongHost { right })?;
     Ok(Url { scheme, target })
 }
 
@@ -126,19 +116,12 @@ pub(super) fn scheme_of(parts: &Parts<'_>) -> Option<(&'static str, bool, u16)> 
 }
 
 /// The problem of a URL whose scheme is not for the protocol `own`.
-pub(super) fn wrong_scheme(text: &str, own: &str, right: &str) -> String {
+pub(super) fn wrong_scheme(text: &str, own: &str, right: Spelling) -> UpstreamError {
     match Parts::split(text).as_ref().and_then(scheme_of) {
-        Some((other, ..)) if other != own => {
-            format!(
-                "the URL's scheme is for another protocol; give the listener protocol: {other}, or {right}"
-            )
-        }
-        _ => format!("the backend's URL must start with a known scheme; {right}"),
+        Some((other, ..)) if other != own => UpstreamError::OtherProtocol { other, right },
+        _ => UpstreamError::UnknownScheme { right },
     }
 }
-
-/// The kernel's bound on the path of a socket, without the NUL at its end.
-const SOCKET_PATH_MAX: usize = 107;
 
 /// `/run/store.sock`, also as `///run/store.sock`: a URL with an empty host.
 fn socket_path(text: &str) -> Option<PathBuf> {

@@ -1,6 +1,7 @@
 //! The login and the options in the URL of Redis or of a database. Those for TLS stand for the keys under
 //! `upstream.tls`. All others are refused by their names. No problem quotes a value, which may be a password.
 
+use super::url_error::UpstreamError;
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 use crate::endpoint::options::{Options, Setting, flag, plain};
@@ -25,7 +26,7 @@ pub(super) const FILES: [(&str, &str); 3] = [
 ];
 
 /// The decoded options of a URL without a login. `keys` are those of the gate's own login.
-pub(super) fn without_login(parts: &Parts<'_>, keys: &str) -> Result<Options, String> {
+pub(super) fn without_login(parts: &Parts<'_>, keys: &'static str) -> Result<Options, UpstreamError> {
     let text =
         |part: &str| decoded(part).map_or(part.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned());
     let options = parts
@@ -33,23 +34,20 @@ pub(super) fn without_login(parts: &Parts<'_>, keys: &str) -> Result<Options, St
         .map(|(name, value)| Setting::new(&text(name), &text(value)));
     let options = Options(options.collect());
     let is_login = |one: &Setting| is_secret(&one.name) || one.is_named("user username pass");
-    let place = if !parts.login.is_empty() || parts.rest.contains('@') {
-        ""
+    let is_option = if !parts.login.is_empty() || parts.rest.contains('@') {
+        false
     } else if options.find("sslpassword").is_some() {
-        return Err("the option sslpassword can't be used; give fencegate a key without a passphrase".into());
+        return Err(UpstreamError::Passphrase);
     } else if options.0.iter().any(is_login) || has_secret_inside(&text(parts.rest)) {
-        ", also not as an option"
+        true
     } else {
         return Ok(options);
     };
-    Err(format!(
-        "the backend's URL can't have a user or a password{place}; clients log in with their own. For the gate's \
-         login, use the keys {keys}"
-    ))
+    Err(UpstreamError::ClientLogin { is_option, keys })
 }
 
 /// Why the gate doesn't use this option, and what to do.
-pub(super) fn refusal(option: &Setting) -> String {
+pub(super) fn refusal(option: &Setting) -> UpstreamError {
     let is_about_tls = ["ssl", "tls", "cert", "verify", "store"]
         .iter()
         .any(|word| option.name.contains(word));
@@ -68,12 +66,12 @@ pub(super) fn refusal(option: &Setting) -> String {
         .written_name
         .split(|sign: char| !sign.is_ascii_alphanumeric() && !"-_.".contains(sign));
     let name: String = name.take(1).collect();
-    format!("the option {name:?} can't be used as it is written; {cure}")
+    UpstreamError::UnusableOption { name, cure }
 }
 
 impl UrlTls {
     /// Takes the options that the gate can follow.
-    pub(super) fn take(options: &mut Options) -> Result<UrlTls, String> {
+    pub(super) fn take(options: &mut Options) -> Result<UrlTls, UpstreamError> {
         let mut tls = UrlTls::default();
         for option in &options.0 {
             let is_file = !option.value.is_empty() && FILES.iter().any(|(_, names)| option.is_named(names));

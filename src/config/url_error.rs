@@ -1,0 +1,89 @@
+//! What is wrong with an `upstream.url`. No text quotes the URL: a password can stand anywhere in a wrong one.
+
+use std::fmt;
+
+use crate::endpoint::options::OptionError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UpstreamError {
+    #[error("the URL of a Unix socket can't have options or a password; {right}")]
+    SocketOptions { right: Spelling },
+    #[error(
+        "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
+    )]
+    SocketPath { right: Spelling },
+    #[error("the backend's URL can't have a user or a password; {right}")]
+    Login { right: Spelling },
+    #[error(
+        "the backend's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
+    )]
+    Path { right: Spelling },
+    #[error("this is not the URL of a backend; {right}")]
+    WrongHost { right: Spelling },
+    #[error("the backend's URL must start with a known scheme; {right}")]
+    UnknownScheme { right: Spelling },
+    #[error("the URL's scheme is for another protocol; give the listener protocol: {other}, or {right}")]
+    OtherProtocol { other: &'static str, right: Spelling },
+    #[error(
+        "the URL names several hosts or a cluster; give each node a listener of its own, or name Sentinels as {SENTINELS}"
+    )]
+    Cluster,
+    #[error("the backend's URL can't have a fragment; remove the # and what follows it")]
+    Fragment,
+    #[error("after the hosts, only the name of a database can stand; {right}/DATABASE")]
+    PathAfterHosts { right: Spelling },
+    #[error(
+        "the backend's URL names a database, but each client chooses its own; remove the path here, and keep it \
+            in the URL with which the application reaches the gate"
+    )]
+    Database,
+    #[error("the option hostaddr must be one IP address")]
+    Hostaddr,
+    #[error("the URL must name the Sentinels and their master, and no database; write it as {SENTINELS}")]
+    NoMaster,
+    #[error("the URL can name at most {max} hosts")]
+    TooManyHosts { max: usize },
+    #[error("the URL names {0} twice; leave one out")]
+    HostTwice(String),
+    #[error("the option sslpassword can't be used; give fencegate a key without a passphrase")]
+    Passphrase,
+    /// `keys` are those of the gate's own login.
+    #[error("the backend's URL can't have a user or a password{}; clients log in with their own. For the gate's login, use the keys {keys}",
+ if *is_option { ", also not as an option" } else { "" })]
+    ClientLogin { is_option: bool, keys: &'static str },
+    #[error("the option {name:?} can't be used as it is written; {cure}")]
+    UnusableOption { name: String, cure: &'static str },
+    #[error(transparent)]
+    Option(#[from] OptionError),
+}
+
+/// The right way to write a URL. The names are those of a listener's protocol.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Spelling {
+    Http,
+    Tcp,
+    OneOrSeveral(&'static str),
+    Several(&'static str),
+}
+
+impl fmt::Display for Spelling {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let several = |protocol| match protocol {
+            "redis" => SENTINELS.to_owned(),
+            database => format!("{database}://HOST:PORT,HOST:PORT"),
+        };
+        f.write_str("write it as ")?;
+        match *self {
+            Spelling::Http => f.write_str("http://HOST:PORT, https://HOST:PORT or unix:/PATH"),
+            Spelling::Tcp => f.write_str("tcp://HOST:PORT or unix:/PATH"),
+            Spelling::OneOrSeveral(own) => {
+                write!(f, "tcp://HOST:PORT, {own}://HOST, unix:/PATH or {}", several(own))
+            }
+            Spelling::Several(own) => f.write_str(&several(own)),
+        }
+    }
+}
+
+const SENTINELS: &str = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
+/// The kernel's bound on the path of a socket, without the NUL at its end.
+pub(super) const SOCKET_PATH_MAX: usize = 107;
