@@ -4,16 +4,17 @@
 //! Editors and shells change the encoding, the ends of lines, and the white space around them. The checksum is
 //! that of the lines as fencegate writes them, so it still covers every character of the content.
 
+mod error;
 mod lines;
 
 use std::io::{self, BufRead, Write};
 use std::time::Duration;
 
 use ring::digest::{Context, SHA256};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use self::error::ExportError;
 use self::lines::Lines;
 use crate::base::time::rfc3339;
 use crate::base::{TokenFormat, hex};
@@ -202,35 +203,35 @@ impl Line {
 ///
 /// # Errors
 /// The number of the first wrong line, and what is wrong with it.
-pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, String)> {
+pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, ExportError)> {
     let mut lines = Lines::of(input).map_err(|wrong| (1, wrong))?;
     read_lines(&mut lines).map_err(|wrong| (lines.number, wrong))
 }
 
-fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
+fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, ExportError> {
     let (mut export, format) = read_first(lines.next()?)?;
     let Whole { contents, floors } = &mut export.whole;
     let progress = Progress::start("reading the export", None);
     loop {
         progress.advance();
-        match parse(lines.next()?)? {
+        match serde_json::from_slice(lines.next()?)? {
             Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
-            Line::Floor(_) => return Err("an export of format 1 has no floors".into()),
+            Line::Floor(_) => return Err(ExportError::UnexpectedFloor),
             Line::Memo(line) if format == FORMAT_MEMOS => {
                 export.memos.entry(line.name).or_default().push(line.entry)
             }
-            Line::Memo(_) => return Err(format!("an export of format {format} has no memos")),
+            Line::Memo(_) => return Err(ExportError::UnexpectedMemo { format }),
             Line::Mark(line) => add_mark(contents, line)?,
             Line::Reset(line) => add_reset(contents, line)?,
             Line::Export(_) => {
-                return Err("a second export begins here; import each export on its own".into());
+                return Err(ExportError::SecondExport);
             }
             Line::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
                     || last.floors != count(floors)
                     || !lines.sums().any(|sum| hex(sum.finish().as_ref()) == last.sha256)
                 {
-                    return Err("the checksum or the number of lines is wrong, so the export was changed; export again, and name the file instead of redirecting the output".into());
+                    return Err(ExportError::Changed);
                 }
                 lines.expect_end()?;
                 return Ok(export);
@@ -240,18 +241,16 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, String> {
 }
 
 /// The export so far, and its format.
-fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
+fn read_first(text: &[u8]) -> Result<(Export, u64), ExportError> {
     // Another version may have other members, so the version is compared before they are read.
-    let value: Value = parse(text)?;
+    let value: Value = serde_json::from_slice(text)?;
     if let Some(format) = value["format"].as_u64()
         && !(FORMAT..=FORMAT_MEMOS).contains(&format)
     {
-        return Err(format!(
-            "the export has format {format}, and this version of fencegate reads {FORMAT} to {FORMAT_MEMOS}; use the version that wrote it"
-        ));
+        return Err(ExportError::UnknownFormat { format });
     }
-    let Line::Export(first) = parse(text)? else {
-        return Err("the first line of the export is missing".into());
+    let Line::Export(first) = serde_json::from_slice(text)? else {
+        return Err(ExportError::NoFirstLine);
     };
     let mut whole = Whole::default();
     whole.contents.found = Found {
@@ -267,43 +266,37 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), String> {
     Ok((export, first.format))
 }
 
-fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    // The parser sees one line only, so it would always name the first one.
-    let wrong = |error: serde_json::Error| error.to_string().replace("at line 1 column", "at column");
-    serde_json::from_slice(text).map_err(|error| format!("not a line of an export: {}", wrong(error)))
-}
-
-fn add_floor(floors: &mut Floors, line: &FloorLine) -> Result<(), String> {
+fn add_floor(floors: &mut Floors, line: &FloorLine) -> Result<(), ExportError> {
     let floor = Floor {
         pattern: NamePattern::parse(&line.pattern)
-            .ok_or_else(|| format!("{:?} is not a pattern of a floor", line.pattern))?,
+            .ok_or_else(|| ExportError::WrongPattern(line.pattern.clone()))?,
         mark: mark(&line.token, &line.format, line.raised_at_ms)?,
     };
     let last = floors.all().last();
     if last.is_some_and(|last| last.place() >= floor.place()) {
-        return Err("the floors are not sorted by pattern and format, or one appears twice".into());
+        return Err(ExportError::UnsortedFloors);
     }
     floors.raise(&floor);
     Ok(())
 }
 
-fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), String> {
+fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), ExportError> {
     if !contents.resets.is_empty() {
-        return Err("a mark comes after a reset; marks come first".into());
+        return Err(ExportError::MarkAfterReset);
     }
     let last = contents.marks.last_key_value();
     if last.is_some_and(|(last, _)| *last >= line.resource) {
-        return Err("the marks are not sorted by the bytes of their names, or a name appears twice".into());
+        return Err(ExportError::UnsortedMarks);
     }
     let mark = mark(&line.token, &line.format, line.raised_at_ms)?;
     contents.marks.insert(line.resource, mark);
     Ok(())
 }
 
-fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), String> {
+fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), ExportError> {
     let last = contents.resets.last();
     if last.is_some_and(|last| last.sequence >= line.sequence) {
-        return Err("the resets are not sorted by their sequence".into());
+        return Err(ExportError::UnsortedResets);
     }
     contents.resets.push(AuditEntry {
         sequence: line.sequence,
@@ -319,19 +312,20 @@ fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), String> {
 }
 
 /// Reads a token, which must be written exactly as fencegate writes it.
-fn mark(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, String> {
-    let format = TokenFormat::named(format)
-        .ok_or_else(|| format!("the token format {format:?} is unknown; it must be integer, hex or pair"))?;
+fn mark(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, ExportError> {
+    let format = TokenFormat::named(format).ok_or_else(|| ExportError::UnknownTokenFormat {
+        format: format.into(),
+    })?;
     match format.parse(token.as_bytes()) {
         Ok(read) if format.show(read).to_string() == token => Ok(Mark {
             token: read,
             format,
             raised_at_ms,
         }),
-        _ => Err(format!(
-            "{token:?} is not a token of the format {}",
-            format.as_str()
-        )),
+        _ => Err(ExportError::WrongToken {
+            token: token.into(),
+            format,
+        }),
     }
 }
 

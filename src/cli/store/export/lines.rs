@@ -1,10 +1,11 @@
 //! The lines of an export in any encoding of Unicode, and their checksum. Empty lines are skipped.
 
-use std::io::{self, BufRead, Chain, Cursor, Read as _};
+use std::io::{BufRead, Chain, Cursor, Read as _};
 
 use ring::digest::{Context, SHA256};
 use serde::de::IgnoredAny;
 
+use super::error::ExportError;
 use crate::base::encoding::Encoding;
 
 pub(super) struct Lines<R> {
@@ -23,13 +24,9 @@ pub(super) struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    pub(super) fn of(mut input: R) -> Result<Lines<R>, String> {
+    pub(super) fn of(mut input: R) -> Result<Lines<R>, ExportError> {
         let mut start = Vec::new();
-        input
-            .by_ref()
-            .take(4)
-            .read_to_end(&mut start)
-            .map_err(unreadable)?;
+        input.by_ref().take(4).read_to_end(&mut start)?;
         Ok(Lines {
             encoding: Encoding::of(&start),
             input: Cursor::new(start).chain(input),
@@ -41,12 +38,12 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// The next line, without the white space around it.
-    pub(super) fn next(&mut self) -> Result<&[u8], String> {
+    pub(super) fn next(&mut self) -> Result<&[u8], ExportError> {
         self.sum_line();
         self.advance()?;
         let line = self.text.trim_ascii();
         if !self.text.ends_with('\n') && serde_json::from_str::<IgnoredAny>(line).is_err() {
-            return Err("the end of the export is missing; export again".into());
+            return Err(ExportError::Truncated);
         }
         Ok(line.as_bytes())
     }
@@ -56,11 +53,11 @@ impl<R: BufRead> Lines<R> {
         self.written_sum.iter().chain([&self.clean_sum]).cloned()
     }
 
-    pub(super) fn expect_end(&mut self) -> Result<(), String> {
+    pub(super) fn expect_end(&mut self) -> Result<(), ExportError> {
         self.advance()?;
         match self.text.is_empty() {
             true => Ok(()),
-            false => Err("there is more after the last line of the export".into()),
+            false => Err(ExportError::AfterEnd),
         }
     }
 
@@ -80,41 +77,39 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Goes to the next line that has more than white space. At the end of the input, the text is empty.
-    fn advance(&mut self) -> Result<(), String> {
+    fn advance(&mut self) -> Result<(), ExportError> {
         loop {
             self.number += 1;
             let bytes = self.read_line()?;
             let decoded = self.encoding.decode(&bytes);
-            self.text =
-                decoded.map_err(|_| format!("the line is not {}; export again", self.encoding.name()))?;
+            self.text = decoded.map_err(|_| ExportError::Encoding(self.encoding.name()))?;
             if bytes.is_empty() || !self.text.trim_ascii().is_empty() {
                 return Ok(());
             }
         }
     }
 
-    fn read_line(&mut self) -> Result<Vec<u8>, String> {
-        let (mut bytes, unit_bytes) = (Vec::new(), self.encoding.unit_bytes);
+    fn read_line(&mut self) -> Result<Vec<u8>, ExportError> {
+        let mut bytes = Vec::new();
+        let unit_bytes = self.encoding.unit_bytes;
         let mut input = self.input.by_ref().take(LINE_BYTES_MAX * unit_bytes as u64);
         // In UTF-16 and UTF-32, the byte of a line feed can also be a part of another character.
-        while input.read_until(b'\n', &mut bytes).map_err(unreadable)? > 0 {
+        while input.read_until(b'\n', &mut bytes)? > 0 {
             let rest_of_unit = bytes.len().next_multiple_of(unit_bytes) - bytes.len();
             let mut rest = input.by_ref().take(rest_of_unit as u64);
-            rest.read_to_end(&mut bytes).map_err(unreadable)?;
+            rest.read_to_end(&mut bytes)?;
             let last = &bytes[bytes.len().saturating_sub(unit_bytes)..];
             if self.encoding.unit(last) == u32::from(b'\n') {
                 return Ok(bytes);
             }
         }
         match input.limit() {
-            0 => Err(format!("the line is longer than {LINE_BYTES_MAX} bytes")),
+            0 => Err(ExportError::LongLine {
+                bytes_max: LINE_BYTES_MAX,
+            }),
             _ => Ok(bytes),
         }
     }
-}
-
-fn unreadable(error: io::Error) -> String {
-    format!("can't be read: {error}")
 }
 
 /// Only a memo with thousands of rules comes near it. Without this limit, a wrong file could fill the memory.

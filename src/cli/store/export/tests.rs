@@ -108,7 +108,7 @@ fn lines_added_removed_or_in_another_order_are_refused() {
     }
     let (line, wrong) = read((whole.clone() + "x\n").as_bytes()).unwrap_err();
     assert_eq!(line, lines.len() + 1);
-    assert!(wrong.contains("more after the last line"), "{wrong}");
+    assert!(wrong.to_string().contains("more after the last line"), "{wrong}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
     ];
     for ((line, wrong), expected, words) in cases {
         assert_eq!(line, expected, "{wrong}");
-        assert!(wrong.contains(words), "{wrong}");
+        assert!(wrong.to_string().contains(words), "{wrong}");
     }
 }
 
@@ -158,5 +158,5 @@ fn a_line_without_an_end_is_not_read_into_memory() {
     let endless = io::Read::chain(&b"{\""[..], io::repeat(b'x'));
     let (line, wrong) = read(io::BufReader::new(endless)).unwrap_err();
     assert_eq!(line, 1);
-    assert!(wrong.contains("longer than"), "{wrong}");
+    assert!(wrong.to_string().contains("longer than"), "{wrong}");
 }
